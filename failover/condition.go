@@ -1,0 +1,33 @@
+package failover
+
+// ConditionReporter is implemented by a Database that can tell whether it works for its clients. The
+// probes, the status of every node and the metrics reflect what it reports. A Database without it
+// counts as working.
+//
+// A condition never causes a failover: Promotion.Failed and errors of Database.Position do.
+type ConditionReporter interface {
+	// Condition returns the result of the latest observation, which should be less than a second old.
+	// It is called often and concurrently, and must not block. The caller does not modify the result.
+	Condition() Condition
+}
+
+// Condition describes how well a database works. The zero value is a database without any problem.
+type Condition struct {
+	// Fault is why clients cannot use the database in its current role, with the next step if an
+	// operator has to act. A primary has a fault if it takes no connections or completes no commits.
+	// A replica has one if it answers no queries or cannot follow the primary.
+	Fault string
+	// ReplayLag is how many of the LSNs up to Database.Position queries cannot see yet. The node adds
+	// the distance from that position to the primary's.
+	ReplayLag uint64
+	// Warnings describes what needs attention although the database works, most important first.
+	Warnings []string
+	// Copy is set while the database is copied from another node. It does not serve then.
+	Copy *CopyProgress
+}
+
+// CopyProgress is how far the copy of a database has got.
+type CopyProgress struct {
+	DoneBytes  int64
+	TotalBytes int64 // an estimate; 0 if there is none
+}
