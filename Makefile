@@ -16,9 +16,6 @@ MODULES := jsonlstore logstore
 NESTED := bench examples/kv
 nested  = @for m in $(NESTED); do echo "cd $$m && $(1)"; (cd $$m && GOWORK=off $(1)) || exit 1; done
 
-# golangci-lint is built outside the workspace, as -modfile demands, and runs inside.
-LINTER  = $$(GOWORK=off $(GO) tool -n -modfile=$(CURDIR)/tools/go.mod golangci-lint)
-
 .DEFAULT_GOAL := help
 
 .PHONY: help
@@ -148,9 +145,8 @@ vet: ## go vet
 	$(call nested,$(GO) vet ./...)
 
 .PHONY: lint
-lint: ## run golangci-lint; the first run builds it, which takes minutes
-	$(LINTER) run ./... $(MODULES:%=./%/...)
-	$(call nested,$(LINTER) run --config $(CURDIR)/.golangci.yml ./...)
+lint: ## check the format, and run golangci-lint, clippy and tsc on code newer than the release 10eab9f
+	@tools/lint
 
 .PHONY: tidy
 tidy: ## fail if go.mod or go.sum is not tidy
