@@ -1,7 +1,7 @@
 use std::fmt::Write;
 
 use crate::json::{self, write_bytes, write_text, Value};
-use crate::{Error, NodeId};
+use crate::{batch, Error, NodeId};
 
 /// A command for the replicated state.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -111,6 +111,30 @@ impl RaftCommand {
         Self::from_value(&json::parse(text)?)
     }
 
+    /// Reads a command like [`from_json`](Self::from_json), and also a `KvBatch`, which gives a `KvWrite` for
+    /// each of its keys.
+    ///
+    /// ```
+    /// use aiondb_ha::RaftCommand;
+    ///
+    /// let writes = RaftCommand::all_from_json(r#"{"KvBatch":{"writes":"AWsCdg=="}}"#).unwrap();
+    /// assert_eq!(writes, [RaftCommand::KvWrite { key: b"k".into(), value: Some(b"v".into()) }]);
+    /// ```
+    pub fn all_from_json(text: &str) -> Result<Vec<Self>, Error> {
+        Self::all_from_value(&json::parse(text)?)
+    }
+
+    // KvBatch is no variant, because one more would break every `match` of the enum in other programs.
+    pub(crate) fn all_from_value(value: &Value) -> Result<Vec<Self>, Error> {
+        match value {
+            Value::Object(object) if object.len() == 1 && object[0].0 == "KvBatch" => {
+                let writes = object[0].1.get("writes").as_text().and_then(batch::writes);
+                writes.ok_or_else(|| Error::invalid("KvBatch: the field writes is missing or wrong"))
+            }
+            _ => Ok(vec![Self::from_value(value)?]),
+        }
+    }
+
     pub(crate) fn from_value(value: &Value) -> Result<Self, Error> {
         let (name, fields) = match value {
             Value::Text(name) if name == "Noop" => return Ok(RaftCommand::Noop),
@@ -146,6 +170,7 @@ impl RaftCommand {
                 key: bytes("key")?,
                 value: if *fields.get("value") == Value::Null { None } else { Some(bytes("value")?) },
             },
+            "KvBatch" => return Err(Error::invalid("a KvBatch is several commands: read it with all_from_json")),
             _ => return Err(Error::invalid(format!("there is no command {name}"))),
         })
     }

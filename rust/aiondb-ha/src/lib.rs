@@ -105,6 +105,7 @@
 #[doc = include_str!("../testdata/examples.md")]
 struct Examples;
 
+mod batch;
 mod command;
 mod database;
 mod error;

@@ -20,7 +20,7 @@ pub enum RaftRole {
 /// An entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftEntry {
-    /// Its position. Positions have no gaps.
+    /// Its position. Positions have no gaps. The writes of a `KvBatch` share one.
     pub index: u64,
     /// The term in which a leader wrote it.
     pub term: u64,
@@ -102,7 +102,8 @@ impl RaftNode {
         self.commit
     }
 
-    /// Returns the entries of `raft_log.jsonl`. It may begin after index 1.
+    /// Returns the entries of `raft_log.jsonl`. It may begin after index 1. A `KvBatch` appears as one
+    /// `KvWrite` for each of its keys, all with the index of the batch.
     pub fn entries(&self) -> &[RaftEntry] {
         &self.log
     }
@@ -147,12 +148,12 @@ fn parse_log(text: &str) -> Result<Vec<RaftEntry>, String> {
         if content.is_empty() {
             continue; // preallocated
         }
-        let entry = match parse_line(content) {
-            Ok(entry) => entry,
+        let entries = match parse_line(content) {
+            Ok(entries) => entries,
             Err(_) if !line.ends_with('\n') => break,
             Err(why) => return Err(format!("line {}: {why}", i + 1)),
         };
-        if let Some(last) = log.last() {
+        if let (Some(last), Some(entry)) = (log.last(), entries.first()) {
             if entry.index != last.index + 1 || entry.term < last.term {
                 return Err(format!(
                     "line {}: entry {} of term {} follows entry {} of term {}",
@@ -164,12 +165,12 @@ fn parse_log(text: &str) -> Result<Vec<RaftEntry>, String> {
                 ));
             }
         }
-        log.push(entry);
+        log.extend(entries);
     }
     Ok(log)
 }
 
-fn parse_line(line: &str) -> Result<RaftEntry, String> {
+fn parse_line(line: &str) -> Result<Vec<RaftEntry>, String> {
     if let Some((content, sum)) = line.rsplit_once(",\"crc\":\"") {
         if format!("{:08x}\"}}", crc32c(content.as_bytes())) != sum {
             return Err("the checksum is wrong".to_owned());
@@ -177,8 +178,9 @@ fn parse_line(line: &str) -> Result<RaftEntry, String> {
     }
     let value = json::parse(line).map_err(|e| e.to_string())?;
     let number = |name: &str| value.get(name).as_u64().ok_or_else(|| format!("the field {name} is missing"));
-    let command = RaftCommand::from_value(value.get("command")).map_err(|e| e.to_string())?;
-    Ok(RaftEntry { index: number("index")?, term: number("term")?, command })
+    let commands = RaftCommand::all_from_value(value.get("command")).map_err(|e| e.to_string())?;
+    let (index, term) = (number("index")?, number("term")?);
+    Ok(commands.into_iter().map(|command| RaftEntry { index, term, command }).collect())
 }
 
 /// Returns the CRC-32C of data.
@@ -228,6 +230,15 @@ mod tests {
             let (index, term, command) = (entry.index, entry.term, entry.command.to_json());
             assert_eq!(format!("{{\"index\":{index},\"term\":{term},\"command\":{command}}}"), line);
         }
+    }
+
+    #[test]
+    fn the_writes_of_a_batch_share_its_index() {
+        let text = r#"{"index":1,"term":1,"command":{"KvBatch":{"writes":"AWEAAf8B"}}}
+            {"index":2,"term":1,"command":"Noop"}"#;
+        let log = parse_log(text).unwrap();
+        assert_eq!(log.iter().map(|entry| entry.index).collect::<Vec<_>>(), [1, 1, 2]);
+        assert_eq!(log[0].command, RaftCommand::KvWrite { key: b"a".into(), value: None });
     }
 
     #[test]
