@@ -19,10 +19,6 @@ type KvBatch struct {
 	Writes []KvWrite // at least one
 }
 
-// Later returns the names of the commands that were added after the first version. One of them
-// may be proposed only when every node of the cluster has said that it knows it.
-func Later() []string { return []string{nameKvBatch} }
-
 // Name returns the name of the command.
 func (KvBatch) Name() string { return nameKvBatch }
 

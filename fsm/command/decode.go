@@ -39,7 +39,7 @@ func (p *parser) command() (Command, error) {
 		switch {
 		case name == nameNoop:
 			return Noop{}, nil
-		case known(name):
+		case kindOf(name) != nil:
 			return nil, fmt.Errorf("%s has no fields", name)
 		}
 		return nil, unknown("command", name)
@@ -51,10 +51,11 @@ func (p *parser) command() (Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !known(name) {
+	k := kindOf(name)
+	if k == nil {
 		return nil, unknown("command", name)
 	}
-	c, err := p.content(name)
+	c, err := k.read(p)
 	if err != nil {
 		return nil, err
 	}
@@ -64,52 +65,11 @@ func (p *parser) command() (Command, error) {
 	return c, p.eat('}')
 }
 
-func known(name string) bool {
-	switch name {
-	case nameNoop, nameAddNode, nameRemoveNode, nameAssignShard, nameTransferShard, nameUpdateConfig, nameKvWrite,
-		nameKvBatch:
-		return true
-	}
-	return false
-}
-
 // maxShownName bounds the part of an unknown name that an error contains, in bytes.
 const maxShownName = 64
 
 func unknown(what, name string) error {
 	return fmt.Errorf("%w %s %q", ErrUnknown, what, name[:min(len(name), maxShownName)])
-}
-
-// content reads the fields of a known command.
-func (p *parser) content(name string) (Command, error) {
-	switch name {
-	case nameNoop:
-		return Noop{}, p.word("null")
-	case nameAddNode:
-		var c AddNode
-		return p.fields(&c, field{"node_id", node(&c.NodeID)}, field{"address", text(&c.Address)})
-	case nameRemoveNode:
-		var c RemoveNode
-		return p.fields(&c, field{"node_id", node(&c.NodeID)})
-	case nameAssignShard:
-		var c AssignShard
-		return p.fields(&c, field{"table_id", u64(&c.TableID)}, field{"shard_id", u32(&c.ShardID)},
-			field{"node_id", node(&c.NodeID)})
-	case nameTransferShard:
-		var c TransferShard
-		return p.fields(&c, field{"table_id", u64(&c.TableID)}, field{"shard_id", u32(&c.ShardID)},
-			field{"from_node", node(&c.FromNode)}, field{"to_node", node(&c.ToNode)})
-	case nameUpdateConfig:
-		var c UpdateConfig
-		return p.fields(&c, field{"key", text(&c.Key)}, field{"value", text(&c.Value)})
-	case nameKvWrite:
-		var c KvWrite
-		return p.fields(&c, field{"key", byteString(&c.Key)}, field{"value", optional(&c.Value, &c.Delete)})
-	case nameKvBatch:
-		var c KvBatch
-		return p.fields(&c, field{"writes", readWrites(&c.Writes)})
-	}
-	return nil, unknown("command", name)
 }
 
 // field is a required field and the function that reads its value.
@@ -118,64 +78,43 @@ type field struct {
 	read func(*parser) error
 }
 
-// fields reads an object with exactly the fields in want, in any order. c points to
-// the command that they fill; fields returns it as a value.
-func (p *parser) fields(c any, want ...field) (Command, error) {
+// fields reads an object with exactly the fields in want, in any order.
+func (p *parser) fields(want ...field) error {
 	if err := p.eat('{'); err != nil {
-		return nil, err
+		return err
 	}
 	var seen uint // bit i: want[i] has been read
 	for first := true; p.peek() != '}'; first = false {
 		if !first {
 			if err := p.separator(); err != nil {
-				return nil, err
+				return err
 			}
 		}
 		name, err := p.name()
 		if err != nil {
-			return nil, err
+			return err
 		}
 		i := 0
 		for i < len(want) && want[i].name != name {
 			i++
 		}
 		if i == len(want) {
-			return nil, unknown("field", name)
+			return unknown("field", name)
 		}
 		if seen&(1<<i) != 0 {
-			return nil, fmt.Errorf("field %s occurs twice", name)
+			return fmt.Errorf("field %s occurs twice", name)
 		}
 		seen |= 1 << i
 		if err := want[i].read(p); err != nil {
-			return nil, fmt.Errorf("field %s: %w", name, err)
+			return fmt.Errorf("field %s: %w", name, err)
 		}
 	}
 	for i, f := range want {
 		if seen&(1<<i) == 0 {
-			return nil, fmt.Errorf("field %s is missing", f.name)
+			return fmt.Errorf("field %s is missing", f.name)
 		}
 	}
-	return value(c), p.eat('}')
-}
-
-func value(c any) Command {
-	switch c := c.(type) {
-	case *AddNode:
-		return *c
-	case *RemoveNode:
-		return *c
-	case *AssignShard:
-		return *c
-	case *TransferShard:
-		return *c
-	case *UpdateConfig:
-		return *c
-	case *KvWrite:
-		return *c
-	case *KvBatch:
-		return *c
-	}
-	panic(fmt.Sprintf("command: %T is not a pointer to a command", c))
+	return p.eat('}')
 }
 
 func u64(to *uint64) func(*parser) error {

@@ -69,38 +69,12 @@ func check(c Command) error {
 }
 
 func appendCommand(dst []byte, c Command) []byte {
-	switch c := c.(type) {
-	case Noop:
-		return append(dst, `"Noop"`...)
-	case AddNode:
-		dst = appendUint(dst, `{"AddNode":{"node_id":`, uint64(c.NodeID))
-		dst = appendString(append(dst, `,"address":`...), c.Address)
-	case RemoveNode:
-		dst = appendUint(dst, `{"RemoveNode":{"node_id":`, uint64(c.NodeID))
-	case AssignShard:
-		dst = appendUint(dst, `{"AssignShard":{"table_id":`, c.TableID)
-		dst = appendUint(dst, `,"shard_id":`, uint64(c.ShardID))
-		dst = appendUint(dst, `,"node_id":`, uint64(c.NodeID))
-	case TransferShard:
-		dst = appendUint(dst, `{"TransferShard":{"table_id":`, c.TableID)
-		dst = appendUint(dst, `,"shard_id":`, uint64(c.ShardID))
-		dst = appendUint(dst, `,"from_node":`, uint64(c.FromNode))
-		dst = appendUint(dst, `,"to_node":`, uint64(c.ToNode))
-	case UpdateConfig:
-		dst = appendString(append(dst, `{"UpdateConfig":{"key":`...), c.Key)
-		dst = appendString(append(dst, `,"value":`...), c.Value)
-	case KvWrite:
-		dst = appendBytes(append(dst, `{"KvWrite":{"key":`...), c.Key)
-		dst = append(dst, `,"value":`...)
-		if c.Delete {
-			dst = append(dst, `null`...)
-		} else {
-			dst = appendBytes(dst, c.Value)
-		}
-	case KvBatch:
-		dst = append(appendWrites(append(dst, batchPrefix...), c.Writes), '"')
+	k := kindOf(c.Name())
+	if k.write == nil { // it has no fields
+		return appendString(dst, k.name)
 	}
-	return append(dst, `}}`...)
+	dst = append(append(append(dst, `{"`...), k.name...), `":{`...)
+	return append(k.write(dst, c), `}}`...)
 }
 
 func appendUint(dst []byte, before string, n uint64) []byte {

@@ -357,14 +357,17 @@ func (n *Node) introduce(timeout time.Duration) map[protocol.NodeID]introduction
 	return answers
 }
 
-// lacksCommands returns a member of the cluster that may not know all later commands, NoNode if
-// there is none. The last answer of each node decides, also while it is down.
-func (n *Node) lacksCommands() protocol.NodeID {
+// lacksCommands returns a member of the cluster that may not know these later commands, NoNode if
+// there is none. No names stand for all. The last answer of each node decides, also while it is down.
+func (n *Node) lacksCommands(names ...string) protocol.NodeID {
+	if len(names) == 0 {
+		names = command.Later()
+	}
 	members := n.Consensus.Addresses()
 	n.member.mu.Lock()
 	defer n.member.mu.Unlock()
 	for id := range members {
-		for _, name := range command.Later() {
+		for _, name := range names {
 			if id != n.cfg.Local && !slices.Contains(n.member.met[id].Commands, name) {
 				return id
 			}

@@ -156,13 +156,20 @@ func (n *Node) propose(ctx context.Context, c command.Command) (fsm.Result, erro
 	return result, result.Err()
 }
 
+// upgradeGate returns why a canonical command may not be committed yet, "" if every node knows it.
+func (n *Node) upgradeGate(data []byte) string {
+	if name := command.Needs(data); name != "" {
+		if id := n.lacksCommands(name); id != protocol.NoNode {
+			return fmt.Sprintf("node %s may not know the command: start it, and upgrade it if its version is older", id)
+		}
+	}
+	return ""
+}
+
 // proposeHere commits a canonical command if this node leads.
 func (n *Node) proposeHere(ctx context.Context, data []byte) (fsm.Result, error) {
-	if command.IsBatch(data) {
-		if id := n.lacksCommands(); id != protocol.NoNode {
-			return fsm.Result{Refused: fmt.Sprintf("node %s may not know the command: start it, and upgrade it "+
-				"if its version is older", id)}, nil
-		}
+	if why := n.upgradeGate(data); why != "" {
+		return fsm.Result{Refused: why}, nil
 	}
 	response, _, err := n.Consensus.Propose(ctx, data)
 	return resultOf(response, err)
@@ -170,6 +177,9 @@ func (n *Node) proposeHere(ctx context.Context, data []byte) (fsm.Result, error)
 
 // proposeIfHere is proposeHere for a write of key that depends on its revision.
 func (n *Node) proposeIfHere(ctx context.Context, data, key []byte, revision uint64) (fsm.Result, error) {
+	if why := n.upgradeGate(data); why != "" {
+		return fsm.Result{Refused: why}, nil
+	}
 	response, _, err := n.Consensus.ProposeIf(ctx, data, func() error {
 		// A halted state machine lacks everything that was committed since.
 		if err := n.FSM.Halted(); err != nil {
