@@ -57,7 +57,7 @@ linters:
       - path: ^(cmd/aiondb-ha|api)/client\.go
         text: "G704"
       # The user names the program: a decoder for log cat, one for changes of the role, or a peer.
-      - path: ^(cmd/aiondb-ha/(log_entry|rolecommand)|bench/etcd/clusters|bench/postgres/.*)\.go
+      - path: ^(cmd/aiondb-ha/log_entry|internal/daemon/rolecommand|bench/etcd/clusters|bench/postgres/.*)\.go
         text: "G204"
       # These packages run our own binary.
       - path: ^internal/(localcluster|torture)/

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/localcluster"
 	"github.com/aiondb/aiondb-ha/postgres"
 )
@@ -32,7 +33,8 @@ func newCluster(o options) (cluster, error) {
 		return cluster{}, err
 	}
 	c, err := localcluster.New(localcluster.Config{
-		Nodes: servers, Binary: binary, Dir: filepath.Join(o.dir, "ha"), Postgres: true})
+		Nodes: servers, Binary: binary, Dir: filepath.Join(o.dir, "ha"),
+		Engine: engines.Postgres})
 	return cluster{c}, err
 }
 

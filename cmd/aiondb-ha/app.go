@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/daemon"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
@@ -160,7 +161,7 @@ func (a *app) report(c *cobra.Command, err error) int {
 	var usage *usageError
 	if !errors.As(err, &usage) {
 		for line := range strings.SplitSeq(strings.TrimSpace(explain(err).Error()), "\n") {
-			fmt.Fprintln(logTo(a.stderr, a.getenv), "aiondb-ha: "+line)
+			fmt.Fprintln(daemon.LogTo(a.stderr, a.getenv), "aiondb-ha: "+line)
 		}
 		if errors.Is(err, core.ErrRemoved) || errors.Is(err, core.ErrReplaced) {
 			return exitDismissed

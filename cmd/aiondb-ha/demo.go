@@ -14,11 +14,11 @@ import (
 	"github.com/spf13/pflag"
 
 	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/internal/torture"
-	"github.com/aiondb/aiondb-ha/postgres"
 )
 
 func (a *app) demoCommands() []*cobra.Command {
@@ -124,22 +124,19 @@ func profileEnv(profile string) ([]string, error) {
 
 // engineFlag adds the flag for the database of the nodes.
 func engineFlag(fs *pflag.FlagSet) *string {
-	return fs.String("engine", string(settings.EngineDemo),
-		"database `NAME`: demo, or postgres for real PostgreSQL servers")
+	return fs.String("engine", string(settings.EngineDemo), "database `NAME`: "+engines.Names())
 }
 
-// isPostgres checks the value of engineFlag.
-func isPostgres(engine string) (bool, error) {
-	switch settings.Engine(engine) {
-	case settings.EngineDemo:
-		return false, nil
-	case settings.EnginePostgres:
-		if _, err := postgres.FindBin(); err != nil {
-			return false, fmt.Errorf("--engine %s: %w", engine, err)
-		}
-		return true, nil
+// installedEngine checks the value of engineFlag.
+func installedEngine(name string) (engines.Engine, error) {
+	engine, err := engines.Named(settings.Engine(name))
+	if err != nil {
+		return engine, misused("%v", err)
 	}
-	return false, misused("there is no engine %q: choose %s or %s", engine, settings.EngineDemo, settings.EnginePostgres)
+	if err := engine.Installed(); err != nil {
+		return engine, fmt.Errorf("--engine %s: %w", name, err)
+	}
+	return engine, nil
 }
 
 func setupDemo(fs *pflag.FlagSet) runner {
@@ -150,7 +147,7 @@ func setupDemo(fs *pflag.FlagSet) runner {
 	engine := engineFlag(fs)
 	profile := profileFlag(fs)
 	return func(a *app, in *input) error {
-		servers, err := isPostgres(*engine)
+		chosen, err := installedEngine(*engine)
 		if err != nil {
 			return err
 		}
@@ -160,7 +157,7 @@ func setupDemo(fs *pflag.FlagSet) runner {
 		}
 		cfg := torture.DemoConfig{
 			Cluster: localcluster.Config{Nodes: *nodes, Dir: *keep, Env: env,
-				Postgres: servers},
+				Engine: chosen},
 			Program: os.Args[0],
 			Version: version,
 			Play:    !*once && !in.json && term.IsTerminal(a.stdout),

@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/daemon"
 )
 
 // The journal of systemd gets a priority for each line, also for those of a message with several lines. Other files
@@ -23,7 +25,7 @@ func TestPrioritiesInTheJournal(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, stream := range []string{fmt.Sprintf("%d:%d", stat.Dev, stat.Ino), "1:1", ""} {
-		stderr := logTo(f, func(string) string { return stream })
+		stderr := daemon.LogTo(f, func(string) string { return stream })
 		log := hclog.New(&hclog.LoggerOptions{DisableTime: true, Output: stderr})
 		log.Warn("late")
 		log.Error("failed", "output", "a\nb")

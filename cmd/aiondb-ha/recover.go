@@ -1,25 +1,21 @@
 package main
 
 import (
-	"context"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/daemon"
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
 	"github.com/aiondb/aiondb-ha/internal/term"
-	"github.com/aiondb/aiondb-ha/jsonlstore"
-	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -64,7 +60,7 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		if err := checkOwner(dir); err != nil {
+		if err := daemon.CheckOwner(dir); err != nil {
 			return err
 		}
 		environ := a.environ
@@ -75,7 +71,7 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		position := func() (*protocol.Position, error) { return databaseEnd(a.ctx, filepath.Join(dir, "..", "..")) }
+		position := func() (*protocol.Position, error) { return engines.End(a.ctx, filepath.Join(dir, "..", "..")) }
 		s, err := statedir.OpenSurvivor(dir, position,
 			statedir.Peers{Nodes: nodes, Credentials: credentials.Set(secrets)})
 		if err != nil {
@@ -106,44 +102,6 @@ func setupRecover(fs *pflag.FlagSet) runner {
 			term.Safe(receipt.Backup))
 		return err
 	}
-}
-
-// databaseEnd returns where the log of the database in a data directory ends; nil if the database is neither of those
-// that `aiondb-ha serve` runs, or has no data.
-func databaseEnd(ctx context.Context, dataDir string) (*protocol.Position, error) {
-	if dir := filepath.Join(dataDir, postgresDir); hasFiles(dir) {
-		end, err := postgres.End(ctx, dir)
-		if errors.Is(err, fs.ErrNotExist) {
-			return nil, nil //nolint:nilnil // documented
-		}
-		return &end, err
-	}
-	dir := filepath.Join(dataDir, walDir)
-	if !hasFiles(dir) {
-		return nil, nil //nolint:nilnil // documented
-	}
-	stats, err := jsonlstore.Stat(dir)
-	if err != nil {
-		return nil, err
-	}
-	end := protocol.Position{LSN: protocol.LSN(stats.Last)}
-	if n := len(stats.Terms); n > 0 {
-		end.Timeline = protocol.Epoch(stats.Terms[n-1].Term)
-	}
-	return &end, nil
-}
-
-// checkOwner rejects root if the directory belongs to another user: the node could not read the
-// files that root would leave in it.
-func checkOwner(dir string) error {
-	info, err := os.Stat(dir)
-	if err != nil || os.Geteuid() != 0 {
-		return nil //nolint:nilerr // opening the directory reports it better
-	}
-	if stat, ok := info.Sys().(*syscall.Stat_t); ok && stat.Uid != 0 {
-		return fmt.Errorf("%s belongs to another user: run the command as that user, with sudo -u '#%d'", dir, stat.Uid)
-	}
-	return nil
 }
 
 func showSurvivor(a *app, s *statedir.Survivor) error {

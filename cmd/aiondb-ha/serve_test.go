@@ -253,15 +253,6 @@ func TestServeNeedsTheOwner(t *testing.T) {
 	}
 }
 
-// systemd makes a directory in memory for the service, and sets RUNTIME_DIRECTORY to it.
-func TestLeaseFileInTheRuntimeDirectory(t *testing.T) {
-	dir := t.TempDir()
-	t.Setenv("RUNTIME_DIRECTORY", dir+":/run/other")
-	if path, err := leaseFile("/data", 1); err != nil || filepath.Dir(path) != dir {
-		t.Errorf("%s, %v, want a file in %s", path, err, dir)
-	}
-}
-
 // An operator changes members on the very node that is to be added or replaced.
 func TestMembersNeedAnotherNode(t *testing.T) {
 	s := startNode(t, t.TempDir())

@@ -46,7 +46,7 @@ func setupTorture(fs *pflag.FlagSet) runner {
 			}
 		}
 		var err error
-		if cfg.Postgres, err = isPostgres(*engine); err != nil {
+		if cfg.Engine, err = installedEngine(*engine); err != nil {
 			return err
 		}
 		if cfg.Env, err = profileEnv(*profile); err != nil {
@@ -66,7 +66,7 @@ func (a *app) torture(in *input, cfg torture.Config) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, endingSignals...)
 	defer signal.Stop(signals)
-	if code, killed, done := torture.Isolate(signals, cfg.Postgres); done {
+	if code, killed, done := torture.Isolate(signals, cfg.Engine); done {
 		if killed != "" {
 			return fmt.Errorf("torture: ended by a signal: %s", killed)
 		}

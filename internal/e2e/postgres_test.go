@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/localcluster"
 	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -90,7 +91,8 @@ func TestPostgres(t *testing.T) {
 func startPostgres(t *testing.T, env []string) *postgresNodes {
 	t.Helper()
 	n := &postgresNodes{t: t}
-	n.Cluster = newClusterWith(t, localcluster.Config{Postgres: true, Dir: filepath.Join(postgresHome(t), "c"), Env: env})
+	n.Cluster = newClusterWith(t, localcluster.Config{
+		Engine: engines.Postgres, Dir: filepath.Join(postgresHome(t), "c"), Env: env})
 	if err := n.StartAll(); err != nil {
 		t.Fatal(err)
 	}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/localcluster"
 	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -29,7 +30,7 @@ func TestTwoNodesAndAWitness(t *testing.T) {
 				if _, err := postgres.FindBin(); errors.Is(err, postgres.ErrNotInstalled) {
 					t.Skip(err)
 				}
-				cfg.Postgres, cfg.Dir = true, filepath.Join(postgresHome(t), "c")
+				cfg.Engine, cfg.Dir = engines.Postgres, filepath.Join(postgresHome(t), "c")
 			}
 			c := newClusterWith(t, cfg)
 			if err := c.StartAll(); err != nil {

@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -84,8 +85,8 @@ type Config struct {
 	// Dir is the directory for data, logs and the secret, new or empty. "" means a
 	// temporary directory, which Shutdown removes.
 	Dir string
-	// Postgres makes PostgreSQL the database of all nodes. Clients then use SQL.
-	Postgres bool
+	// Engine is the database of all nodes; the zero value means the demo's.
+	Engine engines.Engine
 	// Spares is the number of machines for nodes that join later; see Join.
 	Spares int
 	// Host returns the address that the nodes of a machine listen on; nil means 127.0.0.1 for all.
@@ -228,7 +229,7 @@ func (c *Cluster) prepare() error {
 			return err
 		}
 	}
-	if c.cfg.Postgres { // PostgreSQL never runs as root, and its user must reach its directory
+	if c.cfg.Engine.OtherUser { // that user must reach its directory
 		if err := os.Chmod(c.dir, 0o711); err != nil { //nolint:gosec // others can enter it, not read it
 			return err
 		}
@@ -244,7 +245,7 @@ func (c *Cluster) prepare() error {
 
 // transport returns how clients reach the data of the nodes.
 func (c *Cluster) transport(plain *http.Transport) http.RoundTripper {
-	if c.cfg.Postgres {
+	if c.cfg.Engine.Server != "" {
 		return newSQLTransport(plain, c.Nodes)
 	}
 	return plain
@@ -284,9 +285,12 @@ func (c *Cluster) Environ(id protocol.NodeID) []string {
 		"AIONDB_HA_EXIT_WITH_STDIN=1",
 	)
 	env = append(env, c.PeerSettings(id)...)
-	if c.cfg.Postgres {
+	if name := c.cfg.Engine.Name; name != "" {
+		env = append(env, "AIONDB_HA_ENGINE="+string(name))
+	}
+	if c.cfg.Engine.Heavy {
 		// All servers share a disk and its delays, above all while data is created and copied.
-		env = append(env, "AIONDB_HA_ENGINE=postgres", "AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=100",
+		env = append(env, "AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=100",
 			"AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=500", "AIONDB_HA_ELECTION_TIMEOUT_MS=1200")
 	}
 	env = append(env, c.cfg.Env...)

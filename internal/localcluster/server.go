@@ -13,16 +13,16 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// SignalServer sends a signal to the PostgreSQL server of a node, and to all processes of that
+// SignalServer sends a signal to the SQL server of a node, and to all processes of that
 // server. It does nothing if no server runs. It works on Linux only.
 func (c *Cluster) SignalServer(id protocol.NodeID, sig syscall.Signal) error {
-	server, err := serverPID(filepath.Join(c.Node(id).PostgresDir(), "data", "postmaster.pid"))
+	server, err := serverPID(filepath.Join(c.Node(id).DataDir, c.cfg.Engine.Dir, c.cfg.Engine.PIDFile))
 	if err != nil || server == 0 {
 		return err
 	}
 	// The first process starts the others, so it stops first.
 	if err := syscall.Kill(server, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
-		return fmt.Errorf("signal %d to the PostgreSQL server of node %d: %w", int(sig), id, err)
+		return fmt.Errorf("signal %d to the SQL server of node %d: %w", int(sig), id, err)
 	}
 	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", server)) // it may have ended
 	for _, field := range strings.Fields(string(text)) {
@@ -48,8 +48,8 @@ func serverPID(path string) (int, error) {
 		return 0, nil // it is being written
 	}
 	// The file of a server that was killed stays, and the ID may belong to another process.
-	name, err := os.ReadFile(fmt.Sprintf("/proc/%d/comm", pid))
-	if err != nil || strings.TrimSpace(string(name)) != "postgres" {
+	own, _ := os.Stat(filepath.Dir(path))
+	if working, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", pid)); err != nil || !os.SameFile(own, working) {
 		return 0, nil
 	}
 	return pid, nil

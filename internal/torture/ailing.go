@@ -10,6 +10,7 @@ import (
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/demodb"
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -36,8 +37,18 @@ type ailingDatabase struct {
 	dir string
 }
 
-// AilingDatabase returns db for a node that is tortured. dir is the node's data directory.
-func AilingDatabase(db *demodb.DB, dir string) ha.Database { return &ailingDatabase{db, dir} }
+// Ailments returns the engine of a node that is tortured. The demo's database then misbehaves on request.
+func Ailments(e engines.Engine) engines.Engine {
+	open := e.Open
+	e.Open = func(ctx context.Context, n engines.Node, dir string) (engines.Opened, error) {
+		opened, err := open(ctx, n, dir)
+		if db, ok := opened.DB.(*demodb.DB); ok {
+			opened.DB = &ailingDatabase{db, n.Config.DataDir}
+		}
+		return opened, err
+	}
+	return e
+}
 
 func (d *ailingDatabase) ailment() ailment {
 	text, _ := os.ReadFile(filepath.Join(d.dir, ailmentFile)) // usually there is none
@@ -101,7 +112,7 @@ func (d *ailingDatabase) Demote(ctx context.Context, to ha.Demotion) error {
 
 // ail makes the database of a node misbehave.
 func (j *injector) ail(ctx context.Context, s Step, id protocol.NodeID) error {
-	if j.postgres {
+	if j.engine.Server != "" {
 		return j.ailServer(ctx, s, id)
 	}
 	kinds := []ailment{isSlow, isFailing, isRecovering, isDeaf}
@@ -115,7 +126,7 @@ func (j *injector) ail(ctx context.Context, s Step, id protocol.NodeID) error {
 	return os.Remove(path)
 }
 
-// ailServer makes the PostgreSQL server of a node misbehave: it is killed, or it is stopped, or it
+// ailServer makes the SQL server of a node misbehave: it is killed, or it is stopped, or it
 // runs while its node is stopped.
 func (j *injector) ailServer(ctx context.Context, s Step, id protocol.NodeID) error {
 	defer j.disrupt(Ailing, id, protocol.NoNode)()

@@ -18,8 +18,8 @@ const (
 	// demoStepTimeout limits each step of the demo. A step takes about a second, and
 	// much longer on a busy machine.
 	demoStepTimeout = 30 * time.Second
-	// postgresStepTimeout is the same for PostgreSQL, whose data takes longer to create and copy.
-	postgresStepTimeout = 90 * time.Second
+	// serverStepTimeout is the same for an SQL server, whose data takes longer to create and copy.
+	serverStepTimeout = 90 * time.Second
 
 	// The number of acknowledged writes before the first fault, and between two faults.
 	// The demo counts writes and not seconds, so that it shows the same on any machine.
@@ -143,8 +143,8 @@ func (d *demo) run(ctx context.Context) (err error) {
 
 func (d *demo) steps(ctx context.Context) error {
 	timeout := demoStepTimeout
-	if d.cfg.Cluster.Postgres {
-		timeout = postgresStepTimeout
+	if d.cfg.Cluster.Engine.Server != "" {
+		timeout = serverStepTimeout
 	}
 	for _, step := range []func(context.Context) error{
 		d.startNodes, d.elect, d.write, d.killPrimary, d.rejoin, d.killReplica, d.handOver, d.prove,
@@ -166,8 +166,8 @@ func (d *demo) startNodes(context.Context) error {
 	n := len(d.cluster.Nodes())
 	d.Line("")
 	what := "real processes"
-	if d.cfg.Cluster.Postgres {
-		what = "nodes, each with a PostgreSQL server,"
+	if d.cfg.Cluster.Engine.Server != "" {
+		what = "nodes, each with its " + d.cfg.Cluster.Engine.Server + " server,"
 	}
 	d.Line("  %s  %s", d.Bold("aiondb-ha demo"),
 		d.Dim(fmt.Sprintf("%d %s on this machine: one becomes primary, %d follow it", n, what, n-1)))

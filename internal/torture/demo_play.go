@@ -96,7 +96,7 @@ func (d *demo) printSuggestions(ctx context.Context) {
 	table := term.NewTable()
 	database := [2]string{fmt.Sprintf("%s log tail -f %s", d.cfg.Program, d.cluster.Node(replica).WALDir()),
 		"the log of its database"}
-	if d.cfg.Cluster.Postgres {
+	if d.cfg.Cluster.Engine.Server != "" {
 		service, err := d.cluster.WriteService()
 		if err != nil {
 			return

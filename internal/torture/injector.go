@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -37,7 +38,7 @@ type injector struct {
 
 	settings map[protocol.NodeID][]string // of nodes whose settings differ, for their next start
 	binary   string                       // see Config
-	postgres bool
+	engine   engines.Engine
 
 	diskMachine int // whose disk can be filled
 
@@ -146,7 +147,7 @@ func (j *injector) pause(id protocol.NodeID) (resume func() error, err error) {
 		return nil, err
 	}
 	end := j.disrupt(Paused, id, protocol.NoNode)
-	if !j.postgres {
+	if j.engine.Server == "" {
 		return func() error { end(); return j.cluster.Resume(id) }, nil
 	}
 	resume = func() error {

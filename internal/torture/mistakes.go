@@ -114,7 +114,7 @@ func (j *injector) restartWith(ctx context.Context, id protocol.NodeID, settings
 // take the place of the first, whether that runs or not.
 func (j *injector) double(ctx context.Context, s Step, id protocol.NodeID) (err error) {
 	second, err := localcluster.New(localcluster.Config{
-		Nodes: 1, Binary: j.binary, Postgres: j.postgres,
+		Nodes: 1, Binary: j.binary, Engine: j.engine,
 		Host:   func(int) string { return j.sandbox.Host(j.machine(id)) },
 		Around: func(_ int, start func() error) error { return j.sandbox.Around(j.machine(id), start) },
 		NodeEnv: func(own localcluster.Node) []string {

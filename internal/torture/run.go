@@ -21,6 +21,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -31,10 +32,10 @@ const (
 	MinNodes = 3
 	// MaxNodes is the largest cluster that can be tortured.
 	MaxNodes = 7
-	// MaxDuration limits a run, because the demo's database is never compacted.
+	// MaxDuration limits a run, because the clients' record grows with it.
 	MaxDuration = 6 * time.Hour
 
-	// NodeCommand is the command of the program that runs a node with an AilingDatabase.
+	// NodeCommand is the command of the program that runs a node with Ailments.
 	NodeCommand = "torture-node"
 
 	// startTimeout limits the start of the cluster.
@@ -83,8 +84,8 @@ type Config struct {
 	Env []string
 	// Binary is the program to run; "" means this one.
 	Binary string
-	// Postgres makes PostgreSQL the database of all nodes.
-	Postgres bool
+	// Engine is the database of all nodes; the zero value means the demo's.
+	Engine engines.Engine
 	// Database is the program of the nodes if it is another one. It must serve /v1/data like the
 	// demo's database, at the address for replicas. FaultDatabase has no effect on it.
 	Database string
@@ -182,7 +183,7 @@ func Run(ctx context.Context, cfg Config) (Verdict, error) {
 		},
 	}
 	r.binary, r.diskMachine, r.voters = cfg.Binary, cfg.Nodes, []electorate{firstVoters(cfg.Nodes)}
-	r.postgres = cfg.Postgres
+	r.engine = cfg.Engine
 	err := errors.Join(r.run(ctx), box.Close())
 	if err != nil {
 		r.verdict.Reason = err.Error()
@@ -198,7 +199,7 @@ func (r *run) run(ctx context.Context) (err error) {
 	if r.dir, err = newRunDir(r.cfg.Keep); err != nil {
 		return err
 	}
-	if r.cfg.Postgres { // its servers never run as root, and must reach their directories
+	if r.engine.OtherUser { // its servers never run as root, and must reach their directories
 		if err := os.Chmod(r.dir.path, 0o711); err != nil { //nolint:gosec // others can enter it, not read it
 			return err
 		}
@@ -259,7 +260,7 @@ func (r *run) newScheduler() (*Scheduler, error) {
 		}
 		possible := map[need]bool{
 			needsNothing: true, needsNetwork: r.sandbox.CanCut(), needsNetem: r.sandbox.CanSlow(),
-			needsDisk: r.sandbox.CanFill() && !r.cfg.Postgres, // the disk is too small for its data
+			needsDisk: r.sandbox.CanFill() && !r.engine.Heavy, // the disk is too small for its data
 		}
 		switch {
 		case asked && possible[spec.needs]:
@@ -289,21 +290,18 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	defer cancel()
 	cfg := localcluster.Config{
 		Nodes: r.cfg.Nodes, Spares: spareMachines, Binary: r.cfg.Binary, Args: []string{NodeCommand},
-		Dir: filepath.Join(r.dir.path, "cluster"), Env: r.cfg.Env,
+		Dir: filepath.Join(r.dir.path, "cluster"), Env: r.cfg.Env, Engine: r.engine,
 		Host: r.sandbox.Host, Around: r.sandbox.Around,
 		NodeEnv: func(n localcluster.Node) []string { return r.settings[n.ID] },
 	}
 	if r.cfg.Database != "" {
 		cfg.Binary, cfg.Args, cfg.OwnPort = r.cfg.Database, []string{}, true
 	}
-	if r.cfg.Postgres {
-		cfg.Args, cfg.Postgres = nil, true
-	}
 	r.cluster, err = localcluster.New(cfg)
 	if err != nil {
 		return err
 	}
-	if !r.cfg.Postgres {
+	if !r.engine.Heavy {
 		if err := r.dir.mount(r.sandbox, r.cluster.Node(protocol.NodeID(r.diskMachine)).DataDir); err != nil {
 			return err
 		}

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/aiondb/aiondb-ha/internal/engines"
 )
 
 // The network is a bridge in the namespace of this process, and for each machine a
@@ -356,12 +358,12 @@ const (
 // copy, and on machines that do not allow namespaces. Run then omits some faults, and
 // reports that. So it does for PostgreSQL unless root runs it: a user becomes root in namespaces of
 // his own, and PostgreSQL never runs as root.
-func Isolate(signals <-chan os.Signal, postgres bool) (code int, killed string, done bool) {
+func Isolate(signals <-chan os.Signal, engine engines.Engine) (code int, killed string, done bool) {
 	if os.Getenv(isolatedEnv) != "" {
 		return 0, "", false
 	}
-	if postgres && os.Geteuid() != 0 {
-		_ = os.Setenv(isolatedEnv, "PostgreSQL needs a cluster that root starts for that")
+	if engine.OtherUser && os.Geteuid() != 0 {
+		_ = os.Setenv(isolatedEnv, engine.Server+" needs a cluster that root starts for that")
 		return 0, "", false
 	}
 	self, err := os.Executable()

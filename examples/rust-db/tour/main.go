@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/internal/torture"
 )
@@ -45,7 +46,7 @@ func main() {
 
 	signals := make(chan os.Signal, 1)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
-	if code, killed, done := torture.Isolate(signals, false); done { // so that it can cut the network
+	if code, killed, done := torture.Isolate(signals, engines.Demo); done { // so that it can cut the network
 		if killed != "" {
 			fmt.Fprintln(os.Stderr, "ended by a signal:", killed)
 		}

@@ -1,4 +1,4 @@
-package main
+package daemon
 
 import (
 	"bytes"
@@ -14,8 +14,8 @@ import (
 // see sd-daemon(3).
 type journal struct{ io.Writer }
 
-// logTo returns the journal if systemd has connected w to it, and otherwise w.
-func logTo(w io.Writer, getenv func(string) string) io.Writer {
+// LogTo returns the journal if systemd has connected w to it, and otherwise w.
+func LogTo(w io.Writer, getenv func(string) string) io.Writer {
 	f, ok := w.(*os.File)
 	if !ok {
 		return w

@@ -1,0 +1,177 @@
+// Package daemon runs a node with its database and its API as the main job of a process: for the command
+// serve, and inside a server that links the C library.
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/internal/term"
+)
+
+const (
+	// exitEnv, set to 1, makes serve end at the end of its standard input, so that no
+	// node survives a parent that dies.
+	exitEnv = "AIONDB_HA_EXIT_WITH_STDIN"
+
+	// closeTimeout limits a clean exit, including the handover to another node.
+	closeTimeout = 10 * time.Second
+	// drainTimeout limits the requests that are still running at the end.
+	drainTimeout = time.Second
+)
+
+// Process is the process that runs a node.
+type Process struct {
+	Stdin          io.Reader
+	Stdout, Stderr io.Writer
+	Environ        []string
+	Version        string
+	// Adapt may change the engine that the settings name. It may be nil.
+	Adapt func(engines.Engine) engines.Engine
+}
+
+// getenv returns a variable of the process. Of two entries for one name, the later one counts.
+func (p Process) getenv(name string) string {
+	for _, entry := range slices.Backward(p.Environ) {
+		if value, ok := strings.CutPrefix(entry, name+"="); ok {
+			return value
+		}
+	}
+	return ""
+}
+
+// server is a node with its database and its API. Fields are nil until open has set them.
+type server struct {
+	process  Process
+	settings settings.Settings
+	log      hclog.Logger
+	api      net.Listener
+	prepared *ha.Prepared // until node takes it over
+	engine   engines.Engine
+	data     engines.Opened // without a database on a witness
+	node     *ha.Node
+	http     *http.Server
+	failed   chan error // gets the error if the API fails
+	told     func()     // returns when the role command has heard of the end of the node
+}
+
+// Serve runs a node until the context ends.
+func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings.Flags) error {
+	boundGarbage()
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	color := hclog.ColorOff
+	if term.For(p.Stderr, p.getenv).On() {
+		color = hclog.ForceColor
+	}
+	srv := &server{settings: s, process: p, failed: make(chan error, 1), log: hclog.New(&hclog.LoggerOptions{
+		Name: "aiondb-ha", Level: s.LogLevel, Output: LogTo(p.Stderr, p.getenv), Color: color, JSONFormat: s.LogJSON,
+		TimeFormat: "2006-01-02T15:04:05.000Z07:00",
+	})}
+	if err := metrics.CollectLibraries(); err != nil {
+		return err
+	}
+	for _, w := range s.Warnings {
+		srv.log.Warn(w)
+	}
+	if err := srv.open(ctx); err != nil {
+		return errors.Join(err, srv.abandon())
+	}
+	srv.told = roleCommand(s.RoleCommand).follow(srv.node, srv.log)
+	srv.serveHTTP()
+	if p.getenv(exitEnv) == "1" {
+		go func() {
+			_, _ = io.Copy(io.Discard, p.Stdin)
+			stop()
+		}()
+	}
+	reload := make(chan os.Signal, 1)
+	signal.Notify(reload, syscall.SIGHUP)
+	defer signal.Stop(reload)
+	fmt.Fprintf(p.Stdout, "node %s ready: ha %s, api %s://%s, data %s, state %s\n",
+		srv.node.ID(), s.Node.BindAddr, srv.scheme(), srv.api.Addr(), srv.data.Addr, s.Node.StateDir())
+
+	fixed := settings.Fixed(flags, p.Environ)
+	supervisor := newSupervisor(p.getenv, srv.log)
+	supervisor.say("READY=1")
+	supervisor.watch(ctx, func() { srv.node.Status() })
+	var failure error
+	for running := true; running; {
+		select {
+		case <-reload:
+			srv.reload(flags, p.Environ, fixed)
+		case <-ctx.Done():
+			running = false
+		case failure = <-srv.failed:
+			running = false
+		}
+	}
+	supervisor.say("STOPPING=1")
+	stop()
+	closed := make(chan error, 1)
+	go func() { closed <- srv.close() }()
+	limit := time.NewTimer(closeTimeout)
+	defer limit.Stop()
+	select {
+	case err := <-closed:
+		return errors.Join(failure, err)
+	case <-limit.C:
+		return errors.Join(failure, fmt.Errorf("the node did not close within %s", closeTimeout))
+	}
+}
+
+// reload uses what has changed in the config file and in files with secrets. fixed has the settings
+// of the start that cannot change.
+func (s *server) reload(flags *settings.Flags, environ []string, fixed map[string]string) {
+	next, err := settings.Load(flags, environ)
+	if err != nil {
+		s.log.Error("the settings have errors, so the old ones stay in use", "error", err)
+		return
+	}
+	s.log.SetLevel(next.LogLevel)
+	if s.node.ReloadCredentials() == nil { // it logs errors itself
+		s.log.Info("reloaded secrets, certificates, API tokens and the log level")
+	}
+	changed := settings.Fixed(flags, environ)
+	var names []string
+	for _, o := range settings.Options() {
+		if changed[o.Env()] != fixed[o.Env()] {
+			names = append(names, o.Env())
+		}
+	}
+	if len(names) > 0 {
+		s.log.Warn("restart the node to use the new values of these settings", "settings", strings.Join(names, ", "))
+	}
+}
+
+// close hands over to another node, then closes everything, the database last.
+func (s *server) close() error {
+	s.log.Info("closing the node")
+	errs := []error{s.node.Close()} // ends the event streams too
+	s.told()
+	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
+	defer cancel()
+	if s.http.Shutdown(ctx) != nil {
+		errs = append(errs, s.http.Close())
+	}
+	if s.data.DB != nil {
+		errs = append(errs, s.data.DB.Close())
+	}
+	return errors.Join(errs...)
+}

@@ -1,0 +1,59 @@
+package engines
+
+import (
+	"context"
+
+	"github.com/aiondb/aiondb-ha/internal/clock"
+	"github.com/aiondb/aiondb-ha/internal/demodb"
+	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/jsonlstore"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Demo is the small key-value store inside the node.
+var Demo = Engine{
+	Name: settings.EngineDemo, Dir: "wal",
+	Installed: func() error { return nil }, Open: openDemo, End: demoEnd,
+}
+
+func openDemo(ctx context.Context, n Node, dir string) (_ Opened, err error) {
+	port, err := Listen(ctx, "data", "data-addr", n.Settings.DataAddr)
+	if err != nil {
+		return Opened{}, err
+	}
+	defer func() {
+		if err != nil {
+			port.Close()
+		}
+	}()
+	n.Config.DatabaseAddr = n.Settings.Advertise(port.Addr())
+	prepared, err := n.Prepare(ctx, n.Config)
+	if err != nil {
+		return Opened{}, err
+	}
+	streams, err := prepared.DataListener(port)
+	if err != nil {
+		return Opened{}, err
+	}
+	db, err := demodb.Open(demodb.Config{
+		Dir:      dir,
+		NodeID:   n.Config.NodeID,
+		Listener: streams,
+		Dial:     prepared.DialData,
+		Logger:   n.Config.Logger.Named("wal"),
+		Clock:    clock.Boot,
+	})
+	if err != nil {
+		return Opened{}, err
+	}
+	return Opened{DB: db, Addr: port.Addr().String(), Handler: db.Handler()}, nil
+}
+
+func demoEnd(_ context.Context, dir string) (protocol.Position, error) {
+	stats, err := jsonlstore.Stat(dir)
+	end := protocol.Position{LSN: protocol.LSN(stats.Last)}
+	if n := len(stats.Terms); n > 0 {
+		end.Timeline = protocol.Epoch(stats.Terms[n-1].Term)
+	}
+	return end, err
+}

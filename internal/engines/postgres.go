@@ -1,0 +1,112 @@
+package engines
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/postgres"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Postgres is a PostgreSQL server beside the node.
+var Postgres = Engine{
+	Name: settings.EnginePostgres, Dir: "postgres",
+	Server: "PostgreSQL", PIDFile: "data/postmaster.pid", OtherUser: true, Heavy: true,
+	Installed: func() error { _, err := postgres.FindBin(); return err }, Open: openPostgres, End: postgres.End,
+}
+
+// openPostgres opens the PostgreSQL server of a node.
+func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
+	cfg := n.Config
+	addr, err := net.ResolveTCPAddr("tcp", n.Settings.DataAddr)
+	if err != nil {
+		return Opened{}, listenError("data", "data-addr", n.Settings.DataAddr, err)
+	}
+	cfg.DatabaseAddr = n.Settings.Advertise(addr)
+	dir, err = filepath.Abs(dir)
+	if err != nil {
+		return Opened{}, err
+	}
+	const enter = 0o711 // the user that runs PostgreSQL must be able to enter this directory
+	if err := os.MkdirAll(filepath.Dir(dir), enter); err != nil {
+		return Opened{}, err
+	}
+	var nodes []protocol.NodeID
+	for i := range cfg.Nodes {
+		nodes = append(nodes, protocol.NodeID(i+1))
+	}
+	if n.Settings.PGBin == "" {
+		if n.Settings.PGBin, err = postgres.FindBin(); err != nil {
+			return Opened{}, err
+		}
+	}
+	guard, err := postgres.FindGuard(n.Settings.PGBin)
+	if err != nil {
+		return Opened{}, err
+	}
+	if guard != "" && cfg.LeaseFile == "" {
+		if cfg.LeaseFile, err = leaseFile(filepath.Dir(dir), cfg.NodeID); err != nil {
+			return Opened{}, err
+		}
+	}
+	password := credentials.DerivePassword(cfg.Secret.Bytes())
+	prepared, err := n.Prepare(ctx, cfg)
+	if err != nil {
+		return Opened{}, err
+	}
+	servers, err := prepared.DataListener(nil)
+	if err != nil {
+		return Opened{}, err
+	}
+	db, err := postgres.Open(ctx, postgres.Config{
+		NodeID:   cfg.NodeID,
+		Dir:      dir,
+		Bin:      n.Settings.PGBin,
+		Addr:     addr.String(),
+		User:     n.Settings.PGUser,
+		Adopt:    n.Settings.PGAdopt,
+		Password: password,
+		Quorum:   protocol.NewWriteQuorum(nodes, nil),
+		Listener: servers,
+		DialNode: prepared.DialNode,
+		Guard:    guard, LeaseFile: cfg.LeaseFile,
+		Logger: cfg.Logger.Named("postgres"),
+	})
+	if errors.Is(err, postgres.ErrAddress) {
+		return Opened{}, listenError("data", "data-addr", addr.String(), err)
+	}
+	if err != nil {
+		return Opened{}, err
+	}
+	return Opened{DB: db, Addr: addr.String()}, nil
+}
+
+// leaseFile returns where a node with this data directory writes its lease: in memory, because a
+// disk that hangs must not keep it from closing the lease.
+func leaseFile(dataDir string, id protocol.NodeID) (string, error) {
+	dir, _, _ := strings.Cut(os.Getenv("RUNTIME_DIRECTORY"), ":") // the first one that systemd made for this service
+	if dir == "" {
+		parent := os.Getenv("XDG_RUNTIME_DIR") // of a user who is not root
+		if os.Geteuid() == 0 {
+			parent = "/run"
+		}
+		if parent == "" {
+			return "", errors.New("aiondb_guard needs the lease of this node: set --lease-file to a file in memory")
+		}
+		dir = filepath.Join(parent, "aiondb-ha")
+	}
+	const enter = 0o711 // the user that runs PostgreSQL must be able to enter this directory
+	if err := os.MkdirAll(dir, enter); err != nil {
+		return "", fmt.Errorf("create a directory for the lease file, or set --lease-file: %w", err)
+	}
+	sum := sha256.Sum256([]byte(dataDir))
+	return filepath.Join(dir, fmt.Sprintf("lease-%s-%x", id, sum[:8])), nil
+}
