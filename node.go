@@ -251,6 +251,7 @@ type Node struct {
 	gossip    *gossip.Gossip
 	files     *statedir.Files
 	describer Describer              // nil if the database is none
+	reporter  ConditionReporter      // nil if the database is none
 	warning   atomic.Pointer[string] // see SetWarning
 
 	addresses *addressBook
@@ -303,6 +304,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		addresses: p.nodes,
 	}
 	n.describer, _ = db.(Describer)
+	n.reporter, _ = db.(ConditionReporter)
 	n.life, n.end = context.WithCancel(context.Background())
 	log := n.config.Logger
 	var err error
@@ -316,6 +318,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		APIAddr:      n.config.APIAddr,
 		Version:      n.config.Version,
 		Heartbeat:    func() protocol.Heartbeat { return n.core.Driver.Heartbeat() },
+		Report:       func() []byte { return encodeCondition(n.condition()) },
 		Evidence:     n.observe,
 		Logger:       log.Named("gossip"),
 	})

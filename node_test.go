@@ -32,6 +32,7 @@ type modelDatabase struct {
 	floor    protocol.Epoch
 	primary  protocol.Epoch // epoch of its promotion; 0: a replica
 	follows  Demotion
+	reports  Condition
 	writing  time.Time // start of the failure; zero: none
 }
 

@@ -66,6 +66,7 @@ func (n *Node) Status() Status {
 		CoolDownUntil: driver.CoolDownUntil,
 		Blocked:       driver.Blocked,
 		UptimeMS:      time.Since(n.started).Milliseconds(),
+		Condition:     n.condition(),
 		Credentials:   n.credentials.Status(),
 	}
 	if n.describer != nil {
@@ -149,6 +150,8 @@ func restartRisk(s Status, nodes []NodeInfo, lost []protocol.NodeID) (risk strin
 			return fmt.Sprintf("node %s does not answer", n.NodeID), protocol.NoNode
 		case slices.Contains(lost, n.NodeID):
 			return lostDirectory(n.NodeID), protocol.NoNode
+		case n.Condition != nil && !n.Condition.Serving:
+			return databaseFault(n.NodeID, n.Condition), protocol.NoNode
 		case n.Lag != nil && *n.Lag > maxRestartLag:
 			return fmt.Sprintf("node %s is %d LSNs behind the primary", n.NodeID, *n.Lag), protocol.NoNode
 		case n.NodeID == s.Primary || n.Witness:
@@ -217,14 +220,14 @@ func (n *Node) Nodes() []NodeInfo {
 		i := info(m.NodeID)
 		i.Address, i.APIAddress, i.Version, i.Alive = m.Addr, m.APIAddr, m.Version, m.Alive
 		i.Role, i.Epoch, i.LSN = m.Heartbeat.Role, m.Heartbeat.Epoch, m.Heartbeat.WALLSN
-		i.RTTUS = m.RTT.Microseconds()
+		i.RTTUS, i.Condition = m.RTT.Microseconds(), reportedCondition(m, time.Now())
 		if !m.Seen.IsZero() {
 			i.LastSeenMS = time.Since(m.Seen).Milliseconds()
 		}
 	}
 	self, h := info(n.config.NodeID), n.core.Driver.Heartbeat()
 	self.Alive, self.LastSeenMS, self.Version, self.APIAddress = true, 0, n.config.Version, n.config.APIAddr
-	self.Role, self.Epoch, self.LSN = h.Role, h.Epoch, h.WALLSN
+	self.Role, self.Epoch, self.LSN, self.Condition = h.Role, h.Epoch, h.WALLSN, n.condition()
 
 	all := make([]NodeInfo, 0, len(infos))
 	for id, i := range infos {
@@ -259,6 +262,9 @@ func setLags(nodes []NodeInfo) {
 		var lag uint64
 		if nodes[i].LSN < end {
 			lag = uint64(end - nodes[i].LSN)
+		}
+		if c := nodes[i].Condition; c != nil && !nodes[i].Primary {
+			lag += c.ReplayLag
 		}
 		nodes[i].Lag = &lag
 	}
@@ -324,42 +330,6 @@ func (b backend) Failovers(ctx context.Context) ([]failover.Failover, map[protoc
 // RemoveMember implements httpapi.Backend.
 func (b backend) RemoveMember(ctx context.Context, m api.RemoveMember) error {
 	return b.Node.RemoveMember(ctx, m.Node, MemberOptions{AcceptRisk: m.AcceptRisk, Reason: m.Reason})
-}
-
-// Probe implements httpapi.Backend.
-func (b backend) Probe(name string) api.Probe {
-	s := b.Status()
-	primary := nodeOrNone("the primary is", s.Primary)
-	switch name {
-	case api.ProbePrimary:
-		if epoch, open := b.Guard().Epoch(); open && b.Guard().Check(epoch) == nil {
-			return api.Probe{OK: true, Reason: fmt.Sprintf("primary of epoch %d", epoch)}
-		}
-		return api.Probe{Reason: primary}
-	case api.ProbeReplica:
-		follows := s.Role == protocol.RoleReplica && s.Primary != protocol.NoNode && s.Primary != s.NodeID
-		return api.Probe{OK: follows, Reason: primary}
-	case api.ProbeLeader:
-		return api.Probe{OK: s.Leader == s.NodeID, Reason: nodeOrNone("the Raft leader is", s.Leader)}
-	case api.ProbeReady:
-		if s.Halted != "" {
-			return api.Probe{Reason: s.Halted}
-		}
-		if full := b.core.DiskFull(); full != "" {
-			return api.Probe{Reason: full}
-		}
-		return api.Probe{OK: s.Leader != protocol.NoNode && s.Primary != protocol.NoNode, Reason: primary}
-	case api.ProbeHealth:
-		return api.Probe{OK: s.Halted == "", Reason: s.Halted}
-	}
-	return api.Probe{Reason: "unknown probe"}
-}
-
-func nodeOrNone(what string, id protocol.NodeID) string {
-	if id == protocol.NoNode {
-		return what + " unknown"
-	}
-	return fmt.Sprintf("%s node %s", what, id)
 }
 
 // Metrics implements httpapi.Backend.
@@ -434,7 +404,7 @@ func (b backend) Metrics() []metrics.Sample {
 			float64(cert.ExpiresS))
 		flag("api_certificate_fault", "A newer certificate of the API cannot be used", cert.Fault != "")
 	}
-	return append(append(samples, b.failoverMetrics()...), metrics.Libraries()...)
+	return slices.Concat(samples, conditionMetrics(s.Condition), b.failoverMetrics(), metrics.Libraries())
 }
 
 // failoverMetrics returns the metrics with labels: those by node, by cause and by step.

@@ -15,6 +15,8 @@ var warnings = []struct {
 	rows  []string // how the texts begin; … stands for what varies
 	texts func(n *Node, s Status) []string
 }{
+	{[]string{"the database of node … does not serve", "the database of node … warns"},
+		func(n *Node, _ Status) []string { return conditionWarnings(n.Nodes()) }},
 	{[]string{"the disk takes up to …"}, func(n *Node, _ Status) []string { return some(n.core.DiskWarning()) }},
 	{[]string{"the leader was silent for …"}, func(n *Node, _ Status) []string { return some(n.core.SilenceWarning()) }},
 	{[]string{"the disk of the state directory takes no more data"},

@@ -35,6 +35,7 @@
 //	GET    /v1/failovers                    Failovers, from the journals of all nodes
 //	GET    /v1/session                      Session; POST a Login to log in, DELETE to log out
 //	GET    /primary /replica /leader /health /ready      Probe, with status 200 or 503
+//	GET    /read-write /master /read-only                the same; /replica and /read-only take ?lag=
 //	GET    /metrics                         text for Prometheus
 //	GET    /                                the dashboard
 //

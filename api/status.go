@@ -28,6 +28,8 @@ type Status struct {
 	AppliedIndex  uint64            `json:"applied_index"`
 	LastContactMS int64             `json:"last_contact_ms"` // since it heard the leader, or led a quorum; -1: never
 
+	Condition *Condition `json:"condition,omitempty"` // of this node's database; absent on a witness
+
 	Quorum Quorum `json:"quorum"`
 
 	Timing   ClusterTiming `json:"timing"`   // timeouts of the cluster
@@ -128,7 +130,7 @@ type NodeInfo struct {
 	Role            protocol.NodeRole `json:"role"`
 	Epoch           protocol.Epoch    `json:"epoch"` // highest epoch that the node has promised to respect
 	LSN             protocol.LSN      `json:"lsn"`
-	Lag             *uint64           `json:"lag"`          // LSNs behind the primary; null if unknown
+	Lag             *uint64           `json:"lag"`          // LSNs behind the primary, replay included; null if unknown
 	RTTUS           int64             `json:"rtt_us"`       // round trip, µs; 0 if not measured
 	LastSeenMS      int64             `json:"last_seen_ms"` // -1: never
 	Version         string            `json:"version"`
@@ -138,6 +140,8 @@ type NodeInfo struct {
 	Witness         bool              `json:"witness"`     // a voter without data
 	Maintenance     bool              `json:"maintenance"` // an operator keeps the node from becoming primary
 	Priority        int               `json:"priority"`    // the primary hands over to a node with a higher one
+
+	Condition *Condition `json:"condition,omitempty"` // of its database; absent on a witness, or if unknown
 }
 
 // Switchover asks for another primary.
@@ -147,11 +151,15 @@ type Switchover struct {
 
 // The probes, for load balancers: GET /NAME answers with status 200 or 503.
 const (
-	ProbePrimary = "primary" // the node is primary and may acknowledge writes
-	ProbeReplica = "replica" // the node follows a primary
+	ProbePrimary = "primary" // the node is primary, may acknowledge writes, and its database serves
+	ProbeReplica = "replica" // the node follows a primary, and its database serves
 	ProbeLeader  = "leader"  // the node is the Raft leader
 	ProbeHealth  = "health"  // the node applies commands
-	ProbeReady   = "ready"   // the node also knows a leader and a primary
+	ProbeReady   = "ready"   // the node also knows a leader and a primary, and its database serves
+
+	ProbeReadWrite = "read-write" // the same as ProbePrimary
+	ProbeMaster    = "master"     // the same as ProbePrimary
+	ProbeReadOnly  = "read-only"  // ProbePrimary or ProbeReplica succeeds
 )
 
 // Probe is the answer to a probe.

@@ -31,9 +31,6 @@ func (d *delegate) NodeMeta(limit int) []byte {
 	return m
 }
 
-// NotifyMsg does nothing: we send no messages of our own.
-func (d *delegate) NotifyMsg([]byte) {}
-
 // GetBroadcasts returns nothing: we have no broadcasts of our own.
 func (d *delegate) GetBroadcasts(int, int) [][]byte { return nil }
 

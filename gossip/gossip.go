@@ -59,6 +59,10 @@ type Config struct {
 	// must not block. It is not called after Close has returned.
 	Heartbeat func() protocol.Heartbeat
 
+	// Report returns what other nodes get as Member.Report, at most MaxReportLen bytes. It is
+	// called like Heartbeat. May be nil.
+	Report func() []byte
+
 	// Evidence receives all evidence about other nodes, in order for each node.
 	// memberlist holds locks during the call, so it must not block and must not
 	// call Announce or Close; it may call Members and Lookup. It is not called
@@ -230,6 +234,9 @@ func (g *Gossip) Start() error {
 	}
 	g.wg.Go(g.keep)
 	g.wg.Go(g.judge)
+	if g.config.Report != nil {
+		g.wg.Go(g.spreadReports)
+	}
 	return nil
 }
 

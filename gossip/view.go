@@ -24,6 +24,8 @@ type Member struct {
 	Heartbeat    protocol.Heartbeat // the last one; zero if there was none
 	RTT          time.Duration      // of the last answered probe; 0 if there was none
 	Seen         time.Time          // local time of its last sign of life; zero if there was none
+	Report       string             // the last result of its Config.Report that has arrived
+	Reported     time.Time          // local time of that arrival; zero if there was none
 }
 
 // view is the last known state of every node. It is kept in addition to memberlist's own

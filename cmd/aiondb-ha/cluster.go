@@ -238,6 +238,8 @@ func runNodes(a *app, in *input) error {
 		switch {
 		case !n.Alive:
 			role = style.Red("down")
+		case n.Condition != nil && !n.Condition.Serving:
+			role, notes = style.Red(role), append(notes, "does not serve: "+term.Safe(n.Condition.Fault))
 		case n.Primary:
 			role = style.Green(role)
 		case n.Witness:

@@ -43,21 +43,6 @@ func (s *service) switchover(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, http.StatusOK, s.backend.Status())
 }
 
-// probe answers with status 200 or 503. Only callers with ScopeRead get the reason.
-func (s *service) probe(name string) answerer {
-	return func(w http.ResponseWriter, r *http.Request) error {
-		answer := s.backend.Probe(name)
-		if !caller(r).allows(ScopeRead) {
-			answer.Reason = ""
-		}
-		status := http.StatusOK
-		if !answer.OK {
-			status = http.StatusServiceUnavailable
-		}
-		return writeJSON(w, status, answer)
-	}
-}
-
 // metrics answers with the metrics for Prometheus.
 func (s *service) metrics(w http.ResponseWriter, _ *http.Request) error {
 	text, err := metrics.Text(s.backend.Metrics())

@@ -205,7 +205,7 @@ func newService(b Backend, auth *Auth, logger hclog.Logger) *service {
 		"POST /v1/session":         {ScopePublic, s.sessionBegin},
 		"DELETE /v1/session":       {ScopePublic, s.sessionEnd},
 	}
-	for _, probe := range []string{api.ProbePrimary, api.ProbeReplica, api.ProbeLeader, api.ProbeHealth, api.ProbeReady} {
+	for _, probe := range probes {
 		s.routes["GET /"+probe] = route{ScopePublic, s.probe(probe)}
 		s.routes["OPTIONS /"+probe] = route{ScopePublic, s.probe(probe)} // some load balancers use it
 	}

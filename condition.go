@@ -1,0 +1,137 @@
+package ha
+
+import (
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/gossip"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// The types by which a Database reports whether it works for its clients.
+type (
+	// ConditionReporter is implemented by a Database whose condition counts in probes, status and metrics.
+	ConditionReporter = failover.ConditionReporter
+	// Condition describes how well a database works.
+	Condition = failover.Condition
+	// CopyProgress is how far the copy of a database has got.
+	CopyProgress = failover.CopyProgress
+)
+
+// maxReportAge is how long the condition that another node has reported counts.
+const maxReportAge = 5 * time.Second
+
+// condition returns the condition of this node's database, nil on a witness.
+func (n *Node) condition() *api.Condition {
+	if n.config.Witness {
+		return nil
+	}
+	var c Condition
+	if n.reporter != nil {
+		c = n.reporter.Condition()
+	}
+	fault := c.Fault
+	if c.Copy != nil {
+		fault = strings.Join(append(some(fault), describeCopy(*c.Copy)), "; ")
+	}
+	return &api.Condition{Serving: fault == "", Fault: fault, ReplayLag: c.ReplayLag,
+		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy)}
+}
+
+func describeCopy(p CopyProgress) string {
+	if p.TotalBytes <= 0 {
+		return fmt.Sprintf("it is being copied, %d MB so far", p.DoneBytes/1e6)
+	}
+	return fmt.Sprintf("it is being copied, %d of %d MB", p.DoneBytes/1e6, max(p.DoneBytes, p.TotalBytes)/1e6)
+}
+
+// encodeCondition returns c as a report for gossip. What does not fit is left out: the last warnings
+// first, then the end of the fault.
+func encodeCondition(c *api.Condition) []byte {
+	if c == nil {
+		return nil
+	}
+	short := *c
+	for kept := len(c.Warnings); ; {
+		report, _ := json.Marshal(short) // strings and integers cannot fail
+		switch {
+		case len(report) <= gossip.MaxReportLen:
+			return report
+		case kept > 0:
+			kept--
+			short.Warnings = append(c.Warnings[:kept:kept],
+				fmt.Sprintf("see the status of that node for %d more", len(c.Warnings)-kept))
+		default:
+			short.Fault = strings.ToValidUTF8(short.Fault[:len(short.Fault)*3/4], "") + "…"
+		}
+	}
+}
+
+// reportedCondition returns the condition that a member has reported lately, or nil.
+func reportedCondition(m gossip.Member, now time.Time) *api.Condition {
+	var c api.Condition
+	if !m.Alive || now.Sub(m.Reported) > maxReportAge || json.Unmarshal([]byte(m.Report), &c) != nil {
+		return nil
+	}
+	return &c
+}
+
+// databaseFault returns why the database of a node does not serve, "" if it does or nothing is known.
+func databaseFault(id protocol.NodeID, c *api.Condition) string {
+	if c == nil || c.Serving {
+		return ""
+	}
+	return fmt.Sprintf("the database of node %s does not serve: %s", id, c.Fault)
+}
+
+// conditionWarnings returns the faults of all databases, then their warnings. A warning that several
+// nodes have appears once.
+func conditionWarnings(nodes []NodeInfo) (warnings []string) {
+	var texts []string
+	of := map[string][]string{}
+	for _, n := range nodes {
+		if n.Condition == nil {
+			continue
+		}
+		warnings = append(warnings, some(databaseFault(n.NodeID, n.Condition))...)
+		for _, text := range n.Condition.Warnings {
+			if of[text] == nil {
+				texts = append(texts, text)
+			}
+			of[text] = append(of[text], n.NodeID.String())
+		}
+	}
+	for _, text := range texts {
+		warnings = append(warnings, fmt.Sprintf("the database of node %s warns: %s", strings.Join(of[text], ", "), text))
+	}
+	return warnings
+}
+
+// conditionMetrics returns the metrics of this node's database. A witness has none.
+func conditionMetrics(c *api.Condition) []metrics.Sample {
+	if c == nil {
+		return nil
+	}
+	gauge := func(name, help string, value float64) metrics.Sample {
+		return metrics.Sample{Name: "aiondb_ha_database_" + name, Type: "gauge", Help: help, Value: value}
+	}
+	serving, progress := 0.0, api.CopyProgress{}
+	if c.Serving {
+		serving = 1
+	}
+	if c.Copy != nil {
+		progress = *c.Copy
+	}
+	return []metrics.Sample{
+		gauge("serving", "Clients can use this node's database in its role (1 or 0).", serving),
+		gauge("replay_lag_lsns", "LSNs that the database has stored and queries cannot see yet.", float64(c.ReplayLag)),
+		gauge("copy_done_bytes", "Bytes that the running copy of the database has received.", float64(progress.DoneBytes)),
+		gauge("copy_total_bytes", "Estimated size of the running copy, 0 without one.", float64(progress.TotalBytes)),
+	}
+}

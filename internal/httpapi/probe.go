@@ -1,0 +1,85 @@
+package httpapi
+
+import (
+	"fmt"
+	"math"
+	"net/http"
+	"regexp"
+	"strconv"
+
+	"github.com/aiondb/aiondb-ha/api"
+)
+
+// probes lists the paths for load balancers.
+var probes = []string{api.ProbePrimary, api.ProbeReplica, api.ProbeLeader, api.ProbeHealth, api.ProbeReady,
+	api.ProbeReadWrite, api.ProbeReadOnly, api.ProbeMaster}
+
+// probe answers with status 200 or 503. Only callers with ScopeRead get the reason. Unknown parameters are
+// ignored, because balancers add their own.
+func (s *service) probe(name string) answerer {
+	return func(w http.ResponseWriter, r *http.Request) error {
+		maxLag := uint64(anyLag)
+		if query := r.URL.Query(); query.Has("lag") && (name == api.ProbeReplica || name == api.ProbeReadOnly) {
+			var err error
+			if maxLag, err = parseLag(query.Get("lag")); err != nil {
+				return err
+			}
+		}
+		answer := s.answerProbe(name, maxLag)
+		if !caller(r).allows(ScopeRead) {
+			answer.Reason = ""
+		}
+		status := http.StatusOK
+		if !answer.OK {
+			status = http.StatusServiceUnavailable
+		}
+		return writeJSON(w, status, answer)
+	}
+}
+
+func (s *service) answerProbe(name string, maxLag uint64) api.Probe {
+	switch name {
+	case api.ProbeReadWrite, api.ProbeMaster:
+		return s.backend.Probe(api.ProbePrimary)
+	case api.ProbeReadOnly:
+		if answer := s.backend.Probe(api.ProbePrimary); answer.OK {
+			return answer
+		}
+		return s.probeReplica(maxLag)
+	case api.ProbeReplica:
+		return s.probeReplica(maxLag)
+	}
+	return s.backend.Probe(name)
+}
+
+func (s *service) probeReplica(maxLag uint64) api.Probe {
+	answer := s.backend.Probe(api.ProbeReplica)
+	if !answer.OK || maxLag == anyLag {
+		return answer
+	}
+	self := s.backend.Status().NodeID
+	for _, n := range s.backend.Nodes() {
+		if n.NodeID == self && n.Lag != nil {
+			return api.Probe{OK: *n.Lag <= maxLag, Reason: fmt.Sprintf("%d LSNs behind the primary", *n.Lag)}
+		}
+	}
+	return api.Probe{Reason: "the position of the primary is unknown"}
+}
+
+// anyLag is the limit of a probe without ?lag=.
+const anyLag = math.MaxUint64
+
+var (
+	lagPattern = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?([kMGT]?B)?$`)
+	lagUnits   = map[string]float64{"": 1, "B": 1, "kB": 1 << 10, "MB": 1 << 20, "GB": 1 << 30, "TB": 1 << 40}
+)
+
+// parseLag reads a number of LSNs, with the units of PostgreSQL, where an LSN is a byte.
+func parseLag(text string) (uint64, error) {
+	if parts := lagPattern.FindStringSubmatch(text); parts != nil {
+		if number, err := strconv.ParseFloat(parts[1], 64); err == nil {
+			return uint64(min(number*lagUnits[parts[2]], 1<<63)), nil
+		}
+	}
+	return 0, badRequest("parameter lag=%.40q: want a number such as 1048576, or one with the unit kB, MB, GB or TB", text)
+}
