@@ -1,64 +1,19 @@
-//! Runs the loop of AionDB's HA runtime against this crate: it ticks, and flips its role when an event says so.
+//! Runs mocks of AionDB's server against this crate.
 
-use std::net::{TcpListener, UdpSocket};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::Arc;
-use std::thread::JoinHandle;
+#![deny(deprecated)] // as in a server that is built with -Dwarnings
+
+mod mock;
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream, UdpSocket};
+use std::path::Path;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use aiondb_ha_embed::{
-    FailoverEvent, FailoverOrchestrator, FencingGuard, HealthMonitor, LeaderElection, NodeId, NodeRole,
-};
-
-const TICK: Duration = Duration::from_millis(20);
-
-/// What a server knows of itself.
-#[derive(Default)]
-struct State {
-    lsn: AtomicU64,
-    primary: AtomicBool,
-    follows: AtomicU64,
-    stop: AtomicBool,
-}
-
-struct Server {
-    state: Arc<State>,
-    runtime: Option<JoinHandle<()>>,
-}
-
-impl Server {
-    fn start(id: u64, lsn: u64) -> Server {
-        let state = Arc::new(State { lsn: lsn.into(), ..State::default() });
-        let own = state.clone();
-        let runtime = std::thread::spawn(move || {
-            let id = NodeId::new(id);
-            let (health, election) = (HealthMonitor::new(id, TICK), LeaderElection::new(id, 3));
-            let guard = FencingGuard::new(id, None);
-            let ha = FailoverOrchestrator::new(id, health.into(), election.into(), guard.into(), TICK);
-            while !own.stop.load(SeqCst) {
-                let role = if own.primary.load(SeqCst) { NodeRole::Primary } else { NodeRole::Replica };
-                for event in ha.tick(own.lsn.load(SeqCst), role).unwrap().1 {
-                    match event {
-                        FailoverEvent::ElectionWon { epoch } => {
-                            own.primary.store(true, SeqCst);
-                            ha.confirm_promotion(epoch).unwrap();
-                        }
-                        FailoverEvent::StaleEpochDetected { .. } => own.primary.store(false, SeqCst),
-                        FailoverEvent::NewPrimaryDetected { node_id, .. } => own.follows.store(node_id.get(), SeqCst),
-                        _ => {}
-                    }
-                }
-                std::thread::sleep(TICK);
-            }
-        });
-        Server { state, runtime: Some(runtime) }
-    }
-
-    fn stop(&mut self) {
-        self.state.stop.store(true, SeqCst);
-        self.runtime.take().unwrap().join().unwrap();
-    }
-}
+use aiondb_ha_embed::NodeRole::{self, Primary, Replica};
+use aiondb_ha_embed::{Epoch, HaMessage, NodeId};
+use mock::{Network, Server};
 
 fn await_that(what: &str, condition: impl Fn() -> bool) {
     let end = Instant::now() + Duration::from_secs(60);
@@ -78,28 +33,111 @@ fn address(n: u16) -> String {
     format!("127.0.0.1:{}", (first + n * 100..).find(free).unwrap())
 }
 
+/// Runs a test in a process and a working directory of its own, because the environment and the library belong to
+/// a process. Its standard error must have the given text.
+fn isolated(name: &str, says: &str, test: impl FnOnce()) {
+    if std::env::var_os("EMBED_TEST_CHILD").is_some() {
+        return test();
+    }
+    static PORTS: Mutex<()> = Mutex::new(());
+    let _alone = PORTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let dir = std::env::temp_dir().join(format!("aiondb-ha-embed-{}-{name}", std::process::id()));
+    std::fs::create_dir_all(&dir).unwrap();
+    let out = std::process::Command::new(std::env::current_exe().unwrap())
+        .args([name, "--exact", "--nocapture"])
+        .current_dir(&dir)
+        .env_remove("AIONDB_STORAGE_DATA_DIR")
+        .env("EMBED_TEST_CHILD", "1")
+        .env("AIONDB_HA_CLUSTER_NODES", [0, 1, 2].map(address).join(","))
+        .env("AIONDB_HA_AUTH_TOKEN", "0123456789abcdef0123456789abcdef")
+        .output()
+        .unwrap();
+    _ = std::fs::remove_dir_all(dir);
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert!(out.status.success() && stderr.contains(says), "{stderr}");
+}
+
+const WARNING: &str = "AionDB's own replication, which loses data";
+
+fn cluster(servers: [(u64, NodeRole, u64); 3], network: &Network) -> [Server; 3] {
+    servers.map(|(id, role, lsn)| Server::start(id, role, lsn, network))
+}
+
 /// An empty server never becomes primary, because every quorum has a server that is not empty.
 #[test]
 fn three_servers() {
-    let dir = std::env::temp_dir().join(format!("aiondb-ha-embed-{}", std::process::id()));
-    std::env::set_var("AIONDB_STORAGE_DATA_DIR", &dir);
-    std::env::set_var("AIONDB_HA_CLUSTER_NODES", [0, 1, 2].map(address).join(","));
-    std::env::set_var("AIONDB_HA_AUTH_TOKEN", "0123456789abcdef0123456789abcdef");
-    std::env::set_var("AIONDB_HA_LOG_LEVEL", "off");
-    let mut servers = [(1, 0), (2, 500), (3, 500)].map(|(id, lsn)| Server::start(id, lsn));
-    let is_primary = |server: &Server| server.state.primary.load(SeqCst);
-    let empty_follows = |id| servers[0].state.follows.load(SeqCst) == id;
-    await_that("the empty server follows another one", || empty_follows(2) || empty_follows(3));
-    await_that("there is a primary", || is_primary(&servers[1]) || is_primary(&servers[2]));
-    let first = if is_primary(&servers[1]) { 1 } else { 2 };
-    let second = 3 - first;
+    isolated("three_servers", WARNING, || {
+        let mut servers = cluster([(1, Replica, 0), (2, Replica, 500), (3, Replica, 500)], &Network::default());
+        await_that("the empty server follows another one", || servers[0].state.follows.load(SeqCst) > 1);
+        let first = servers[0].state.follows.load(SeqCst) as usize - 1;
+        let second = 3 - first;
+        servers[first].stop();
+        await_that("the other one is primary", || servers[second].is_writable());
+        await_that("the empty server follows it", || servers[0].state.follows.load(SeqCst) == second as u64 + 1);
+        assert_eq!(servers[0].state.promotions.load(SeqCst), 0);
+    });
+}
 
-    servers[first].stop();
-    await_that("the other one is primary", || is_primary(&servers[second]));
-    let id = second as u64 + 1;
-    await_that("the empty server follows it", || servers[0].state.follows.load(SeqCst) == id);
-    assert!(!is_primary(&servers[0]));
-    servers[second].stop();
-    servers[0].stop();
-    _ = std::fs::remove_dir_all(dir);
+#[test]
+fn configured_primary() {
+    isolated("configured_primary", WARNING, || {
+        // The first election waits for a slow node only so long.
+        std::env::set_var("AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS", "1000");
+        std::env::set_var("AIONDB_HA_ELECTION_TIMEOUT_MS", "2400");
+        let network = Network::default();
+        let primary = Server::start(3, Primary, 500, &network);
+        await_that("it has ticked", || primary.state.ticks.load(SeqCst) > 0);
+        assert!(!primary.is_writable(), "it must start read-only");
+
+        let mut empty = [1, 2].map(|id| Server::start(id, Replica, 0, &network));
+        await_that("a server is elected", || primary.is_writable() || empty.iter().any(Server::is_writable));
+        for server in &empty {
+            assert_eq!(server.state.promotions.load(SeqCst), 0, "an empty replica has won");
+            await_that("PromoteNotify has arrived", || server.state.messages.load(SeqCst) > 0);
+            assert_eq!(*server.state.errors.lock().unwrap(), [""; 0]);
+        }
+
+        empty.iter_mut().for_each(Server::stop);
+        await_that("the primary is read-only without a majority", || !primary.is_writable());
+
+        network[2].lock().unwrap().push(HaMessage::DemoteRequest { epoch: Epoch::new(1), target_id: NodeId::new(3) });
+        await_that("a foreign HA is reported", || primary.state.errors.lock().unwrap().concat().contains("own HA"));
+    });
+}
+
+#[test]
+fn without_the_library() {
+    isolated("without_the_library", WARNING, || {
+        std::env::set_var("AIONDB_HA_LIBRARY", "./missing.so");
+        let server = Server::start(1, Primary, 500, &Network::default());
+        await_that("the cause is reported", || server.state.errors.lock().unwrap().concat().contains("missing.so"));
+        assert!(!server.is_writable());
+        let then = server.state.ticks.load(SeqCst);
+        await_that("it has ticked ten more times", || server.state.ticks.load(SeqCst) > then + 10);
+        assert_eq!(server.state.errors.lock().unwrap().len(), 1);
+    });
+}
+
+#[test]
+fn api_and_default_directory() {
+    isolated("api_and_default_directory", WARNING, || {
+        let api = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        std::env::set_var("AIONDB_HA_API_ADDR", api.to_string());
+        let _server = Server::start(1, Replica, 0, &Network::default());
+        await_that("the API listens", || TcpStream::connect(api).is_ok());
+        let (mut stream, mut answer) = (TcpStream::connect(api).unwrap(), String::new());
+        write!(stream, "GET /v1/status HTTP/1.0\r\nHost: {api}\r\n\r\n").unwrap();
+        stream.read_to_string(&mut answer).unwrap();
+        assert!(answer.contains("\"epoch\""), "{answer}");
+        assert!(Path::new("data/aiondb/aiondb-ha/ha/node-1").is_dir() && !Path::new("aiondb-ha").exists());
+    });
+}
+
+#[test]
+fn state_in_the_working_directory_is_kept() {
+    isolated("state_in_the_working_directory_is_kept", "move it to", || {
+        std::fs::create_dir_all("aiondb-ha/ha/node-1").unwrap();
+        Server::start(1, Replica, 0, &Network::default()).stop();
+        assert!(Path::new("aiondb-ha/ha/node-1/raft_log.jsonl").exists() && !Path::new("data").exists());
+    });
 }

@@ -35,12 +35,13 @@ pub enum NodeRole {
 
 #[derive(Debug)]
 pub enum HaMessage {
+    PromoteNotify { epoch: Epoch, new_primary_id: NodeId, new_primary_addr: String },
     DemoteRequest { epoch: Epoch, target_id: NodeId },
 }
 
 #[derive(Debug)]
 pub struct DirectedHaMessage {
-    pub target: NodeId,
+    pub target_id: NodeId,
     pub message: HaMessage,
 }
 
