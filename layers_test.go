@@ -48,6 +48,8 @@ var layers = map[string][]string{
 	"gossip":         {"protocol", "health", "github.com/hashicorp/memberlist", "github.com/hashicorp/go-hclog"},
 	"jsonlstore/vfs": {"golang.org/x/sys"},
 
+	"raftnode": {"protocol", "fsm/command", "logstore", "jsonlstore", "github.com/hashicorp/raft",
+		"github.com/hashicorp/go-hclog"},
 	"jsonlstore/logview": {"github.com/hashicorp/raft"},
 }
 
@@ -147,6 +149,7 @@ func TestRaftStartsInOnePlace(t *testing.T) {
 	want := []string{
 		"failover/consensus/consensus.go",
 		"internal/raftcluster/cluster.go", // tests stores with plain Raft
+		"raftnode/node.go",                // plain Raft for callers that carry its messages
 	}
 	var found []string
 	for _, p := range list(t, "./...") {
