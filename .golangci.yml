@@ -68,7 +68,7 @@ linters:
 
       # Integer conversions (G115) that cannot overflow. Here: lengths and counts that
       # were compared with a limit, and time stamps that return unchanged.
-      - path: ^(fsm/(feed|update)|gossip/meta|internal/demodb/(record|wire)|postgres/relay|protocol/codec)\.go
+      - path: ^(fsm/(feed|update)|gossip/meta|internal/replog/(record|wire)|postgres/relay|protocol/codec)\.go
         text: "G115"
       # Offsets and counts of an open file, which are never negative. Values from the
       # disk are compared with the size of the file, as uint64, before use.
@@ -96,7 +96,7 @@ linters:
       - path: ^(failover/consensus/(freshness|transport)|internal/sim/broken)\.go
         text: "SA1019.*Leader is deprecated"
       # Node IDs, and numbers for display.
-      - path: ^internal/(localcluster|torture)/|^internal/demodb/primacy\.go
+      - path: ^internal/(localcluster|torture)/|^internal/replog/primacy\.go
         text: "G115"
 
 issues:

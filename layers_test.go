@@ -66,6 +66,7 @@ var belowRoot = []string{
 	"internal/httpapi/metrics",
 	"internal/logonce",
 	"internal/pgwire",
+	"internal/replog",
 	"internal/sim",
 	"internal/statedir",
 	"internal/term",

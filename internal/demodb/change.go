@@ -12,10 +12,6 @@ import (
 const (
 	MaxKeyLen   = 1024    // bytes
 	MaxValueLen = 1 << 20 // bytes
-
-	// maxEscaped is the maximum number of bytes that JSON needs for one byte of a string.
-	maxEscaped     = 6
-	maxChangeBytes = maxEscaped*(MaxKeyLen+MaxValueLen) + 64
 )
 
 // change is what a record does to one key. The log holds it as compact JSON, so

@@ -1,253 +1,112 @@
+// Package demodb is the demo's database: a small key-value store on the replicated log of package replog.
+// It takes the place of an embedding server's database. It holds all values in memory, and all keys,
+// deleted ones included.
 package demodb
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"sync"
-	"sync/atomic"
+	"path/filepath"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
-
-	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/protocol"
-)
-
-// Defaults and limits of Config.
-const (
-	DefaultKeepAlive   = 50 * time.Millisecond
-	DefaultPeerTimeout = time.Second
-	DefaultMaxLogBytes = 1 << 30
+	"github.com/aiondb/aiondb-ha/internal/replog"
 )
 
 var (
-	_ failover.Database     = (*DB)(nil)
-	_ failover.WriteStopper = (*DB)(nil)
-	_ failover.WriteWatcher = (*DB)(nil)
+	// ErrNotFound is returned for a key that has no value.
+	ErrNotFound = errors.New("no such key")
+	// ErrTooLarge is returned for a value beyond its limit.
+	ErrTooLarge = errors.New("too large")
+	// ErrBadKey is returned for a key that is empty, too long or not UTF-8.
+	ErrBadKey = errors.New("bad key")
 )
 
-// Config is what Open needs. Zero values mean the defaults named.
-type Config struct {
-	// Dir holds the log, a state directory of jsonlstore; created if missing.
-	Dir string
-	// NodeID identifies this node.
-	NodeID protocol.NodeID
-	// Listener accepts replicas. Once Open has succeeded, the DB owns it and closes it.
-	// nil: no replica can follow this node.
-	Listener net.Listener
-	// Dial connects to a primary's address; nil means plain TCP.
-	Dial func(ctx context.Context, addr string) (net.Conn, error)
-	// Logger may be nil.
-	Logger hclog.Logger
-	// Clock returns the elapsed time, including time during which the machine was
-	// suspended. It must be the clock of the guards that Promote gets. nil means the
-	// monotonic clock of the process.
-	Clock func() time.Duration
-	// KeepAlive is the time between two messages on an idle connection. It is also the
-	// longest time until a replica learns that a record is committed. Default 50 ms.
-	KeepAlive time.Duration
-	// PeerTimeout closes a connection on which nothing was transferred for that long.
-	// Default 1 s.
-	PeerTimeout time.Duration
-	// MaxLogBytes is the size of the log at which a primary begins to refuse writes.
-	// Default 1 GiB.
-	MaxLogBytes int64
+// Config is what Open needs. Open sets its Machine.
+type Config = replog.Config
 
-	disk *disk // only for tests
-}
-
-// Validate reports all problems of c at once.
-func (c Config) Validate() error {
-	var errs []error
-	fault := func(bad bool, format string, args ...any) {
-		if bad {
-			errs = append(errs, fmt.Errorf(format, args...))
-		}
-	}
-	fault(c.Dir == "", "Dir is empty: name a directory for the log")
-	fault(c.NodeID == protocol.NoNode, "NodeID is 0: IDs count from 1")
-	fault(c.KeepAlive < 0 || c.PeerTimeout < 0 || c.MaxLogBytes < 0,
-		"KeepAlive, PeerTimeout and MaxLogBytes must not be negative")
-	keepAlive, peerTimeout := orDefault(c.KeepAlive, DefaultKeepAlive), orDefault(c.PeerTimeout, DefaultPeerTimeout)
-	fault(peerTimeout < 2*keepAlive, "PeerTimeout %v is less than twice KeepAlive %v: an idle connection would not last",
-		peerTimeout, keepAlive)
-	return errors.Join(errs...)
-}
-
-func orDefault[T comparable](v, def T) T {
-	var zero T
-	if v == zero {
-		return def
-	}
-	return v
-}
-
-// DB is the database of one node. It is safe for concurrent use. After Open it is a
-// replica that follows no primary. Fence, Promote and Demote change that.
+// DB is the database of one node. It is safe for concurrent use.
 type DB struct {
-	cfg Config
-	log hclog.Logger
-	wal *wal
-
-	// append is held while the log is written, flushed or cut, and by Fence for a
-	// moment. A writer checks under this lock that it may write. It is locked before
-	// mu. Neither may be held while a message is logged, because that can be slow.
-	append ctxLock
-
-	flushed   signal // wakes the senders when more is flushed or committed
-	committed signal // wakes the applier when more is committed
-
-	state state
-
-	broken atomic.Pointer[time.Time] // when the DB failed; nil: it works
-	noRoom atomic.Pointer[time.Time] // since when this primary's writes have failed; set under mu; nil: they have not
-
-	mu       sync.Mutex
-	closed   bool
-	failed   error
-	fence    protocol.Epoch
-	demotion failover.Demotion // the last one; the zero value while primary
-	follower *follower         // nil unless following
-	primacy  *primacy          // nil unless primary
-	commit   protocol.LSN      // the highest LSN known to be committed; never above the flushed ones
-	applied  protocol.LSN
-	fresh    freshness
-	blocked  error // why this replica does not follow the primary, or why an earlier attempt failed
-
-	conns   map[net.Conn]struct{} // accepted ones
-	ctx     context.Context       // ends with Close
-	cancel  context.CancelCauseFunc
-	wg      sync.WaitGroup
-	closing sync.Once
-	closeOK chan struct{}
-	closeRC error
+	*replog.DB
+	state *state
 }
 
-// Open opens the log in cfg.Dir and starts listening. The error wraps
-// logstore.ErrCorrupt for a damaged log and logstore.ErrInUse for a directory
-// that another process has open.
+// Open opens the database in cfg.Dir; see replog.Open.
 func Open(cfg Config) (*DB, error) {
-	if err := cfg.Validate(); err != nil {
-		return nil, err
-	}
-	cfg.KeepAlive = orDefault(cfg.KeepAlive, DefaultKeepAlive)
-	cfg.PeerTimeout = orDefault(cfg.PeerTimeout, DefaultPeerTimeout)
-	cfg.MaxLogBytes = orDefault(cfg.MaxLogBytes, DefaultMaxLogBytes)
-	if cfg.Logger == nil {
-		cfg.Logger = hclog.NewNullLogger()
-	}
-	if cfg.Dial == nil {
-		cfg.Dial = func(ctx context.Context, addr string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "tcp", addr)
-		}
-	}
-	if cfg.Clock == nil {
-		start := time.Now()
-		cfg.Clock = func() time.Duration { return time.Since(start) }
-	}
-	if cfg.disk == nil {
-		cfg.disk = &realDisk
-	}
-	w, err := openWAL(cfg.Dir, *cfg.disk, cfg.Logger)
+	s := &state{path: filepath.Join(cfg.Dir, snapshotName)}
+	cfg.Machine = s
+	log, err := replog.Open(cfg)
 	if err != nil {
 		return nil, err
 	}
-	commit, err := w.commitLSN()
-	if err != nil {
-		return nil, errors.Join(err, w.close())
-	}
-	db := &DB{
-		cfg:     cfg,
-		log:     cfg.Logger,
-		wal:     w,
-		commit:  commit,
-		append:  newCtxLock(),
-		conns:   make(map[net.Conn]struct{}),
-		closeOK: make(chan struct{}),
-	}
-	db.ctx, db.cancel = context.WithCancelCause(context.Background())
-	db.wg.Go(db.applyCommitted)
-	if cfg.Listener != nil {
-		db.wg.Go(db.listen)
-	}
-	return db, nil
+	return &DB{log, s}, nil
 }
 
-// Close stops everything and returns when no goroutine of the DB is left and its files
-// are closed. Writes in flight end with an unknown outcome. Further calls return the same
-// error.
-func (db *DB) Close() error {
-	db.closing.Do(func() {
-		db.mu.Lock()
-		db.closed = true
-		db.endPrimacy(ErrClosed)
-		db.stopFollowing()
-		for conn := range db.conns {
-			hangUp(conn)
-		}
-		db.mu.Unlock()
-		db.cancel(ErrClosed)
-		var err error
-		if db.cfg.Listener != nil {
-			if err = db.cfg.Listener.Close(); errors.Is(err, net.ErrClosed) {
-				err = nil
-			}
-		}
-		db.wg.Wait()
-		db.closeRC = errors.Join(err, db.wal.close())
-		close(db.closeOK)
-	})
-	<-db.closeOK
-	return db.closeRC
-}
-
-// usable returns an error if the DB is closed or has failed. The caller holds mu.
-func (db *DB) usable() error {
-	if db.closed {
-		return ErrClosed
-	}
-	return db.failed
-}
-
-// fail stops the DB for good. After that it is neither primary nor replica.
-func (db *DB) fail(err error) {
-	db.mu.Lock()
-	first := db.failed == nil && !db.closed
-	if first {
-		now := time.Now()
-		db.broken.Store(&now)
-		db.failed = err
-		db.endPrimacy(err)
-		db.stopFollowing()
-	}
-	db.mu.Unlock()
-	if first {
-		db.log.Error("the database has stopped", "error", err)
-	}
-}
-
-// WriteInFlight implements failover.WriteWatcher. It returns when the write began that
-// is waiting for the disk. A write takes milliseconds, because batches are small.
+// Put sets key to value. It returns when a quorum of the voters has flushed the write and
+// the guard still allows acknowledgements. The key is UTF-8 of 1 to MaxKeyLen bytes.
 //
-// A primary whose disk is full, and a DB that has failed, report the time of the first
-// failure. They must be replaced, just like a primary whose disk hangs.
-func (db *DB) WriteInFlight() time.Time {
-	for _, since := range []*time.Time{db.broken.Load(), db.noRoom.Load()} {
-		if since != nil {
-			return *since
-		}
+// An error that wraps ErrUnknownOutcome means that the write may be in the log and was not
+// acknowledged. With every other error nothing was written: a *NotPrimaryError, one that
+// wraps ErrNoQuorum, ErrTooLarge or ErrBadKey, or the error of ctx if writes
+// were held back until ctx ended.
+func (db *DB) Put(ctx context.Context, key string, value []byte) (replog.Ack, error) {
+	if len(value) > MaxValueLen {
+		return replog.Ack{}, fmt.Errorf("%w: value of %d bytes, the limit is %d", ErrTooLarge, len(value), MaxValueLen)
 	}
-	return db.wal.writeInFlight()
+	ack, _, err := db.submit(ctx, newPut(key, value))
+	return ack, err
 }
 
-// writeLog appends records, and stops the DB if the log has failed. The caller holds the
-// append lock.
-func (db *DB) writeLog(records []record) error {
-	err := db.wal.append(records)
-	if errors.Is(err, ErrFailed) {
-		db.fail(err)
+// Delete removes key, whether it has a value or not. Its errors are those of Put.
+func (db *DB) Delete(ctx context.Context, key string) (replog.Ack, error) {
+	ack, _, err := db.submit(ctx, newDelete(key))
+	return ack, err
+}
+
+// submit does a write. It also returns how long the acknowledgement is valid, as a time on
+// the guard's clock.
+func (db *DB) submit(ctx context.Context, c change) (replog.Ack, time.Duration, error) {
+	if err := checkKey(c.key()); err != nil {
+		return replog.Ack{}, 0, err
 	}
-	return err
+	return db.Append(ctx, c.text())
+}
+
+// Get returns the current value of key, which includes every write acknowledged before the
+// call. Only a primary answers, once the begin record of its epoch is committed. It asks
+// its guard after it has read the value. The error is ErrNotFound, a *NotPrimaryError, or
+// wraps ErrNoQuorum if ctx ends first.
+func (db *DB) Get(ctx context.Context, key string) (Entry, error) {
+	e, _, err := db.get(ctx, key)
+	return e, err
+}
+
+// get also returns until when the answer is valid, on the guard's clock. ErrNotFound is an
+// answer too.
+func (db *DB) get(ctx context.Context, key string) (Entry, time.Duration, error) {
+	var e Entry
+	var ok bool
+	until, err := db.Current(ctx, func() error {
+		e, ok = db.state.get(key)
+		return nil
+	})
+	if err == nil && !ok {
+		err = ErrNotFound
+	}
+	return e, until, err
+}
+
+// GetStale returns the value of key that this node has, whatever its role, and an upper
+// limit of its age: every write that was acknowledged before that is included. The age is
+// AgeUnknown if the node has not had contact with a primary since it started.
+func (db *DB) GetStale(key string) (e Entry, age time.Duration, err error) {
+	age, err = db.Age()
+	if err != nil {
+		return Entry{}, age, err
+	}
+	e, ok := db.state.get(key)
+	if !ok {
+		err = ErrNotFound
+	}
+	return e, age, err
 }

@@ -2,12 +2,15 @@ package demodb
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"strconv"
 
+	"github.com/aiondb/aiondb-ha/internal/replog"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -33,6 +36,14 @@ type lineJSON struct {
 	Deleted bool `json:"deleted,omitempty"`
 }
 
+func (v *version) line() lineJSON {
+	l := lineJSON{LSN: v.LSN, Epoch: v.Epoch, Key: v.key, Deleted: v.deleted}
+	if !v.deleted {
+		l.valueJSON = newValueJSON(v.Value)
+	}
+	return l
+}
+
 // serveDump answers with the puts and deletes of the committed log from an LSN on, oldest
 // first, one JSON object a line. Clients can compare them with their own record:
 //
@@ -40,7 +51,8 @@ type lineJSON struct {
 //	{"lsn":18,"epoch":3,"key":"k","deleted":true}
 //
 // There are no lines for begin records, so the LSNs have gaps. An answer is one page. The
-// next one begins at HeaderNext. An empty page means that the client has everything.
+// next one begins at HeaderNext. An empty page means that the client has everything. Of the
+// compacted part of the log, a dump has the last line of each key.
 func (db *DB) serveDump(ctx context.Context, w answer, fromText string, stale bool) error {
 	from := uint64(1)
 	if fromText != "" {
@@ -64,7 +76,7 @@ func (db *DB) serveDump(ctx context.Context, w answer, fromText string, stale bo
 			return err
 		}
 	} else {
-		until, err := db.current(ctx, look)
+		until, err := db.Current(ctx, look)
 		if err != nil {
 			return err
 		}
@@ -87,44 +99,42 @@ type page struct {
 
 // dump reads a page of the committed log. It has no lines at the end of the log.
 func (db *DB) dump(ctx context.Context, from protocol.LSN) (page, error) {
-	db.mu.Lock()
-	commit, err := db.commit, db.usable()
-	db.mu.Unlock()
-	if err != nil {
-		return page{}, err
-	}
-	p := page{next: from, commit: commit}
-	if from > commit {
-		return p, nil
-	}
+	p := page{next: from, commit: protocol.MaxLSN}
 	var out bytes.Buffer
 	lines := json.NewEncoder(&out)
-	for p.next <= commit && out.Len() < maxDumpBytes {
-		if err := context.Cause(ctx); err != nil {
+	for p.next <= p.commit && out.Len() < maxDumpBytes {
+		versions, next, commit, err := db.changes(p.next)
+		if err = cmp.Or(err, context.Cause(ctx)); err != nil {
 			return page{}, err
 		}
-		records, err := db.wal.read(p.next, commit, maxBatchBytes)
-		if err != nil {
-			return page{}, err
-		}
-		for _, r := range records {
+		p.next, p.commit = next, commit
+		for _, v := range versions {
 			if out.Len() >= maxDumpBytes {
+				p.next = v.LSN
 				break
 			}
-			p.next = r.lsn + 1
-			if r.isBegin() {
-				continue
-			}
-			c, err := parseChange(r.change)
-			if err != nil {
-				return page{}, fmt.Errorf("lsn %d: %w", r.lsn, err)
-			}
-			line := lineJSON{LSN: r.lsn, Epoch: r.epoch, Key: c.key(), valueJSON: c.valueJSON, Deleted: c.Delete != nil}
-			if err := lines.Encode(line); err != nil {
+			if err := lines.Encode(v.line()); err != nil {
 				return page{}, err
 			}
 		}
 	}
 	p.lines = out.Bytes()
 	return p, nil
+}
+
+// changes returns some committed changes from an LSN on, the LSN after them, and the commit LSN.
+func (db *DB) changes(from protocol.LSN) (versions []*version, next, commit protocol.LSN, err error) {
+	records, commit, err := db.Committed(from)
+	if errors.Is(err, replog.ErrCompacted) {
+		versions, next = db.state.savedFrom(from)
+		return versions, next, commit, nil
+	}
+	for _, r := range records {
+		if v, err := versionOf(r); err != nil {
+			return nil, 0, 0, err
+		} else if v != nil {
+			versions = append(versions, v)
+		}
+	}
+	return versions, from + protocol.LSN(len(records)), commit, err
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/replog"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -56,13 +57,13 @@ var errBadRequest = errors.New("bad request")
 //
 // Errors are api.Error. Nothing was done with not_primary (503, with "primary" and "address"
 // if known), no_quorum (503) and timeout (504). With unknown_outcome (504) a write may or
-// may not survive. The others are not_found (404), bad_request (400), too_large (413),
-// log_full (507) and internal (500).
+// may not survive. The others are not_found (404), bad_request (400), too_large (413)
+// and internal (500).
 //
 // An http.ServeMux in front would change keys with "//" or "..".
 func (db *DB) Handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if err := db.serveHTTP(answer{w, db.cfg.Clock, db.cfg.Clock()}, r); err != nil {
+		if err := db.serveHTTP(answer{w, db.Now, db.Now()}, r); err != nil {
 			writeError(w, err)
 		}
 	})
@@ -247,7 +248,7 @@ func writeJSON(w http.ResponseWriter, status int, v any) error {
 	return nil
 }
 
-// CodeLogFull is the only code that the API of a node does not have: the log has
+// CodeLogFull is the answer of a database that does not compact its log: the log has
 // reached its limit, and nothing was written. The status is 507.
 const CodeLogFull api.Code = "log_full"
 
@@ -256,14 +257,14 @@ const CodeLogFull api.Code = "log_full"
 func writeError(w http.ResponseWriter, err error) {
 	answer := api.Error{Message: err.Error(), Code: api.CodeInternal}
 	status := http.StatusInternalServerError
-	notPrimary := (*NotPrimaryError)(nil)
+	notPrimary := (*replog.NotPrimaryError)(nil)
 	switch {
-	case errors.Is(err, ErrUnknownOutcome):
+	case errors.Is(err, replog.ErrUnknownOutcome):
 		status, answer.Code = http.StatusGatewayTimeout, api.CodeUnknownOutcome
 	case errors.As(err, &notPrimary):
 		status, answer.Code = http.StatusServiceUnavailable, api.CodeNotPrimary
 		answer.Primary, answer.Address = notPrimary.Primary, notPrimary.Address
-	case errors.Is(err, ErrNoQuorum):
+	case errors.Is(err, replog.ErrNoQuorum):
 		status, answer.Code = http.StatusServiceUnavailable, api.CodeNoQuorum
 	case errors.Is(err, errBadRequest), errors.Is(err, ErrBadKey):
 		status, answer.Code = http.StatusBadRequest, api.CodeBadRequest
@@ -271,8 +272,6 @@ func writeError(w http.ResponseWriter, err error) {
 		status, answer.Code = http.StatusNotFound, api.CodeNotFound
 	case errors.Is(err, ErrTooLarge):
 		status, answer.Code = http.StatusRequestEntityTooLarge, api.CodeTooLarge
-	case errors.Is(err, ErrLogFull):
-		status, answer.Code = http.StatusInsufficientStorage, CodeLogFull
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		status, answer.Code = http.StatusGatewayTimeout, api.CodeTimeout
 	}

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/lab/handrun"
 )
 
 // call makes one request and returns status and body.
@@ -32,8 +33,10 @@ func call(t testing.TB, h http.Handler, method, target, body string) (*http.Resp
 }
 
 func TestHandler(t *testing.T) {
-	g := cluster(t, 3)
-	one, two := g.dbs[1].Handler(), g.dbs[2].Handler()
+	g := newGroup(t, 3)
+	g.Start(1, 2, 3)
+	g.Promote(1)
+	one, two := g.DBs[1].Handler(), g.DBs[2].Handler()
 	escaped := url.PathEscape("a/b c%ü")
 	long := strings.Repeat("k", MaxKeyLen+1)
 	for _, c := range []struct {
@@ -96,13 +99,13 @@ func TestHandler(t *testing.T) {
 		if err := json.Unmarshal([]byte(body), &e); err != nil || string(e.Code) != c.want || e.Message == "" {
 			t.Errorf("%s: %s (%v), want code %s", name, body, err, c.want)
 		}
-		if e.Code == "not_primary" && (e.Primary != 1 || e.Address != address(1)) {
+		if e.Code == "not_primary" && (e.Primary != 1 || e.Address != "node:1") {
 			t.Errorf("%s: %s", name, body)
 		}
 	}
 	// A replica answers stale reads, with their age.
-	g.level(1, 2)
-	eventually(t, func() string {
+	g.Level(1, 2)
+	handrun.Eventually(t, func() string {
 		_, body := call(t, two, "GET", "/v1/data/bin?stale=true", "")
 		var e struct {
 			Stale bool
@@ -121,7 +124,7 @@ func TestHandler(t *testing.T) {
 		t.Errorf("%s, %v", body, resp.Header)
 	}
 	// Without the other nodes there is no quorum.
-	g.stop(2, 3)
+	g.Stop(2, 3)
 	for target, want := range map[string]int{"PUT /v1/data/k?timeout=20ms": 504, "GET /v1/data/bin?timeout=20ms": 200} {
 		method, target, _ := strings.Cut(target, " ")
 		if resp, body := call(t, one, method, target, ""); resp.StatusCode != want || want == 504 &&
@@ -134,9 +137,9 @@ func TestHandler(t *testing.T) {
 // A request that never began and a write whose outcome is unknown have different codes.
 func TestHandlerWithoutQuorum(t *testing.T) {
 	g := newGroup(t, 3)
-	g.start(1)
-	g.promote(1, 1)
-	h := g.dbs[1].Handler()
+	g.Start(1)
+	g.Promote(1)
+	h := g.DBs[1].Handler()
 	if resp, body := call(t, h, "GET", "/v1/data/k?timeout=20ms", ""); resp.StatusCode != 503 ||
 		!strings.Contains(body, `"no_quorum"`) || !strings.Contains(body, "1 of 3") {
 		t.Errorf("%d %s", resp.StatusCode, body)
@@ -145,13 +148,13 @@ func TestHandlerWithoutQuorum(t *testing.T) {
 		!strings.Contains(body, `"no_quorum"`) {
 		t.Errorf("%d %s", resp.StatusCode, body)
 	}
-	g.must(g.dbs[1].StopWrites(g.ctx()))
+	g.Must(g.DBs[1].StopWrites(g.Context()))
 	if resp, body := call(t, h, "PUT", "/v1/data/k?timeout=20ms", ""); resp.StatusCode != 504 ||
 		!strings.Contains(body, `"timeout"`) {
 		t.Errorf("%d %s", resp.StatusCode, body)
 	}
-	g.guards[1].Close(errors.New("over"))
-	eventually(t, func() string {
+	g.Guards[1].Close(errors.New("over"))
+	handrun.Eventually(t, func() string {
 		resp, body := call(t, h, "PUT", "/v1/data/k", "")
 		if resp.StatusCode != 503 || !strings.Contains(body, `"not_primary"`) {
 			return fmt.Sprintf("not primary: %d %s", resp.StatusCode, body)
@@ -167,10 +170,10 @@ func TestAnswersSayHowLongTheyAreValid(t *testing.T) {
 	g := newGroup(t, 1)
 	var now atomic.Int64
 	now.Store(int64(time.Hour))
-	g.clock = func() time.Duration { return time.Duration(now.Load()) }
-	g.start(1)
-	g.promote(1, 1)
-	h := g.dbs[1].Handler()
+	g.Clock = func() time.Duration { return time.Duration(now.Load()) }
+	g.Start(1)
+	g.Promote(1)
+	h := g.DBs[1].Handler()
 	expect := func(method, target string, status int, want string) {
 		t.Helper()
 		resp, body := call(t, h, method, target, "v")
@@ -181,7 +184,7 @@ func TestAnswersSayHowLongTheyAreValid(t *testing.T) {
 	}
 	expect("PUT", "/v1/data/k", 200, "") // not leased
 	expect("GET", "/v1/data/k", 200, "")
-	g.guards[1].Extend(1, g.clock()+lease)
+	g.Guards[1].Extend(1, g.Clock()+lease)
 	for _, c := range []struct {
 		method, target string
 		status         int
@@ -221,21 +224,20 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 // The pages of a dump have every record exactly once.
 func TestDumpPages(t *testing.T) {
 	g := newGroup(t, 1)
-	g.start(1)
-	g.promote(1, 1)
+	g.Start(1)
+	g.Promote(1)
 	want := map[uint64]string{}
 	for i := range 12 {
 		if i == 5 {
-			g.fence(2, 1)
-			g.promote(2, 1)
+			g.Promote(1)
 		}
 		value := strings.Repeat(fmt.Sprint(i%10), 900_000)
 		a := g.put(1, fmt.Sprintf("k%d", i), value)
 		want[uint64(a.LSN)] = fmt.Sprintf("%d k%d %s", a.Epoch, i, value)
 	}
-	server := httptest.NewServer(g.dbs[1].Handler())
+	server := httptest.NewServer(g.DBs[1].Handler())
 	defer server.Close()
-	server.Client().Timeout = patience
+	server.Client().Timeout = time.Minute
 	from, pages := "1", 0
 	for ; ; pages++ {
 		resp, err := server.Client().Get(server.URL + "/v1/data?from=" + from)

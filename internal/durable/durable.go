@@ -3,12 +3,15 @@ package durable
 
 import (
 	"bufio"
+	"bytes"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
@@ -83,4 +86,21 @@ func MkdirAll(dir string) error {
 		return err
 	}
 	return Sync(parent)
+}
+
+// ReadJSON reads a file that ReplaceJSON has written. It accepts the byte order mark of an editor.
+func ReadJSON(path string, v any) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	if err := json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), v); err != nil {
+		return fmt.Errorf("read %s: %w", path, err)
+	}
+	return nil
+}
+
+// AsideName returns a name beside path for data that is kept but no longer used. It has a reason and the time.
+func AsideName(path, reason string) string {
+	return filepath.Clean(path) + "." + reason + "-" + time.Now().UTC().Format("20060102T150405.000Z")
 }

@@ -6,14 +6,12 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/demodb"
 	"github.com/aiondb/aiondb-ha/internal/settings"
-	"github.com/aiondb/aiondb-ha/jsonlstore"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Demo is the small key-value store inside the node.
 var Demo = Engine{
 	Name: settings.EngineDemo, Dir: "wal",
-	Installed: func() error { return nil }, Open: openDemo, End: demoEnd,
+	Installed: func() error { return nil }, Open: openDemo, End: demodb.End,
 }
 
 func openDemo(ctx context.Context, n Node, dir string) (_ Opened, err error) {
@@ -47,13 +45,4 @@ func openDemo(ctx context.Context, n Node, dir string) (_ Opened, err error) {
 		return Opened{}, err
 	}
 	return Opened{DB: db, Addr: port.Addr().String(), Handler: db.Handler()}, nil
-}
-
-func demoEnd(_ context.Context, dir string) (protocol.Position, error) {
-	stats, err := jsonlstore.Stat(dir)
-	end := protocol.Position{LSN: protocol.LSN(stats.Last)}
-	if n := len(stats.Terms); n > 0 {
-		end.Timeline = protocol.Epoch(stats.Terms[n-1].Term)
-	}
-	return end, err
 }

@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"bufio"
@@ -34,12 +34,14 @@ type follower struct {
 	ctx     context.Context
 	cancel  context.CancelCauseFunc
 
-	connected bool // under DB.mu
+	// Under DB.mu.
+	connected bool
+	worked    time.Time // when the follower began, or last accepted a batch or a copy
 }
 
 func newFollower(db *DB, d failover.Demotion) *follower {
 	f := &follower{db: db, primary: d.Primary, address: d.Address, lineage: d.Lineage,
-		epoch: d.Lineage[len(d.Lineage)-1].Epoch}
+		epoch: d.Lineage[len(d.Lineage)-1].Epoch, worked: time.Now()}
 	f.ctx, f.cancel = context.WithCancelCause(db.ctx)
 	return f
 }
@@ -82,7 +84,15 @@ func (f *follower) note(connected bool, err error) {
 	if f.db.follower == f {
 		f.connected = connected
 		f.db.blocked = err
+		if errors.Is(err, errCopied) {
+			f.worked = time.Now()
+		}
 	}
+}
+
+// failing reports whether db.blocked is more than a short interruption. The caller holds mu.
+func (f *follower) failing() bool {
+	return f.db.blocked != nil && (errors.Is(f.db.blocked, errGiveUp) || time.Since(f.worked) > f.db.cfg.PeerTimeout)
 }
 
 // mayWrite returns nil if this follower is the current one and its epoch is not below the
@@ -196,10 +206,13 @@ func (s *replicaStream) greet(position protocol.Position) error {
 	if err != nil {
 		return err
 	}
-	if w.status != welcomeOK || w.epoch != s.epoch {
+	if w.status != welcomeOK && w.status != welcomeCopy || w.epoch != s.epoch {
 		return fmt.Errorf("node %d at %s, in epoch %d, refuses: %s", s.primary, s.address, w.epoch, w.reason)
 	}
-	return nil
+	if err := s.shareIdentity(w.reason); err != nil || w.status == welcomeOK {
+		return err
+	}
+	return s.receiveCopy()
 }
 
 func (s *replicaStream) read(kind byte, limit int) ([]byte, error) {
@@ -254,6 +267,11 @@ func (s *replicaStream) accept(m batch) (protocol.LSN, error) {
 			return 0, fmt.Errorf("%w: lsn %d of epoch %d, on this timeline it belongs to epoch %d", errWire, r.lsn, r.epoch,
 				want)
 		}
+		if !r.isBegin() {
+			if err := db.cfg.Machine.Check(r.change); err != nil {
+				return 0, fmt.Errorf("%w: lsn %d: %w", errWire, r.lsn, err)
+			}
+		}
 	}
 	if len(m.records) > 0 {
 		if err := db.writeLog(m.records); err != nil {
@@ -266,6 +284,7 @@ func (s *replicaStream) accept(m batch) (protocol.LSN, error) {
 	}
 	db.mu.Lock()
 	defer db.mu.Unlock()
+	s.worked = time.Now()
 	db.learnCommit(min(m.commit, last.LSN))
 	if m.echo > 0 {
 		db.fresh.promise(m.commit, m.echo, db.applied)

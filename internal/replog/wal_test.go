@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"bytes"
@@ -20,6 +20,17 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+func openWAL(dir string, d disk, logger hclog.Logger) (*wal, error) {
+	w := &wal{dir: dir, disk: d}
+	if err := w.open(logger); err != nil {
+		return nil, err
+	}
+	if _, err := w.load(nil); err != nil {
+		return nil, errors.Join(err, w.close())
+	}
+	return w, nil
+}
+
 func openTestWAL(dir string) (*wal, error) { return openWAL(dir, realDisk, hclog.NewNullLogger()) }
 
 func mustOpenWAL(t testing.TB, dir string) *wal {
@@ -31,14 +42,14 @@ func mustOpenWAL(t testing.TB, dir string) *wal {
 	return w
 }
 
-func putRecord(epoch protocol.Epoch, lsn protocol.LSN, key, value string) record {
-	return record{epoch: epoch, lsn: lsn, change: newPut(key, []byte(value)).text()}
+func putRecord(epoch protocol.Epoch, lsn protocol.LSN, key, value string) Record {
+	return Record{epoch: epoch, lsn: lsn, change: changeOf(key, value)}
 }
 
 // logOf makes one record for each epoch listed: a begin record where an epoch
 // starts, puts otherwise.
-func logOf(from protocol.LSN, epochs ...protocol.Epoch) []record {
-	var recs []record
+func logOf(from protocol.LSN, epochs ...protocol.Epoch) []Record {
+	var recs []Record
 	for i, e := range epochs {
 		r := putRecord(e, from+protocol.LSN(i), fmt.Sprintf("k%d", i%5), fmt.Sprintf("v%d.%d", e, i))
 		if i == 0 || epochs[i-1] != e {
@@ -49,9 +60,9 @@ func logOf(from protocol.LSN, epochs ...protocol.Epoch) []record {
 	return recs
 }
 
-func readAll(t testing.TB, w *wal) []record {
+func readAll(t testing.TB, w *wal) []Record {
 	t.Helper()
-	var all []record
+	var all []Record
 	for {
 		recs, err := w.read(protocol.LSN(len(all)+1), protocol.MaxLSN, 64)
 		if err != nil {
@@ -64,8 +75,8 @@ func readAll(t testing.TB, w *wal) []record {
 	}
 }
 
-func sameRecords(a, b []record) bool {
-	return slices.EqualFunc(a, b, func(a, b record) bool {
+func sameRecords(a, b []Record) bool {
+	return slices.EqualFunc(a, b, func(a, b Record) bool {
 		return a.epoch == b.epoch && a.lsn == b.lsn && bytes.Equal(a.change, b.change)
 	})
 }
@@ -173,10 +184,10 @@ func TestDamage(t *testing.T) {
 	if err := w.append(logOf(1, 1, 1)); err != nil {
 		t.Fatal(err)
 	}
-	value := strings.Repeat("v", MaxValueLen)
+	value := strings.Repeat("v", 1<<20)
 	var parts []string
 	for lsn := protocol.LSN(3); len(parts) == 0; lsn++ {
-		if err := w.append([]record{putRecord(1, lsn, "k", value)}); err != nil {
+		if err := w.append([]Record{putRecord(1, lsn, "k", value)}); err != nil {
 			t.Fatal(err)
 		}
 		parts, _ = filepath.Glob(filepath.Join(dir, "raft_log.*.jsonl"))
@@ -204,8 +215,8 @@ func TestDamage(t *testing.T) {
 
 // Records that do not continue the log are refused. If the log has them anyway, it is damaged.
 func TestRecordsThatDoNotFollow(t *testing.T) {
-	begin := func(epoch protocol.Epoch, lsn protocol.LSN) record { return record{epoch: epoch, lsn: lsn} }
-	for name, wrong := range map[string]record{
+	begin := func(epoch protocol.Epoch, lsn protocol.LSN) Record { return Record{epoch: epoch, lsn: lsn} }
+	for name, wrong := range map[string]Record{
 		"gap":             putRecord(1, 5, "k", ""),
 		"again":           putRecord(1, 3, "k", ""),
 		"no begin":        putRecord(2, 4, "k", ""),
@@ -221,13 +232,13 @@ func TestRecordsThatDoNotFollow(t *testing.T) {
 		if err := w.append(logOf(1, epochs...)); err != nil {
 			t.Fatal(err)
 		}
-		if err := w.append([]record{wrong}); err == nil {
+		if err := w.append([]Record{wrong}); err == nil {
 			t.Errorf("%s: appended", name)
 		}
 		if last, err := w.position(); err != nil || last.LSN != 3 {
 			t.Errorf("%s: at %v, %v", name, last, err)
 		}
-		stored := w.store.StoreLog(wrong.entry()) == nil // the store knows nothing of epochs
+		stored := w.store().StoreLog(wrong.entry()) == nil // the store knows nothing of epochs
 		w.close()
 		if _, err := openTestWAL(dir); stored != errors.Is(err, logstore.ErrCorrupt) {
 			t.Errorf("%s: stored %v, then opened with %v", name, stored, err)
@@ -243,12 +254,12 @@ func TestLogAgainstSlice(t *testing.T) {
 	dir := t.TempDir()
 	w := mustOpenWAL(t, dir)
 	defer func() { w.close() }()
-	var model []record
+	var model []Record
 	epoch := protocol.Epoch(0)
 	for step := range 400 {
 		switch rng.IntN(6) {
 		case 0, 1, 2:
-			var group []record
+			var group []Record
 			for range 1 + rng.IntN(20) {
 				r := putRecord(0, protocol.LSN(len(model)+len(group)+1), "k", strings.Repeat("v", rng.IntN(3000)))
 				if epoch == 0 || rng.IntN(20) == 0 {
@@ -288,7 +299,7 @@ func TestLogAgainstSlice(t *testing.T) {
 			if want.Timeline != r.epoch {
 				lineage = append(lineage, protocol.Segment{Epoch: r.epoch})
 			}
-			want = r.position()
+			want = r.Position()
 			lineage[len(lineage)-1].End = r.lsn
 		}
 		if got, err := w.position(); err != nil || got != want || !slices.Equal(w.ownLineage(), lineage) {
@@ -316,11 +327,11 @@ func TestFailedFlushLatches(t *testing.T) {
 		t.Fatal(err)
 	}
 	broken = true
-	if err := w.append([]record{putRecord(1, 3, "k", "")}); !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
+	if err := w.append([]Record{putRecord(1, 3, "k", "")}); !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EIO) {
 		t.Fatal(err)
 	}
 	broken = false // too late: the kernel may have dropped the pages
-	if err := w.append([]record{putRecord(1, 3, "k", "")}); !errors.Is(err, ErrFailed) {
+	if err := w.append([]Record{putRecord(1, 3, "k", "")}); !errors.Is(err, ErrFailed) {
 		t.Fatal(err)
 	}
 	if _, err := w.position(); !errors.Is(err, ErrFailed) {

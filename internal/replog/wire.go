@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"bufio"
@@ -19,6 +19,10 @@ import (
 //	welcome:  status (1) | epoch (8) | reason (the rest)                                the answer; the primary's epoch
 //	batch:    epoch (8) | commit (8) | echo (8) | count (4) | records                   count 0 keeps alive
 //	ack:      epoch (8) | flushed (8) | stamp (8)                                       answers every batch
+//	copy:     size (8) | bytes                                                          no bytes: the end
+//
+// The reason of a welcome that accepts is the identity of the database. After the status welcomeCopy, the
+// frames of a copy take the place of batches.
 //
 // See appendRecord for a record. stamp is the replica's clock when it sent the ack. The
 // primary returns it as echo once its guard has allowed that, so the replica learns by
@@ -31,10 +35,12 @@ const (
 	frameWelcome = 2
 	frameBatch   = 3
 	frameAck     = 4
+	frameCopy    = 5
 
 	frameHeader   = 5
 	helloBytes    = 4 + 2 + 4*8
 	batchHeader   = 3*8 + 4
+	copyHeader    = 8
 	ackBytes      = 3 * 8
 	maxReason     = 512 // bytes
 	maxFrameBytes = 1 + batchHeader + maxBatchBytes + maxRecordBytes
@@ -58,13 +64,14 @@ type welcome struct {
 const (
 	welcomeOK      = 0
 	welcomeRefused = 1
+	welcomeCopy    = 2
 )
 
 type batch struct {
 	epoch   protocol.Epoch
 	commit  protocol.LSN
 	echo    time.Duration
-	records []record
+	records []Record
 }
 
 type ack struct {
@@ -176,6 +183,17 @@ func parseAck(p []byte) (ack, error) {
 		flushed: protocol.LSN(binary.LittleEndian.Uint64(p[8:])),
 		stamp:   time.Duration(binary.LittleEndian.Uint64(p[16:])),
 	}, nil
+}
+
+func appendCopy(dst []byte, size int64, data []byte) []byte {
+	return endFrame(append(binary.LittleEndian.AppendUint64(frame(dst, frameCopy), uint64(size)), data...))
+}
+
+func parseCopy(p []byte) (size int64, data []byte, err error) {
+	if len(p) < copyHeader {
+		return 0, nil, fmt.Errorf("%w: bad copy", errWire)
+	}
+	return int64(binary.LittleEndian.Uint64(p)), p[copyHeader:], nil
 }
 
 // readFrame reads the next frame, which must be of type want and at most limit bytes of

@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"context"
@@ -29,6 +29,7 @@ type primacy struct {
 	guard  *fencing.Guard
 	quorum protocol.WriteQuorum
 	begin  protocol.LSN // of the begin record
+	began  time.Time
 	queue  chan *write
 	ready  chan struct{} // closed when the begin record is applied: from then on reads are current
 	idle   signal        // unflushed or unended has decreased
@@ -45,6 +46,8 @@ type primacy struct {
 	waiting   []*write      // flushed and not applied, by LSN
 	acked     map[protocol.NodeID]protocol.LSN
 	sessions  map[protocol.NodeID]*session
+
+	copyingUntil time.Time // before that time, a replica may need the log that follows its copy
 }
 
 // The states of a write. Only a queued one can be abandoned with a known outcome.
@@ -54,9 +57,9 @@ const (
 	writeAbandoned
 )
 
-// write is a put or a delete that is under way.
+// write is a change that is under way.
 type write struct {
-	rec     record
+	rec     Record
 	state   atomic.Int32
 	done    chan struct{} // closed when applied, or refused with err
 	err     error         // before done is closed: nothing was written, or the outcome is unknown
@@ -70,6 +73,7 @@ func newPrimacy(db *DB, promotion failover.Promotion, begin protocol.LSN) *prima
 		guard:    promotion.Guard,
 		quorum:   promotion.Quorum,
 		begin:    begin,
+		began:    time.Now(),
 		queue:    make(chan *write, maxQueuedWrites),
 		ready:    make(chan struct{}),
 		acked:    make(map[protocol.NodeID]protocol.LSN),
@@ -181,9 +185,6 @@ func (p *primacy) flush(batch []*write) {
 	}
 	defer db.append.unlock()
 	last, err := db.wal.position()
-	if err == nil && db.wal.bytes() >= db.cfg.MaxLogBytes {
-		err = ErrLogFull
-	}
 	db.mu.Lock()
 	alive := p.alive()
 	db.mu.Unlock()
@@ -195,7 +196,7 @@ func (p *primacy) flush(batch []*write) {
 		return
 	}
 	taken := batch[:0:0]
-	records := make([]record, 0, len(batch))
+	records := make([]Record, 0, len(batch))
 	for _, w := range batch {
 		if !w.state.CompareAndSwap(writeQueued, writeTaken) {
 			continue // its caller has abandoned it

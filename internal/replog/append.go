@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"context"
@@ -16,39 +16,22 @@ type Ack struct {
 	LSN   protocol.LSN   `json:"lsn"`
 }
 
-// Put sets key to value. It returns when a quorum of the voters has flushed the write and
-// the guard still allows acknowledgements. The key is UTF-8 of 1 to MaxKeyLen bytes.
+// Append writes a change, which the caller must not modify afterwards. It returns when a quorum has
+// flushed it, the Machine has applied it, and the guard still allows acknowledgements. It also returns how
+// long the acknowledgement is valid, as a time on the guard's clock.
 //
-// An error that wraps ErrUnknownOutcome means that the write may be in the log and was not
-// acknowledged. With every other error nothing was written: a *NotPrimaryError, one that
-// wraps ErrNoQuorum, ErrLogFull, ErrTooLarge or ErrBadKey, or the error of ctx if writes
-// were held back until ctx ended.
-func (db *DB) Put(ctx context.Context, key string, value []byte) (Ack, error) {
-	if len(value) > MaxValueLen {
-		return Ack{}, fmt.Errorf("%w: value of %d bytes, the limit is %d", ErrTooLarge, len(value), MaxValueLen)
-	}
-	ack, _, err := db.submit(ctx, newPut(key, value))
-	return ack, err
-}
-
-// Delete removes key, whether it has a value or not. Its errors are those of Put.
-func (db *DB) Delete(ctx context.Context, key string) (Ack, error) {
-	ack, _, err := db.submit(ctx, newDelete(key))
-	return ack, err
-}
-
-// submit does a write. It also returns how long the acknowledgement is valid, as a time on
-// the guard's clock.
-func (db *DB) submit(ctx context.Context, c change) (Ack, time.Duration, error) {
-	if err := checkKey(c.key()); err != nil {
-		return Ack{}, 0, err
+// An error that wraps ErrUnknownOutcome means that the change may be in the log. With every other error
+// nothing was written.
+func (db *DB) Append(ctx context.Context, change []byte) (Ack, time.Duration, error) {
+	if n := len(change); n == 0 || n > MaxChangeBytes {
+		return Ack{}, 0, fmt.Errorf("a change of %d bytes, want 1 to %d", n, MaxChangeBytes)
 	}
 	p, err := db.enter(ctx)
 	if err != nil {
 		return Ack{}, 0, err
 	}
 	defer p.leave()
-	w := &write{rec: record{change: c.text()}, done: make(chan struct{})}
+	w := &write{rec: Record{change: change}, done: make(chan struct{})}
 	select {
 	case p.queue <- w:
 		return p.await(ctx, w)

@@ -1,7 +1,8 @@
-package demodb
+package replog
 
 import (
 	"context"
+	"crypto/rand"
 	"fmt"
 	"slices"
 
@@ -114,8 +115,13 @@ func (db *DB) begin(p failover.Promotion) error {
 	if err != nil {
 		return err
 	}
-	begin := record{epoch: p.Epoch, lsn: last.LSN + 1}
-	if err := db.writeLog([]record{begin}); err != nil {
+	if last.LSN == 0 {
+		if err := db.setIdentity(rand.Text()); err != nil {
+			return err
+		}
+	}
+	begin := Record{epoch: p.Epoch, lsn: last.LSN + 1}
+	if err := db.writeLog([]Record{begin}); err != nil {
 		return err
 	}
 	db.mu.Lock()
@@ -176,9 +182,14 @@ func (db *DB) Demote(_ context.Context, d failover.Demotion) error {
 		slices.Equal(d.Lineage, db.demotion.Lineage)
 	d.Lineage = slices.Clone(d.Lineage)
 	db.demotion = d
-	if same {
-		return nil
+	if !same {
+		db.follow(d)
 	}
+	return nil
+}
+
+// follow replaces the follower by one for d, if d names a primary. The caller holds mu.
+func (db *DB) follow(d failover.Demotion) {
 	db.stopFollowing()
 	db.blocked = nil
 	n := len(d.Lineage)
@@ -192,7 +203,6 @@ func (db *DB) Demote(_ context.Context, d failover.Demotion) error {
 		db.follower = newFollower(db, d)
 		db.wg.Go(db.follower.run)
 	}
-	return nil
 }
 
 // stopFollowing ends the follower without waiting for it. The follower may complete one

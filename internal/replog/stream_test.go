@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"context"
@@ -86,14 +86,14 @@ func TestCutToLineage(t *testing.T) {
 			if r.epoch != want.Timeline {
 				r.change = nil
 			}
-			end.send(appendBatch(nil, batch{epoch: 9, commit: next, records: []record{r}}))
+			end.send(appendBatch(nil, batch{epoch: 9, commit: next, records: []Record{r}}))
 			if a := end.nextAck(); a.epoch != 9 || a.flushed != next {
 				t.Fatalf("%+v", a)
 			}
 			g.stop(2)
 			g.start(2)
-			if p := g.position(2); p != r.position() {
-				t.Fatalf("%v after the restart, want %v", p, r.position())
+			if p := g.position(2); p != r.Position() {
+				t.Fatalf("%v after the restart, want %v", p, r.Position())
 			}
 		})
 	}
@@ -143,7 +143,7 @@ func TestCommittedIsNeverCutAfterARestart(t *testing.T) {
 	end.send(appendWelcome(nil, welcome{epoch: 1}))
 	end.send(appendBatch(nil, batch{epoch: 1, commit: 2, records: logOf(1, 1, 1, 1)}))
 	end.nextAck()
-	end.send(appendBatch(nil, batch{epoch: 1, commit: 2, records: []record{putRecord(1, 4, "k", "")}}))
+	end.send(appendBatch(nil, batch{epoch: 1, commit: 2, records: []Record{putRecord(1, 4, "k", "")}}))
 	end.nextAck()
 	g.stop(2)
 	g.start(2)
@@ -163,20 +163,21 @@ func TestCommittedIsNeverCutAfterARestart(t *testing.T) {
 // Every batch is checked, not only the hello.
 func TestBatchesThatAreRefused(t *testing.T) {
 	good := putRecord(5, 4, "k", "")
-	with := func(change func(*record)) []record {
+	with := func(change func(*Record)) []Record {
 		r := good
 		change(&r)
-		return []record{r}
+		return []Record{r}
 	}
 	for name, m := range map[string]batch{
-		"older epoch":        {epoch: 4, records: []record{good}},
-		"newer epoch":        {epoch: 6, records: []record{good}},
+		"older epoch":        {epoch: 4, records: []Record{good}},
+		"newer epoch":        {epoch: 6, records: []Record{good}},
 		"empty, older epoch": {epoch: 4, commit: 3},
-		"gap":                {epoch: 5, records: with(func(r *record) { r.lsn = 5 })},
-		"again":              {epoch: 5, records: with(func(r *record) { r.lsn = 3 })},
-		"record of another":  {epoch: 5, records: with(func(r *record) { r.epoch = 4 })},
-		"newer record":       {epoch: 5, records: with(func(r *record) { r.epoch, r.change = 6, nil })},
-		"begin again":        {epoch: 5, records: with(func(r *record) { r.change = nil })},
+		"gap":                {epoch: 5, records: with(func(r *Record) { r.lsn = 5 })},
+		"again":              {epoch: 5, records: with(func(r *Record) { r.lsn = 3 })},
+		"record of another":  {epoch: 5, records: with(func(r *Record) { r.epoch = 4 })},
+		"newer record":       {epoch: 5, records: with(func(r *Record) { r.epoch, r.change = 6, nil })},
+		"bad change":         {epoch: 5, records: with(func(r *Record) { r.change = []byte("?") })},
+		"begin again":        {epoch: 5, records: with(func(r *Record) { r.change = nil })},
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := newGroup(t, 3)
@@ -186,7 +187,7 @@ func TestBatchesThatAreRefused(t *testing.T) {
 				Lineage: lineageOf(5, 1, 1)}))
 			end, _ := primary.accept()
 			end.send(appendWelcome(nil, welcome{epoch: 5}))
-			end.send(appendBatch(nil, batch{epoch: 5, commit: 2, records: []record{{epoch: 5, lsn: 3}}}))
+			end.send(appendBatch(nil, batch{epoch: 5, commit: 2, records: []Record{{epoch: 5, lsn: 3}}}))
 			if a := end.nextAck(); a.flushed != 3 {
 				t.Fatalf("%+v", a)
 			}
@@ -202,7 +203,7 @@ func TestBatchesThatAreRefused(t *testing.T) {
 				t.Fatalf("%+v", h)
 			}
 			end.send(appendWelcome(nil, welcome{epoch: 5}))
-			end.send(appendBatch(nil, batch{epoch: 5, commit: 9, records: []record{good}}))
+			end.send(appendBatch(nil, batch{epoch: 5, commit: 9, records: []Record{good}}))
 			if a := end.nextAck(); a.flushed != 4 {
 				t.Fatalf("%+v", a)
 			}
@@ -232,7 +233,7 @@ func TestFenceAgainstStream(t *testing.T) {
 				if lsn == 1 {
 					r.change = nil
 				}
-				if _, err := end.conn.Write(appendBatch(nil, batch{epoch: 1, commit: lsn - 1, records: []record{r}})); err != nil {
+				if _, err := end.conn.Write(appendBatch(nil, batch{epoch: 1, commit: lsn - 1, records: []Record{r}})); err != nil {
 					return
 				}
 				p, err := readFrame(end.in, frameAck, ackBytes, &end.buf)

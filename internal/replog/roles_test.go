@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"context"
@@ -19,8 +19,8 @@ import (
 )
 
 func TestConfigFaults(t *testing.T) {
-	_, err := Open(Config{KeepAlive: 2 * time.Second, MaxLogBytes: -1})
-	for _, want := range []string{"Dir", "NodeID", "MaxLogBytes", "PeerTimeout"} {
+	_, err := Open(Config{KeepAlive: 2 * time.Second, CompactBytes: -1})
+	for _, want := range []string{"Dir", "NodeID", "CompactBytes", "PeerTimeout"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("nothing of %s: %v", want, err)
 		}
@@ -412,26 +412,6 @@ func TestFullDiskShows(t *testing.T) {
 	}
 }
 
-func TestLogFull(t *testing.T) {
-	g := newGroup(t, 1)
-	g.tune = func(c *Config) { c.MaxLogBytes = 300 }
-	g.start(1)
-	g.promote(1, 1)
-	g.put(1, "k", strings.Repeat("v", 300))
-	at := g.position(1)
-	if _, err := g.dbs[1].Put(g.ctx(), "k", nil); !errors.Is(err, ErrLogFull) || errors.Is(err, ErrUnknownOutcome) {
-		t.Fatal(err)
-	}
-	if now := g.position(1); now != at {
-		t.Fatal(now)
-	}
-	g.fence(2, 1)
-	g.promote(2, 1) // a node with a full log can be primary
-	if e, err := g.dbs[1].Get(g.ctx(), "k"); err != nil || len(e.Value) != 300 {
-		t.Fatal(err)
-	}
-}
-
 // When too many records are uncommitted, more writes wait. They can still be abandoned with
 // nothing written.
 func TestUncommittedIsBounded(t *testing.T) {
@@ -466,22 +446,6 @@ func TestUncommittedIsBounded(t *testing.T) {
 		p.LSN > maxUncommitted+maxBatchRecords {
 		t.Fatalf("%d unknown, %d given up, log at %v", unknown.Load(), nothing.Load(), p)
 	}
-}
-
-func TestBadArguments(t *testing.T) {
-	g := newGroup(t, 1)
-	g.start(1)
-	g.promote(1, 1)
-	for key, want := range map[string]error{"": ErrBadKey, strings.Repeat("k", MaxKeyLen+1): ErrBadKey,
-		"\xff": ErrBadKey} {
-		if _, err := g.dbs[1].Put(g.ctx(), key, nil); !errors.Is(err, want) {
-			t.Errorf("%q: %v", key, err)
-		}
-	}
-	if _, err := g.dbs[1].Put(g.ctx(), "k", make([]byte, MaxValueLen+1)); !errors.Is(err, ErrTooLarge) {
-		t.Error(err)
-	}
-	g.put(1, strings.Repeat("k", MaxKeyLen), strings.Repeat("v", MaxValueLen))
 }
 
 func TestCloseTwice(t *testing.T) {
@@ -532,7 +496,7 @@ func TestAgeOfAReplica(t *testing.T) {
 	if age, err := g.dbs[2].Age(); err != nil || age != AgeUnknown {
 		t.Fatal(age, err)
 	}
-	end.send(appendBatch(nil, batch{epoch: 1, commit: 3, records: []record{putRecord(1, 3, "k", "")}}))
+	end.send(appendBatch(nil, batch{epoch: 1, commit: 3, records: []Record{putRecord(1, 3, "k", "")}}))
 	end.nextAck()
 	eventually(t, func() string {
 		if age, err := g.dbs[2].Age(); err != nil || age != 4000 {

@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"context"
@@ -221,12 +221,12 @@ func (m *model) pause() {
 // check compares the acknowledged writes with the log of db.
 func (m *model) check(db *DB) {
 	m.t.Helper()
-	log := map[protocol.LSN]record{}
+	log := map[protocol.LSN]Record{}
 	for _, r := range readAll(m.t, db.wal) {
 		log[r.lsn] = r
 	}
 	for _, a := range m.acks {
-		if r := log[a.LSN]; !sameRecords([]record{r}, []record{putRecord(a.Epoch, a.LSN, a.key, a.value)}) {
+		if r := log[a.LSN]; !sameRecords([]Record{r}, []Record{putRecord(a.Epoch, a.LSN, a.key, a.value)}) {
 			m.t.Errorf("acknowledged: %+v; in the log: epoch %d %s", a, r.epoch, r.change)
 		}
 	}

@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"bufio"
@@ -125,7 +125,9 @@ func (db *DB) serve(conn net.Conn) error {
 		return err
 	}
 	s := &session{node: h.node, next: h.position.LSN + 1, conn: conn, in: in, done: make(chan struct{})}
-	if err := s.enter(db, h); err != nil {
+	if err := s.enter(db, h); errors.Is(err, errNeedsCopy) {
+		return s.sendCopy(db.Contents().ID)
+	} else if err != nil {
 		db.mu.Lock()
 		var epoch protocol.Epoch
 		if db.primacy != nil {
@@ -136,7 +138,8 @@ func (db *DB) serve(conn net.Conn) error {
 		return errors.Join(err, writeErr)
 	}
 	defer s.leave()
-	if _, err := conn.Write(appendWelcome(nil, welcome{status: welcomeOK, epoch: s.primacy.epoch})); err != nil {
+	accepted := welcome{status: welcomeOK, epoch: s.primacy.epoch, reason: db.Contents().ID}
+	if _, err := conn.Write(appendWelcome(nil, accepted)); err != nil {
 		return err
 	}
 	if err := conn.SetDeadline(time.Time{}); err != nil {
@@ -155,8 +158,8 @@ func (db *DB) serve(conn net.Conn) error {
 }
 
 // enter makes s the session of its node in the current primacy. The replica must follow
-// exactly this epoch, and its log must be a prefix of this one. Then the records that it
-// has flushed count towards a quorum.
+// exactly this epoch, and its log must be a prefix of this one. Its records count towards a
+// quorum from its first ack on, because it compares the identities of the databases before that.
 func (s *session) enter(db *DB, h hello) error {
 	own := db.wal.ownLineage()
 	db.mu.Lock()
@@ -176,9 +179,11 @@ func (s *session) enter(db *DB, h hello) error {
 		hangUp(old.conn)
 	}
 	s.primacy = p
+	if s.next < db.wal.firstLSN() {
+		return errNeedsCopy
+	}
 	p.sessions[h.node] = s
-	p.acked[h.node] = h.position.LSN
-	db.advanceCommit(p)
+	p.acked[h.node] = min(max(p.acked[h.node], p.begin-1), h.position.LSN)
 	return nil
 }
 
@@ -252,7 +257,7 @@ func (s *session) stream() error {
 	for first := true; ; first = false {
 		flushed, answered := db.flushed.wait(), s.acked.wait()
 		room := s.open.Load() < streamWindow
-		var records []record
+		var records []Record
 		if room {
 			var err error
 			if records, err = db.wal.read(s.next, protocol.MaxLSN, maxBatchBytes); err != nil {
@@ -281,7 +286,7 @@ func (s *session) stream() error {
 }
 
 // send sends one batch, unless the primacy is over.
-func (s *session) send(records []record) error {
+func (s *session) send(records []Record) error {
 	db := s.primacy.db
 	m := batch{epoch: s.primacy.epoch, records: records}
 	// The order matters: stamp, guard, commit. Then the committed records include every

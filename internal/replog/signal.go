@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"context"

@@ -1,9 +1,8 @@
-// Package demodb is the demo's database: a small, replicated key-value store on a
-// write-ahead log. It takes the place of an embedding server's database: it implements
-// failover.Database, WriteStopper and WriteWatcher, and knows nothing of Raft, gossip or
-// elections.
+// Package replog is a replicated write-ahead log that drives a Machine: the keys of the demo's
+// database, or the files of an AionDB server. It implements failover.Database, and knows nothing
+// of Raft, gossip or elections.
 //
-//	           Put ──► queue ──► one writer ──► jsonlstore: one write, one sync
+//	        Append ──► queue ──► one writer ──► jsonlstore: one write, one sync
 //	            ▲                                  │ flushed
 //	            │ Ack{epoch, lsn}                  ▼
 //	guard ──────┤                        a sender per replica ──► TCP ──► jsonlstore
@@ -47,8 +46,9 @@
 // anything else keeps the DB from opening. Open reads the whole log for that, because the
 // store itself reads only the last part.
 //
-// # Limits
+// # Compaction
 //
-// The log is never compacted: a primary refuses writes beyond
-// Config.MaxLogBytes. All keys and values are held in memory.
-package demodb
+// Each node saves its Machine when the log has grown, and then removes the records that the save
+// before that one covers. A replica that needs removed records gets a copy of the primary's Machine.
+// It keeps its own data and position until the copy is durable.
+package replog

@@ -1,9 +1,11 @@
-package demodb
+package replog
 
 import (
 	"cmp"
 	"slices"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -79,4 +81,29 @@ func (db *DB) Status() Status {
 		s.Epoch, s.Connected = f.epoch, f.connected
 	}
 	return s
+}
+
+// Condition implements failover.ConditionReporter.
+func (db *DB) Condition() failover.Condition {
+	last, failed := db.wal.position()
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	c := failover.Condition{Copy: db.copying.Load()}
+	switch err := cmp.Or(db.usable(), failed); {
+	case err != nil:
+		c.Fault = err.Error()
+	case db.stuck.Load() != nil || db.noRoom.Load() != nil:
+		c.Fault = "cannot write to " + db.cfg.Dir + ": free space on that disk"
+	case db.follower != nil && c.Copy == nil && db.follower.failing():
+		c.Fault = "cannot follow the primary: " + db.blocked.Error()
+	case db.primacy != nil && !db.primacy.isReady() && time.Since(db.primacy.began) > db.cfg.PeerTimeout:
+		c.Fault = "no write quorum has the data of this primary yet"
+	}
+	if db.primacy == nil && last.LSN > db.applied {
+		c.ReplayLag = uint64(last.LSN - db.applied)
+	}
+	if db.uncompacted != nil {
+		c.Warnings = []string{"the log of the database cannot be compacted, and grows: " + db.uncompacted.Error()}
+	}
+	return c
 }

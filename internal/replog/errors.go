@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"errors"
@@ -20,17 +20,10 @@ var (
 	// ErrNoQuorum means that too few voters answered in time. Nothing was written, unless
 	// the error also wraps ErrUnknownOutcome.
 	ErrNoQuorum = errors.New("no quorum")
+	// ErrCompacted is returned for records that only the Machine still reflects.
+	ErrCompacted = errors.New("the log is compacted")
 	// ErrStaleEpoch is wrapped by every *StaleEpochError.
 	ErrStaleEpoch = errors.New("stale epoch")
-	// ErrNotFound is returned for a key that has no value.
-	ErrNotFound = errors.New("no such key")
-	// ErrTooLarge is returned for a value beyond its limit.
-	ErrTooLarge = errors.New("too large")
-	// ErrBadKey is returned for a key that is empty, too long or not UTF-8.
-	ErrBadKey = errors.New("bad key")
-	// ErrLogFull is returned for writes when the log has reached Config.MaxLogBytes.
-	// Nothing was written.
-	ErrLogFull = errors.New("write-ahead log has reached its size limit; it is never compacted")
 )
 
 // NotPrimaryError means that this node did nothing because it is not primary.

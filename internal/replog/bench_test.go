@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"fmt"
@@ -32,7 +32,7 @@ func BenchmarkPut(b *testing.B) {
 func BenchmarkOpen(b *testing.B) {
 	g := newGroup(b, 1)
 	g.start(1)
-	var records []record
+	var records []Record
 	value := strings.Repeat("v", 100)
 	for i, r := range logOf(1, make100k()...) {
 		if !r.isBegin() {

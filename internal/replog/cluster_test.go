@@ -1,4 +1,4 @@
-package demodb
+package replog
 
 import (
 	"context"
@@ -145,6 +145,7 @@ func (g *group) start(ids ...protocol.NodeID) {
 			Listener: g.net.listen(g.t, id), Dial: g.net.dial(id), Clock: g.clock, KeepAlive: 5 * time.Millisecond,
 			PeerTimeout: 20 * time.Second, // a busy machine must not interrupt a stream
 		}
+		cfg.Machine = &keys{path: filepath.Join(cfg.Dir, "keys.json")}
 		if g.tune != nil {
 			g.tune(&cfg)
 		}
