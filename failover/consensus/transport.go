@@ -44,6 +44,7 @@ type Inner interface {
 //     the committed log is not installed; see overtook.
 //   - Entries that this node has deleted after a snapshot count as equal to the leader's; see
 //     withoutCompacted.
+//   - A request commits nothing behind its last entry; see withMatchedCommit.
 //   - An answer about entries waits until this leader has stored them, too; see earlyLog.
 //   - A long log is applied in steps; see replay.
 //   - Votes depend on term and log only, and not on whether this node knows that the
@@ -244,7 +245,7 @@ func (t *Transport) pass(rpc raft.RPC) bool {
 			refused = t.early.settle(t.done)
 		}
 		t.hear(command)
-		rpc.Command, more = t.replay.limit(t.withoutCompacted(command), t.current().AppliedIndex())
+		rpc.Command, more = t.replay.limit(t.withoutCompacted(withMatchedCommit(command)), t.current().AppliedIndex())
 	case *raft.InstallSnapshotRequest:
 		t.receive(rpc, command)
 		return true
