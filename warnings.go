@@ -21,6 +21,7 @@ var warnings = []struct {
 	{[]string{"the leader was silent for …"}, func(n *Node, _ Status) []string { return some(n.core.SilenceWarning()) }},
 	{[]string{"the disk of the state directory takes no more data"},
 		func(n *Node, _ Status) []string { return some(n.core.DiskFull()) }},
+	{[]string{"another program has changed the files …"}, func(n *Node, _ Status) []string { return some(n.logFault()) }},
 	{[]string{"the state directory has …"}, func(n *Node, _ Status) []string { return some(n.core.SizeWarning()) }},
 	{[]string{"the list of cluster nodes has …"}, func(n *Node, _ Status) []string { return some(n.listWarning()) }},
 	{[]string{"the role command failed …"}, func(n *Node, _ Status) []string { // or what another embedder warns of
@@ -47,6 +48,14 @@ func some(text string) []string {
 		return nil
 	}
 	return []string{text}
+}
+
+// logFault returns why the Raft log takes no entries after its files were changed, or "".
+func (n *Node) logFault() string {
+	if err := n.files.Log.Fault(); err != nil {
+		return err.Error()
+	}
+	return ""
 }
 
 // lostWarnings returns what to do about the voters that have lost their state directories. To replace

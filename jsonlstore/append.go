@@ -30,6 +30,9 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if err := s.finishCut(); err != nil {
 		return err
 	}
+	if err := s.checkBeforeAppend(); err != nil {
+		return err
+	}
 	cur := s.snap.Load()
 	if err := logstore.CheckAppend(cur.last(), logs); err != nil {
 		return err
@@ -56,6 +59,9 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 		s.maxTerm = max(s.maxTerm, l.Term)
 	}
 	s.snap.Store(next)
+	if next.file != cur.file && len(next.parts) == len(cur.parts) { // the open part was restored
+		s.free(cur.file)
+	}
 	measure(s.metrics.storeLogs, start)
 	sample(s.metrics.logsPerBatch, len(logs))
 	sample(s.metrics.logBatchSize, size)
@@ -77,7 +83,15 @@ func (s *Store) storeBatch(cur *snapshot, logs []*raft.Log) (*snapshot, int, err
 		}
 	}
 	next, buf := s.encodeBatch(cur, logs)
-	return next, len(buf), s.appendBytes(cur, buf)
+	if err := s.appendBytes(cur, buf); err != nil {
+		return nil, 0, err
+	}
+	next, err := s.checkAfterAppend(cur, next)
+	if err != nil {
+		return nil, 0, err
+	}
+	s.noteBatch(next, buf)
+	return next, len(buf), nil
 }
 
 // encodeBatch returns the lines of a batch, and the log after they are appended to

@@ -71,7 +71,7 @@ type opening struct {
 func (op *opening) run() error {
 	for _, step := range []func() error{
 		op.makeDir, op.takeLock, op.readState, op.listParts, op.openLog, op.readLog, op.readParts, op.compare,
-		op.recover, op.finishState,
+		op.compareExpected, op.recover, op.finishState,
 	} {
 		if err := step(); err != nil {
 			return err
@@ -82,9 +82,10 @@ func (op *opening) run() error {
 	s.maxTerm = op.maxTerm
 	s.snap.Store(&op.log)
 	s.staged.Store(op.log.commit)
-	if err := s.trimOpenPart(nil); err != nil {
+	if err := errors.Join(s.unmark(), s.trimOpenPart(nil)); err != nil {
 		return op.unwritable(err)
 	}
+	s.watchFiles()
 	return nil
 }
 

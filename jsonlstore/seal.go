@@ -119,6 +119,10 @@ func (s *Store) exchangeOpenPart(temp, sealed string) error {
 	if err := s.fs.Link(s.logPath(), sealed); err != nil {
 		return errors.Join(err, removeIfThere(s.fs, temp))
 	}
+	if !named(s.snap.Load().file, sealed) {
+		return errors.Join(errors.New("another program has just replaced the open part"), s.fs.Remove(sealed),
+			removeIfThere(s.fs, temp))
+	}
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return s.latch(err)
 	}

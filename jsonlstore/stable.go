@@ -105,5 +105,5 @@ func (s *Store) replaceState(next *stableState) error {
 		return fmt.Errorf("replacing %s: %w", s.statePath(), err)
 	}
 	s.stable.Store(next)
-	return nil
+	return s.checkAfterSet()
 }

@@ -70,6 +70,7 @@ type Store struct {
 	stale      []*sealedPart // parts to remove
 	buf        []byte        // reused by encodeBatch
 	stateFiles stateFiles
+	live       liveFiles
 	failed     error // set by latch; wraps logstore.ErrFailed
 	closeOnce  sync.Once
 	closeErr   error
@@ -144,12 +145,15 @@ func (s *Store) Close() error {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.closed.Store(true)
-		s.endState()
+		fault := s.unwatchFiles()
+		if fault == nil { // otherwise the names may be those of another store
+			s.endState()
+		}
 		s.closeStateFiles()
 		s.dropCopy(s.copy)
 		s.cache.close()
 		s.freeing.Wait()
-		if err := errors.Join(s.snap.Load().file.Close(), s.lock.Unlock()); err != nil {
+		if err := errors.Join(fault, s.snap.Load().file.Close(), s.lock.Unlock()); err != nil {
 			s.closeErr = fmt.Errorf("closing the log store in %s: %w", s.dir, err)
 		}
 	})
@@ -172,6 +176,7 @@ func (s *Store) beginWrite() error {
 }
 
 func (s *Store) endWrite() {
+	s.noteEnding()
 	s.flight.end()
 	s.mu.Unlock()
 }

@@ -27,7 +27,7 @@ func (s *Store) copyRemaining(minIndex, maxIndex uint64) *openCopy {
 		return nil // the deletion reports the error
 	}
 	cur := s.snap.Load()
-	if s.cut != nil || minIndex > cur.firstIndex() || maxIndex < cur.base || maxIndex >= cur.last() {
+	if s.cut != nil || s.Fault() != nil || minIndex > cur.firstIndex() || maxIndex < cur.base || maxIndex >= cur.last() {
 		s.endWrite()
 		return nil
 	}

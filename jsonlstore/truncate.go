@@ -23,6 +23,9 @@ func (s *Store) DeleteRange(minIndex, maxIndex uint64) error {
 	if err := s.finishCut(); err != nil {
 		return err
 	}
+	if err := s.mendFiles(); err != nil {
+		return err
+	}
 	cur := s.snap.Load()
 	cut, err := logstore.CheckDelete(cur.firstIndex(), cur.last(), minIndex, maxIndex)
 	if err != nil {

@@ -71,6 +71,7 @@ func (OS) SyncDir(name string) error {
 
 type osFile struct {
 	*os.File
+	opened fs.FileInfo // identifies the file; see HasName
 }
 
 func openOS(name string, flag int, perm fs.FileMode) (File, error) {
@@ -78,7 +79,11 @@ func openOS(name string, flag int, perm fs.FileMode) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return osFile{f}, nil
+	opened, err := f.Stat()
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return osFile{f, opened}, nil
 }
 
 func (f osFile) Size() (int64, error) {

@@ -1,0 +1,107 @@
+package jsonlstore
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"strconv"
+
+	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
+	"github.com/aiondb/aiondb-ha/logstore"
+)
+
+// expectedFile holds the last index of the log while the open part may lack entries that the store cannot
+// restore. Without it, the next Open could not tell the shortened log from a complete one.
+const expectedFile = "raft_log.expected"
+
+// endingLen is enough for the checksum of the last line.
+const endingLen = 16
+
+// ending holds the last bytes of the open part. A program that overwrites the file with an older or edited
+// text changes or moves them.
+type ending struct {
+	file         vfs.File
+	end          int64
+	noted, found [endingLen]byte
+}
+
+func (e *ending) read(into *[endingLen]byte) error {
+	*into = [endingLen]byte{}
+	n := min(e.end, endingLen)
+	_, err := e.file.ReadAt(into[:n], e.end-n)
+	return err
+}
+
+// noteEnding reads the ending after a write that has changed it without noteBatch.
+func (s *Store) noteEnding() {
+	e, cur := &s.live.ending, s.snap.Load()
+	if s.live.patrol != nil && (e.file != cur.file || e.end != cur.end) {
+		e.file, e.end = cur.file, cur.end
+		_ = e.read(&e.noted) // endsAsNoted fails too
+	}
+}
+
+// noteBatch takes the ending of log from its last batch.
+func (s *Store) noteBatch(log *snapshot, batch []byte) {
+	s.live.ending = ending{file: log.file, end: log.end, noted: [endingLen]byte(batch[len(batch)-endingLen:])}
+}
+
+// endsAsNoted reports whether the last entry of log is still in its place.
+func (s *Store) endsAsNoted(log *snapshot) bool {
+	e := &s.live.ending
+	return s.live.patrol == nil || e.file != log.file || e.read(&e.found) == nil && e.found == e.noted
+}
+
+// overwritten records that the open part was changed in place, and returns the error for that.
+func (s *Store) overwritten(log *snapshot) error {
+	return errors.Join(fmt.Errorf("%s was overwritten, and entry %d is not in its place: restart this node, "+
+		"which then checks the whole file", s.live.log, log.last()), s.mark(log))
+}
+
+// mark writes expectedFile.
+func (s *Store) mark(log *snapshot) error {
+	if s.live.marked {
+		return nil
+	}
+	file, err := createAnew(s.fs, filepath.Join(s.dir, expectedFile))
+	if err != nil {
+		return err
+	}
+	s.live.marked = true
+	return errors.Join(writeAll(file, fmt.Appendf(nil, "%d\n", log.last())), file.Sync(), file.Close(),
+		s.fs.SyncDir(s.dir))
+}
+
+// unmark removes expectedFile, because the log is complete.
+func (s *Store) unmark() error {
+	if !s.live.marked {
+		return nil
+	}
+	err := errors.Join(removeIfThere(s.fs, filepath.Join(s.dir, expectedFile)), s.fs.SyncDir(s.dir))
+	s.live.marked = err != nil
+	return err
+}
+
+// compareExpected fails if the log ends before the index in expectedFile, or if that index is unreadable.
+func (op *opening) compareExpected() error {
+	s := op.s
+	if op.newFile && op.state != nil && len(op.state.values) > 0 {
+		s.logger.Warn("the state file exists and the log does not: if it was removed, its entries are lost",
+			"file", s.logPath())
+	}
+	path := filepath.Join(s.dir, expectedFile)
+	text, err := readBounded(s.fs, path)
+	if err != nil || text == nil {
+		return err
+	}
+	text = bytes.TrimSpace(text)
+	if want, err := strconv.ParseUint(string(text), 10, 64); err == nil && want <= op.log.last() {
+		s.live.marked = true
+		return nil
+	}
+	return &logstore.CorruptionError{File: s.logPath(), Offset: op.log.end, Index: op.log.last() + 1,
+		Reason: fmt.Sprintf("another program changed it while it was in use: it ends with entry %d, and had "+
+			"entries up to %.20q", op.log.last(), text),
+		Advice: "put the complete file back, or replace this node; to go on without these entries, remove " + path}
+}
