@@ -2,16 +2,20 @@ package engines
 
 import (
 	"context"
+	"errors"
+	"io/fs"
 
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/demodb"
+	"github.com/aiondb/aiondb-ha/internal/oldwal"
 	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Demo is the small key-value store inside the node.
 var Demo = Engine{
 	Name: settings.EngineDemo, Dir: "wal",
-	Installed: func() error { return nil }, Open: openDemo, End: demodb.End,
+	Installed: func() error { return nil }, Open: openDemo, End: demoEnd,
 }
 
 func openDemo(ctx context.Context, n Node, dir string) (_ Opened, err error) {
@@ -27,6 +31,9 @@ func openDemo(ctx context.Context, n Node, dir string) (_ Opened, err error) {
 	n.Config.DatabaseAddr = n.Settings.Advertise(port.Addr())
 	prepared, err := n.Prepare(ctx, n.Config)
 	if err != nil {
+		return Opened{}, err
+	}
+	if err := oldwal.Migrate(dir, n.Config.Logger.Named("wal")); err != nil {
 		return Opened{}, err
 	}
 	streams, err := prepared.DataListener(port)
@@ -45,4 +52,11 @@ func openDemo(ctx context.Context, n Node, dir string) (_ Opened, err error) {
 		return Opened{}, err
 	}
 	return Opened{DB: db, Addr: port.Addr().String(), Handler: db.Handler()}, nil
+}
+
+func demoEnd(ctx context.Context, dir string) (protocol.Position, error) {
+	if end, err := oldwal.End(dir); !errors.Is(err, fs.ErrNotExist) {
+		return end, err
+	}
+	return demodb.End(ctx, dir)
 }
