@@ -132,6 +132,28 @@ type Config struct {
 
 	// Logger receives the log. Default: no log.
 	Logger hclog.Logger
+
+	// The next six fields count as part of Credentials: a value replaces the one there, and a list
+	// extends it. Reading one does not read Credentials.
+
+	// Deprecated: Use Credentials.Secret.
+	Secret Secret `json:"-"`
+	// Deprecated: Use Credentials.OtherSecrets.
+	OtherSecrets []Secret `json:"-"`
+	// Deprecated: Use Credentials.CA.
+	CA []byte `json:"-"`
+	// Deprecated: Use Credentials.Certificate.
+	Certificate []byte `json:"-"`
+	// Deprecated: Use Credentials.Key.
+	Key Secret `json:"-"`
+	// Deprecated: Use Credentials.API.
+	API APITokens `json:"-"`
+
+	// APICertificate reports for Status when the API's certificate ends, and why a newer one is not used.
+	// It must not block.
+	//
+	// Deprecated: Let the node manage the certificate, with Prepared.TLSListener.
+	APICertificate func() (notAfter time.Time, fault string) `json:"-"`
 }
 
 // FieldError is one fault that Config.Validate found.
@@ -195,7 +217,7 @@ func (c Config) Validate() error {
 	}
 	c.validateNodes(fault)
 	c.validateAddresses(fault)
-	credentials.Set(c.Credentials).Check(func(field string, err error) { fault(field, "%w", err) })
+	credentials.Set(c.folded().Credentials).Check(func(field string, err error) { fault(field, "%w", err) })
 	if c.Priority < 0 || c.Priority > MaxPriority {
 		fault("Priority", "%d: want 0 to %d", c.Priority, MaxPriority)
 	}

@@ -54,6 +54,7 @@ type Prepared struct {
 // Call Prepare and Prepared.Open instead of Open if the database must not touch its own
 // files before these checks.
 func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
+	cfg = cfg.folded()
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("settings: %w", err)
 	}

@@ -67,7 +67,7 @@ func (n *Node) Status() Status {
 		Blocked:       driver.Blocked,
 		UptimeMS:      time.Since(n.started).Milliseconds(),
 		Condition:     n.condition(),
-		Credentials:   n.credentials.Status(),
+		Credentials:   n.config.withAPICertificate(n.credentials.Status()),
 	}
 	if n.describer != nil {
 		s.Database = n.describer.Describe()
@@ -361,6 +361,7 @@ func (b backend) Metrics() []metrics.Sample {
 	gauge("applied_index", "Index of the last applied Raft entry.", float64(s.AppliedIndex))
 	gauge("last_contact_seconds", "Time since the last contact with the leader, negative if there was none.",
 		float64(s.LastContactMS)/1000)
+	gauge("last_contact_ms", "Deprecated: use aiondb_ha_last_contact_seconds.", float64(s.LastContactMS))
 	gauge("voters", "Voters of the cluster.", float64(s.Quorum.Voters))
 	gauge("voters_reachable", "Voters that are alive according to gossip and have their state directory.",
 		float64(s.Quorum.Reachable))

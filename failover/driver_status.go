@@ -28,6 +28,8 @@ type DriverStatus struct {
 	// Ineligible is the rule that keeps this node from becoming primary. It is empty if
 	// there is none.
 	Ineligible string
+	// Deprecated: Use Ineligible.
+	Aside string
 	// CoolDownUntil is the end of the time in which other nodes are preferred to this one.
 	CoolDownUntil time.Time
 }
@@ -43,7 +45,7 @@ func (d *Driver) publish() {
 	m := d.machine.Status()
 	status := DriverStatus{State: m.State, Leading: m.Leading, Epoch: m.Epoch,
 		Primary: m.Primary.Node, PrimaryAddress: m.Primary.Address,
-		Blocked: m.Blocked, Ineligible: m.Ineligible, CoolDownUntil: m.CoolDownUntil}
+		Blocked: m.Blocked, Ineligible: m.Ineligible, Aside: m.Ineligible, CoolDownUntil: m.CoolDownUntil}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.confirmed, d.confirmedBy = m.Confirmed, m.ConfirmedBy

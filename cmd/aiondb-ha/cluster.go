@@ -85,10 +85,11 @@ func (a *app) clusterCommands() []*cobra.Command {
 		),
 		a.group("node", "add, drain, remove and replace nodes",
 			a.remote(&cobra.Command{
-				Use: "add ADDRESS", Short: "add a node to the cluster",
+				Use: "add [ID] ADDRESS", Short: "add a node to the cluster",
 				Long: "Start the new node with --join and an empty directory first. ADDRESS is that of its HA port. The\n" +
 					"node gets its vote when its log and its database have caught up. Until then, `aiondb-ha status`\n" +
-					"shows what it waits for. With --replica it never gets a vote and never becomes primary.",
+					"shows what it waits for. With --replica it never gets a vote and never becomes primary.\n\n" +
+					"With ID (deprecated), it only registers the ADDRESS of a database that can be given shards.",
 				Example: "aiondb-ha serve --node-id 4 --join 10.0.0.1:7600,10.0.0.2:7600 --advertise-addr 10.0.0.4:7600 \\\n" +
 					"    --auth-token-file secret --data-dir /var/lib/aiondb\n" +
 					"aiondb-ha node add 10.0.0.4:7600",
@@ -468,6 +469,12 @@ func setupNodeAdd(fs *pflag.FlagSet) runner {
 	replica := fs.Bool("replica", false, "the node never gets a vote")
 	yes := riskFlag(fs)
 	return func(a *app, in *input) error {
+		if len(in.args) == 2 && (*replica || *yes) {
+			return misused("--replica and --yes go with ADDRESS alone: omit the ID")
+		}
+		if len(in.args) == 2 {
+			return runNodeRegister(a, in)
+		}
 		c, err := a.client(in)
 		if err != nil {
 			return err

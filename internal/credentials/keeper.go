@@ -193,7 +193,8 @@ func (k *Keeper) use(set Set) error {
 	}
 	k.cfg.Access.SetSecrets(set.Secrets())
 	args := []any{"secrets", strings.Join(id.KeyIDs(), " ")}
-	if set.API.Unusable == nil {
+	// Unchanged tokens are not set again: the embedder may have replaced them meanwhile.
+	if set.API.Unusable == nil && set.digest().tokens != k.used.tokens {
 		k.cfg.Access.SetTokens(set.API)
 		args = append(args, "admin_tokens", len(set.API.Admin), "read_tokens", len(set.API.Read))
 	}

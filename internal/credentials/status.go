@@ -13,9 +13,13 @@ const ExpiryWarning = 30 * 24 * time.Hour
 // Status describes the certificate at a time. It reads no files.
 func (c *APICertificate) Status(now time.Time) *api.APICertificateStatus {
 	current := c.current.Load()
-	end := current.cert.Leaf.NotAfter
+	return DescribeAPICertificate(current.cert.Leaf.NotAfter, current.fault, now)
+}
+
+// DescribeAPICertificate returns the status of a certificate of the API that expires at end.
+func DescribeAPICertificate(end time.Time, fault string, now time.Time) *api.APICertificateStatus {
 	left := end.Sub(now)
-	s := &api.APICertificateStatus{NotAfter: end, ExpiresS: int64(left.Seconds()), Fault: current.fault}
+	s := &api.APICertificateStatus{NotAfter: end, ExpiresS: int64(left.Seconds()), Fault: fault}
 	switch {
 	case left <= 0:
 		s.Warning = fmt.Sprintf("the API's certificate expired on %s: clients reject it; replace it",

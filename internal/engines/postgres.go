@@ -57,7 +57,7 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 			return Opened{}, err
 		}
 	}
-	password := credentials.DerivePassword(cfg.Secret.Bytes())
+	password := credentials.DerivePassword(cfg.Credentials.Secret.Bytes())
 	prepared, err := n.Prepare(ctx, cfg)
 	if err != nil {
 		return Opened{}, err

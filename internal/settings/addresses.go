@@ -143,10 +143,10 @@ func (l *loader) api(out *Settings) {
 
 	_, addrFrom := l.setting("api-addr")
 	required, requiredFrom := l.setting("api-require-token")
-	off := required != "" && !out.Node.API.Required
+	off := required != "" && !out.Node.Credentials.API.Required
 	set := l.secretIsSet("api-token") || l.secretIsSet("api-read-token")
 	switch {
-	case public && !set && !out.Node.API.Required:
+	case public && !set && !out.Node.Credentials.API.Required:
 		l.faults.add("%s: other machines reach %s, and need no token: set %s (`aiondb-ha token -o FILE` makes one), "+
 			"or set %s=true to accept the tokens derived from the cluster secret (`aiondb-ha token --api`), "+
 			"or listen on 127.0.0.1",

@@ -75,7 +75,7 @@ func Load(flags *Flags, environ []string) (Settings, error) {
 	}
 	l.node(&out.Node)
 	out.Node.Credentials = l.credentials()
-	out.Node.API = l.apiTokens()
+	out.Node.Credentials.API = l.apiTokens()
 	out.Node.Reload = func() (ha.Credentials, error) {
 		l, _ := newLoader(flags, environ)
 		if l.partial {

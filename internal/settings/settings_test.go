@@ -186,8 +186,8 @@ func TestPrecedence(t *testing.T) {
 		t.Fatal(err)
 	}
 	if s.Node.DataDir != "/flag" || s.LogLevel != hclog.Warn || s.Node.MaxFailoverLag != 5 ||
-		string(s.Node.Secret.Bytes()) != secretA {
-		t.Errorf("got %s %s %d %q", s.Node.DataDir, s.LogLevel, s.Node.MaxFailoverLag, s.Node.Secret.Bytes())
+		string(s.Node.Credentials.Secret.Bytes()) != secretA {
+		t.Errorf("got %s %s %d %q", s.Node.DataDir, s.LogLevel, s.Node.MaxFailoverLag, s.Node.Credentials.Secret.Bytes())
 	}
 	// The environment takes precedence over the file, and the text in a variable
 	// over a file named in the config file.
@@ -196,8 +196,8 @@ func TestPrecedence(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s.Node.DataDir != "/env" || string(s.Node.Secret.Bytes()) != secretB {
-		t.Errorf("got %s %q", s.Node.DataDir, s.Node.Secret.Bytes())
+	if s.Node.DataDir != "/env" || string(s.Node.Credentials.Secret.Bytes()) != secretB {
+		t.Errorf("got %s %q", s.Node.DataDir, s.Node.Credentials.Secret.Bytes())
 	}
 }
 
@@ -443,8 +443,8 @@ func TestAPIDefaults(t *testing.T) {
 		{[]string{"API_ADDR", "10.0.0.1:7700", "API_REQUIRE_TOKEN", "true"}, true, true},
 	} {
 		s, err := load(t, environment(c.changes...))
-		if err != nil || s.APITLS != c.tls || s.Node.API.Required != c.required {
-			t.Errorf("%v: TLS %v, required %v, %v", c.changes, s.APITLS, s.Node.API.Required, err)
+		if err != nil || s.APITLS != c.tls || s.Node.Credentials.API.Required != c.required {
+			t.Errorf("%v: TLS %v, required %v, %v", c.changes, s.APITLS, s.Node.Credentials.API.Required, err)
 		}
 	}
 }

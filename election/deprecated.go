@@ -1,0 +1,6 @@
+package election
+
+// LeaderElection is an earlier name.
+//
+// Deprecated: Use [Ballot].
+type LeaderElection = Ballot

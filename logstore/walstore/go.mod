@@ -1,0 +1,5 @@
+module github.com/aiondb/aiondb-ha/logstore/walstore
+
+go 1.26
+
+require github.com/aiondb/aiondb-ha v0.1.0
