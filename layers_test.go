@@ -45,7 +45,8 @@ var layers = map[string][]string{
 	"migrate/walstore":   {"logstore", "migrate/boltstore", "github.com/hashicorp/raft", "go.etcd.io/bbolt"},
 	"jsonlstore": {"logstore", "jsonlstore/vfs", "github.com/hashicorp/raft", "github.com/hashicorp/go-hclog",
 		"github.com/hashicorp/go-metrics", "golang.org/x/sys"},
-	"gossip":         {"protocol", "health", "github.com/hashicorp/memberlist", "github.com/hashicorp/go-hclog"},
+	"gossip": {"protocol", "health", "internal/hosts", "github.com/hashicorp/memberlist",
+		"github.com/hashicorp/go-hclog"},
 	"jsonlstore/vfs": {"golang.org/x/sys"},
 
 	"raftnode": {"protocol", "fsm/command", "logstore", "jsonlstore", "github.com/hashicorp/raft",
@@ -61,6 +62,7 @@ var belowRoot = []string{
 	"internal/credentials",
 	"internal/credentials/pki",
 	"internal/demodb",
+	"internal/hosts",
 	"internal/httpapi",
 	"internal/httpapi/fakenode",
 	"internal/httpapi/metrics",

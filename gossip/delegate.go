@@ -140,6 +140,9 @@ func (d *delegate) NotifyJoin(n *memberlist.Node) {
 		return
 	}
 	d.g.view.unclaim(id)
+	if d.g.config.Located != nil {
+		d.g.config.Located(addr, n.Address())
+	}
 	d.g.logger.Info("a node is alive", "node", id, "addr", addr)
 	d.g.emit(Evidence{NodeID: id, Kind: Alive, At: now})
 }

@@ -44,6 +44,9 @@ func (g *gate) StreamCh() <-chan net.Conn {
 	return g.NodeAwareTransport.StreamCh()
 }
 
+// Shutdown leaves the transport open, because it outlives a restart of memberlist.
+func (g *gate) Shutdown() error { return nil }
+
 // nameless is a transport that ignores the names of nodes.
 type nameless struct{ memberlist.Transport }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log"
 	"net"
+	"net/netip"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -43,7 +44,7 @@ const (
 // and Heartbeat are required.
 type Config struct {
 	Local     protocol.NodeID
-	Advertise string   // HA address at which other nodes reach this one, host:port; a host name is resolved once
+	Advertise string   // HA address at which other nodes reach this one, host:port; a host name is resolved every 5 s
 	Peers     []string // HA addresses of all configured nodes, host:port; may include this node's
 
 	Keys      [][]byte             // 16, 24 or 32 bytes each; the first encrypts, all decrypt
@@ -69,7 +70,13 @@ type Config struct {
 	// after Close has returned. May be nil.
 	Evidence func(Evidence)
 
+	// Located receives the advertised address and the IP:port of each node that joins. It must not block
+	// and must not call the Gossip. May be nil.
+	Located func(addr, endpoint string)
+
 	Logger hclog.Logger // may be nil
+
+	resolve func(ctx context.Context, host string) ([]netip.Addr, error) // tests replace it
 }
 
 // Validate reports everything that is wrong with c.
@@ -150,8 +157,8 @@ type Evidence struct {
 type Gossip struct {
 	config Config
 	logger hclog.Logger
-	list   *memberlist.Memberlist // set by Start
-	more   []string               // see AddPeer
+	list   atomic.Pointer[memberlist.Memberlist] // set by Start
+	more   []string                              // see AddPeer
 	ring   *memberlist.Keyring
 	view   *view
 	meta   atomic.Pointer[[]byte] // encoded
@@ -166,7 +173,10 @@ type Gossip struct {
 	silent   bool           // no new callbacks of Config are started
 	running  sync.WaitGroup // running callbacks of Config
 
+	endpoint netip.AddrPort // what list advertises; after Start, only keep uses it
+
 	announce  sync.Mutex
+	member    bool // list runs; guarded by announce
 	closeOnce sync.Once
 	closeErr  error
 }
@@ -191,6 +201,9 @@ func New(config Config) (*Gossip, error) {
 	}
 	if config.Interval == 0 {
 		config.Interval = DefaultInterval
+	}
+	if config.resolve == nil {
+		config.resolve = resolve
 	}
 	if config.Logger == nil {
 		config.Logger = hclog.NewNullLogger()
@@ -221,16 +234,12 @@ func (g *Gossip) AddPeer(addr string) { g.more = append(g.more, addr) }
 // Start starts gossip and returns immediately; the configured nodes are joined in the
 // background. Call it once. After an error the Gossip can only be closed.
 func (g *Gossip) Start() error {
-	conf, err := g.memberlistConfig()
+	endpoints, err := g.resolveAddr(g.config.Advertise)
 	if err != nil {
-		return fmt.Errorf("gossip: %w", err)
+		return fmt.Errorf("gossip: advertise address %s: %w", g.config.Advertise, err)
 	}
-	inward := newGate(g.config.Transport)
-	conf.Transport = inward
-	g.list, err = memberlist.Create(conf)
-	inward.open()
-	if err != nil {
-		return fmt.Errorf("gossip: %w", err)
+	if err := g.startAt(endpoints[0]); err != nil {
+		return err
 	}
 	g.wg.Go(g.keep)
 	g.wg.Go(g.judge)
@@ -240,21 +249,27 @@ func (g *Gossip) Start() error {
 	return nil
 }
 
+// startAt starts memberlist, which advertises endpoint.
+func (g *Gossip) startAt(endpoint netip.AddrPort) error {
+	conf, inward := g.memberlistConfig(endpoint), newGate(g.config.Transport)
+	conf.Transport = inward
+	list, err := memberlist.Create(conf)
+	inward.open()
+	if err != nil {
+		return fmt.Errorf("gossip: %w", err)
+	}
+	g.list.Store(list)
+	g.endpoint, g.member = endpoint, true
+	return nil
+}
+
 // memberlistConfig returns memberlist's LAN configuration, adapted to our interval.
-func (g *Gossip) memberlistConfig() (*memberlist.Config, error) {
-	host, port, err := splitHostPort(g.config.Advertise)
-	if err != nil {
-		return nil, err
-	}
-	ips, err := resolve(g.ctx, host)
-	if err != nil {
-		return nil, fmt.Errorf("advertise address %s: %w", g.config.Advertise, err)
-	}
+func (g *Gossip) memberlistConfig(endpoint netip.AddrPort) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = g.config.Local.String()
 	c.Transport = g.config.Transport
-	c.AdvertiseAddr, c.AdvertisePort = ips[0].String(), int(port)
-	c.BindPort = int(port) // the default port of memberlist for addresses without one
+	c.AdvertiseAddr, c.AdvertisePort = endpoint.Addr().String(), int(endpoint.Port())
+	c.BindPort = c.AdvertisePort // the default port of memberlist for addresses without one
 	c.Keyring = g.ring
 	c.EnableCompression = false // it takes time and saves little, because packets are small
 
@@ -274,7 +289,7 @@ func (g *Gossip) memberlistConfig() (*memberlist.Config, error) {
 	c.Delegate, c.Events, c.Ping, c.Alive, c.Conflict = d, d, d, d, d
 	c.LogOutput = nil
 	c.Logger = log.New(&bridge{logger: g.logger, ended: g.ctx.Done()}, "", 0)
-	return c, nil
+	return c
 }
 
 // Announce publishes new addresses of this node's database and API. It waits at
@@ -293,7 +308,7 @@ func (g *Gossip) Announce(databaseAddr, apiAddr string) error {
 		return err
 	}
 	g.meta.Store(&encoded)
-	if err := g.list.UpdateNode(announceTimeout); err != nil {
+	if err := g.list.Load().UpdateNode(announceTimeout); err != nil {
 		g.logger.Debug("no node has received the new addresses yet", "error", err)
 	}
 	return nil
@@ -310,15 +325,9 @@ func (g *Gossip) Close() error {
 		g.running.Wait()
 		g.cancel()
 		g.announce.Lock()
-		defer g.announce.Unlock()
-		if g.list == nil { // never started
-			g.closeErr = g.config.Transport.Shutdown()
-			return
-		}
-		if err := g.list.Leave(leaveTimeout); err != nil {
-			g.logger.Debug("left without informing other nodes", "error", err)
-		}
-		g.closeErr = g.list.Shutdown()
+		g.leave()
+		g.announce.Unlock()
+		g.closeErr = g.config.Transport.Shutdown()
 		g.wg.Wait()
 	})
 	return g.closeErr

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -40,6 +41,7 @@ func (g *Gossip) keep() {
 		if !g.whole() {
 			g.join(g.absent())
 		}
+		g.followOwnName()
 		pause := backoff
 		if g.whole() {
 			backoff, pause = joinBackoffMin, joinBackoffMax
@@ -70,23 +72,19 @@ func (g *Gossip) whole() bool {
 	return g.view.alive() >= want
 }
 
-// absent returns the addresses to try, as IP:port: the configured ones, those of AddPeer and the
-// second addresses, without this node and the members that are alive.
+// absent returns the addresses to try, as IP:port: the configured ones, those of AddPeer, the
+// second and the last known addresses, without this node and the members that are alive.
 func (g *Gossip) absent() []string {
 	skip := g.view.endpoints()
 	var out []string
-	for _, p := range slices.Concat(g.config.Peers, g.more, g.view.claimed()) {
-		host, port, err := splitHostPort(p)
-		if err != nil {
-			continue
-		}
-		ips, err := resolve(g.ctx, host)
+	for _, p := range slices.Concat(g.config.Peers, g.more, g.view.claimed(), g.view.lastEndpoints()) {
+		ips, err := g.resolveAddr(p)
 		if err != nil {
 			g.logger.Debug("cannot resolve the host name of a node", "addr", p, "error", err)
 			continue
 		}
 		for _, ip := range ips {
-			addr := netip.AddrPortFrom(ip, port).String()
+			addr := ip.String()
 			if !skip[addr] {
 				skip[addr] = true
 				out = append(out, addr)
@@ -108,7 +106,7 @@ func (g *Gossip) join(addrs []string) {
 			if g.ctx.Err() != nil {
 				return
 			}
-			if _, err := g.list.Join([]string{addr}); err != nil {
+			if _, err := g.list.Load().Join([]string{addr}); err != nil {
 				g.logger.Trace("cannot join a node", "addr", addr, "error", err)
 			}
 		})
@@ -158,7 +156,7 @@ func (g *Gossip) answers(id protocol.NodeID, addr string) bool {
 	if err != nil {
 		return false
 	}
-	_, err = g.list.Ping(id.String(), net.UDPAddrFromAddrPort(at))
+	_, err = g.list.Load().Ping(id.String(), net.UDPAddrFromAddrPort(at))
 	return err == nil
 }
 
@@ -184,24 +182,6 @@ func resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
 	defer cancel()
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	if err != nil {
-		return nil, err
-	}
-	for i := range ips {
-		ips[i] = ips[i].Unmap()
-	}
-	slices.SortStableFunc(ips, func(a, b netip.Addr) int {
-		switch {
-		case a.Is4() && !b.Is4():
-			return -1
-		case b.Is4() && !a.Is4():
-			return 1
-		}
-		return 0
-	})
-	if len(ips) == 0 {
-		return nil, fmt.Errorf("host %s has no IP address", host)
-	}
-	return ips[:min(len(ips), maxResolved)], nil
+	ips, err := hosts.System(ctx, host)
+	return ips[:min(len(ips), maxResolved)], err
 }

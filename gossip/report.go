@@ -50,7 +50,7 @@ func (g *Gossip) sendReport() {
 	for endpoint := range g.view.endpoints() {
 		to, err := netip.ParseAddrPort(endpoint)
 		if err == nil {
-			err = g.list.SendBestEffort(&memberlist.Node{Addr: to.Addr().AsSlice(), Port: to.Port()}, message)
+			err = g.list.Load().SendBestEffort(&memberlist.Node{Addr: to.Addr().AsSlice(), Port: to.Port()}, message)
 		}
 		if err != nil {
 			g.logger.Trace("cannot send the report of this node", "addr", endpoint, "error", err)

@@ -11,11 +11,16 @@ import (
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 )
 
 // open opens the ports, then checks the secret, then opens the files. So the most likely
 // errors occur before anything has changed on disk.
 func (s *server) open(ctx context.Context) (err error) {
+	// The other ports usually have the host of the HA port.
+	if err := hosts.Lookup(hosts.System).Await(ctx, s.settings.Node.BindAddr, "", s.log); err != nil {
+		return err
+	}
 	if err := s.checkMachine(ctx); err != nil {
 		return err
 	}

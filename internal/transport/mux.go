@@ -19,6 +19,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -51,6 +52,9 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interva
 //
 // Close closes all of them and waits for every goroutine of the Mux.
 type Mux struct {
+	// Hosts resolves the names that the Mux dials.
+	Hosts *hosts.Book
+
 	logger hclog.Logger
 	tcp    *net.TCPListener
 	udp    *net.UDPConn
@@ -129,6 +133,7 @@ func listen(addr string, id *Identity, logger hclog.Logger, handshakeTimeout tim
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &Mux{
+		Hosts:  hosts.NewBook(hosts.System),
 		logger: logger, tcp: tcp, udp: udp,
 		handshakeTimeout: handshakeTimeout,
 		quiet:            logonce.New(time.Now),
@@ -306,7 +311,7 @@ func (m *Mux) GossipTransport() memberlist.Transport {
 // setNode sets the ID of this node. Probes get it, and connections to other nodes are refused.
 func (m *Mux) setNode(id protocol.NodeID) { m.node.Store(uint64(id)) }
 
-// Dial connects to addr, host:port, with the given protocol. It resolves a host
+// Dial connects to addr, host:port, with the given protocol. Hosts resolves a
 // name every time. HandshakeTimeout and ctx bound the handshake. The error is a
 // WrongSecretError for a node with another secret, and a CertificateError for a
 // rejected certificate. If the peer rejects our certificate, not Dial but the first
@@ -325,6 +330,17 @@ type Lookup func(protocol.NodeID) []string
 // name a wrong address, and then the configured one must still work. If all fail, the error is
 // that of the first.
 func (m *Mux) DialNode(ctx context.Context, node protocol.NodeID, addrs []string, proto string) (net.Conn, error) {
+	return firstToAnswer(ctx, addrs, func(ctx context.Context, addr string) (net.Conn, error) {
+		return m.dial(ctx, node, addr, proto)
+	})
+}
+
+// firstToAnswer dials addresses as DialNode describes.
+func firstToAnswer(ctx context.Context, addrs []string,
+	dial func(context.Context, string) (net.Conn, error)) (net.Conn, error) {
+	if len(addrs) == 1 {
+		return dial(ctx, addrs[0])
+	}
 	type result struct {
 		conn  net.Conn
 		err   error
@@ -343,7 +359,7 @@ func (m *Mux) DialNode(ctx context.Context, node protocol.NodeID, addrs []string
 			tried++
 			running++
 			go func() {
-				conn, err := m.dial(ctx, node, addrs[at], proto)
+				conn, err := dial(ctx, addrs[at])
 				results <- result{conn, err, at == 0}
 			}()
 		}
@@ -384,8 +400,19 @@ func (m *Mux) dial(ctx context.Context, want protocol.NodeID, addr, proto string
 	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
+	endpoints, err := m.Hosts.Endpoints(ctx, addr)
+	if err != nil {
+		return nil, m.dialError(&net.OpError{Op: "dial", Net: "tcp", Err: err})
+	}
+	return firstToAnswer(ctx, endpoints, func(ctx context.Context, endpoint string) (net.Conn, error) {
+		return m.dialEndpoint(ctx, want, addr, endpoint, proto)
+	})
+}
+
+// dialEndpoint connects to one IP:port of addr.
+func (m *Mux) dialEndpoint(ctx context.Context, want protocol.NodeID, addr, endpoint, proto string) (net.Conn, error) {
 	for try := 1; ; try++ {
-		c, err := m.dialOnce(ctx, want, addr, proto)
+		c, err := m.dialOnce(ctx, want, addr, endpoint, proto)
 		// A node closes connections during the handshake while unknown clients use
 		// all its places.
 		if err == nil || try >= dialTries || ctx.Err() != nil ||
@@ -395,9 +422,9 @@ func (m *Mux) dial(ctx context.Context, want protocol.NodeID, addr, proto string
 	}
 }
 
-func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, proto string) (net.Conn, error) {
+func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint, proto string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAliveConfig: keepAlive}
-	raw, err := dialer.DialContext(ctx, "tcp", addr)
+	raw, err := dialer.DialContext(ctx, "tcp", endpoint)
 	if err != nil {
 		return nil, m.dialError(err)
 	}
@@ -523,6 +550,7 @@ func (m *Mux) Close() error {
 			_ = l.Close()
 		}
 		m.wg.Wait()
+		m.Hosts.Close()
 		// GossipTransport creates the transport if there is none. Then it ends immediately.
 		_ = m.GossipTransport().Shutdown()
 	})
