@@ -2,6 +2,7 @@ package vfs
 
 import (
 	"io/fs"
+	"os"
 	"syscall"
 	"unsafe"
 
@@ -27,3 +28,7 @@ func certainlyNames(name string, opened fs.FileInfo) bool {
 	return errno == 0 && got.Ino == want.Ino &&
 		unix.Mkdev(got.Dev_major, got.Dev_minor) == uint64(want.Dev) //nolint:unconvert // 32 bits on MIPS
 }
+
+// skipAccessTimes keeps reads from updating the inode, which the first read after each write would do. Only
+// the owner of a file may ask for that; for others, reads are merely slower.
+func skipAccessTimes(f *os.File) { _, _ = unix.FcntlInt(f.Fd(), unix.F_SETFL, unix.O_NOATIME) }

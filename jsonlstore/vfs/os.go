@@ -83,6 +83,9 @@ func openOS(name string, flag int, perm fs.FileMode) (File, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
+	if flag&os.O_RDWR != 0 {
+		skipAccessTimes(f)
+	}
 	return osFile{f, opened}, nil
 }
 
