@@ -96,6 +96,7 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 			FloorPath: p.config.FencingTokenPath,
 			LeasePath: p.config.LeaseFile,
 			Lease:     fencing.LeaseFor(p.config.HealthCheckTimeout),
+			KeyID:     id.KeyIDs()[0],
 			Logger:    p.config.Logger,
 		})
 	}

@@ -240,7 +240,7 @@ func (a *app) prepare(c *cobra.Command, s setup) *input {
 func (in *input) dataFlags(fs *pflag.FlagSet) {
 	fs.BoolVar(&in.json, "json", false, "print JSON")
 	fs.FuncP("output", "o", "`FORMAT` to print: json", func(text string) error {
-		if in.json = text == "json"; !in.json {
+		if in.json = strings.EqualFold(text, "json"); !in.json {
 			return errors.New("want json")
 		}
 		return nil
@@ -346,8 +346,12 @@ func flagName(f *pflag.Flag) string {
 	return "--" + f.Name
 }
 
-// booleanSettings are flags of serve with an optional value.
-var booleanSettings = []string{"--enabled", "--witness"}
+// isSwitch reports whether arg is a flag of serve with an optional value.
+func isSwitch(arg string) bool {
+	return slices.ContainsFunc(settings.Options(), func(o settings.Option) bool {
+		return o.IsSwitch() && arg == "--"+o.Name
+	})
+}
 
 // joinBooleans turns "--witness true" into "--witness=true". Package pflag uses the next
 // argument only for flags that require a value.
@@ -357,7 +361,7 @@ func joinBooleans(args []string) []string {
 	}
 	var joined []string
 	for i := 0; i < len(args); i++ {
-		if slices.Contains(booleanSettings, args[i]) && i+1 < len(args) && !strings.HasPrefix(args[i+1], "-") {
+		if isSwitch(args[i]) && i+1 < len(args) && !strings.HasPrefix(args[i+1], "-") {
 			joined = append(joined, args[i]+"="+args[i+1])
 			i++
 			continue

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/credentials/pki"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -90,10 +91,10 @@ func setupCertNode(flags *pflag.FlagSet) runner {
 		}
 		dir := in.args[1]
 		var ca pki.Pair
-		if ca.Cert, err = os.ReadFile(filepath.Join(dir, caName+".pem")); err != nil {
+		if ca.Cert, err = credentials.ReadPEM(filepath.Join(dir, caName+".pem")); err != nil {
 			return fmt.Errorf("no CA in %s (%w): make one with `aiondb-ha cert ca`", dir, err)
 		}
-		if ca.Key, err = os.ReadFile(filepath.Join(dir, caName+"-key.pem")); err != nil {
+		if ca.Key, err = credentials.ReadPEM(filepath.Join(dir, caName+"-key.pem")); err != nil {
 			return fmt.Errorf("no key of the CA in %s (%w): put it there while you create certificates", dir, err)
 		}
 		pair, err := pki.NewNode(ca, id, transport.NodeURI(id), valid)

@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/term"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 )
 
 const (
@@ -27,7 +28,7 @@ const (
 
 // nodeFlags define which node to contact, and with which credentials.
 type nodeFlags struct {
-	api, token, tokenFile, ca string
+	api, token, tokenFile, ca, config string
 }
 
 // nodeAnnotation marks the flags of nodeFlags for the help.
@@ -37,13 +38,15 @@ const nodeAnnotation = "node"
 func (in *input) nodeFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&in.node.api, "api", "",
 		"`URL` of its API, or several with commas between (default: $"+apiEnv+", or "+defaultAPI+")")
+	fs.StringVar(&in.node.config, "config", "",
+		"its config `FILE`, for the address and the credentials (default: $"+configEnv+")")
 	fs.StringVar(&in.node.tokenFile, "api-token-file", "",
 		"`FILE` with the API token (default: $"+apiTokenEnv+fileSuffix+", or the token in $"+apiTokenEnv+")")
 	fs.StringVar(&in.node.token, "api-token", "", "API token as `TEXT`; others can see it, so prefer the file")
 	fs.StringVar(&in.node.ca, "api-ca", "", "`FILE` with the certificates to trust (default: $"+apiCAEnv+")")
 	fs.Var(&in.timeout, "timeout",
 		fmt.Sprintf("how long the node may take, such as 2s; at most %.0fs", api.MaxTimeout.Seconds()))
-	for _, name := range []string{"api", "api-token-file", "api-token", "api-ca", "timeout"} {
+	for _, name := range []string{"api", "config", "api-token-file", "api-token", "api-ca", "timeout"} {
 		_ = fs.SetAnnotation(name, nodeAnnotation, []string{"true"}) // the flag exists
 	}
 }
@@ -60,7 +63,7 @@ func (f *timeoutFlag) String() string {
 }
 
 func (f *timeoutFlag) Set(text string) error {
-	d, err := time.ParseDuration(text)
+	d, err := textinput.Duration(text, "")
 	if err != nil || d <= 0 || d > api.MaxTimeout {
 		return fmt.Errorf("want a duration such as 500ms or 2s, at most %.0fs", api.MaxTimeout.Seconds())
 	}
@@ -78,16 +81,21 @@ func (a *app) client(in *input) (*api.Client, error) {
 
 // clientWith is like client, with a different timeout.
 func (a *app) clientWith(in *input, timeout time.Duration) (*api.Client, error) {
+	a, err := a.withConfig(in.node.config)
+	if err != nil {
+		return nil, err
+	}
 	text, from := in.node.api, "--api"
 	if text == "" {
-		text, from = a.getenv(apiEnv), apiEnv
+		text, from = a.variable(apiEnv), apiEnv
 	}
 	if text == "" {
 		text = defaultAPI
 	}
 	var nodes []*url.URL
 	var addresses []string
-	for address := range strings.SplitSeq(text, ",") {
+	for address := range strings.SplitSeq(strings.TrimSuffix(text, ","), ",") {
+		address = textinput.Unquote(address)
 		u, err := api.ParseAddress(a.withScheme(address))
 		if err != nil {
 			return nil, misused("%s: %v", from, err)
@@ -111,10 +119,9 @@ func (a *app) withScheme(address string) string {
 	if strings.Contains(address, "://") {
 		return address
 	}
-	switch strings.ToLower(a.getenv(apiTLSEnv)) {
-	case "true", "1", "yes", "on":
+	if on, set := textinput.Bool(a.getenv(apiTLSEnv)); on {
 		return "https://" + address
-	case "false", "0", "no", "off":
+	} else if set {
 		return "http://" + address
 	}
 	if a.getenv(apiCertEnv) != "" {

@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -63,9 +64,9 @@ func (a *app) givenToken(in *input) (token protocol.Secret, from string, err err
 		fmt.Fprintln(a.stderr,
 			"aiondb-ha: --api-token: every user of this machine can read command lines: use --api-token-file FILE or",
 			apiTokenEnv)
-		return protocol.NewSecret(in.node.token), "--api-token", nil
+		return protocol.NewSecret(textinput.Unquote(in.node.token)), "--api-token", nil
 	case in.node.tokenFile != "":
-		token, err = credentials.ReadToken(in.node.tokenFile)
+		token, err = credentials.ReadToken(a.path(in.node.tokenFile))
 		if err != nil {
 			err = fmt.Errorf("--api-token-file: %w", err)
 		}
@@ -80,15 +81,15 @@ func (a *app) trust(in *input) (*tls.Config, error) {
 	conf := &tls.Config{MinVersion: tls.VersionTLS13}
 	path, from := in.node.ca, "--api-ca"
 	if path == "" {
-		path, from = a.getenv(apiCAEnv), apiCAEnv
+		path, from = a.variable(apiCAEnv), apiCAEnv
 	}
 	if path != "" {
-		raw, err := os.ReadFile(path)
+		raw, err := os.ReadFile(a.path(path))
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", from, err)
 		}
 		conf.RootCAs = x509.NewCertPool()
-		if !conf.RootCAs.AppendCertsFromPEM(raw) {
+		if !conf.RootCAs.AppendCertsFromPEM(textinput.Unindent(raw)) {
 			return nil, fmt.Errorf("%s: %s contains no certificate", from, path)
 		}
 		return conf, nil

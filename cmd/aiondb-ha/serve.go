@@ -54,8 +54,7 @@ func setupTortureNode(*pflag.FlagSet) runner {
 func setupServe(fs *pflag.FlagSet) runner {
 	registered := flag.NewFlagSet("", flag.ContinueOnError)
 	flags := settings.Register(registered)
-	for _, o := range append(settings.Options(), settings.Option{Name: "config", Value: "FILE",
-		Help: "JSON object of settings"}) {
+	for _, o := range append(settings.Options(), settings.Config()) {
 		if o.Default != "" {
 			o.Help += " (default: " + o.Default + ")"
 		}
@@ -63,21 +62,36 @@ func setupServe(fs *pflag.FlagSet) runner {
 		f.Usage, f.Value, f.Hidden = o.Help, settingFlag{f.Value, o.Value}, o.Secret
 		fs.AddFlag(f)
 	}
+	check := fs.Bool("check", false, "validate the settings and print how they are read, without starting")
+	asJSON := fs.Bool("json", false, "with --check: print JSON")
 	return func(a *app, _ *input) error {
+		if *check {
+			return a.checkSettings(flags, *asJSON)
+		}
+		if *asJSON {
+			return misused("--json needs --check; for the log, use --log-format json")
+		}
 		return a.serveWith(flags, nil)
 	}
 }
 
-func (a *app) serveWith(flags *settings.Flags, adapt func(engines.Engine) engines.Engine) error {
+// loadSettings returns the settings of a node that is switched on.
+func (a *app) loadSettings(flags *settings.Flags) (s settings.Settings, err error) {
 	if err := flags.Err(); err != nil {
-		return misused("%v", err)
+		return s, misused("%v", err)
 	}
-	s, err := settings.Load(flags, a.environ)
+	if s, err = settings.Load(flags, a.environ); err != nil {
+		a.warn(s.Warnings) // a misspelt variable may be the cause
+	} else if !s.Enabled {
+		err = errors.New("this node is switched off: set AIONDB_HA_ENABLED to true to serve")
+	}
+	return s, err
+}
+
+func (a *app) serveWith(flags *settings.Flags, adapt func(engines.Engine) engines.Engine) error {
+	s, err := a.loadSettings(flags)
 	if err != nil {
 		return err
-	}
-	if !s.Enabled {
-		return errors.New("this node is switched off: set AIONDB_HA_ENABLED to true to serve")
 	}
 	return daemon.Process{Stdin: a.stdin, Stdout: a.stdout, Stderr: a.stderr, Environ: a.environ,
 		Version: readVersion().Version, Adapt: adapt}.Serve(a.ctx, s, flags)

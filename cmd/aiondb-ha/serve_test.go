@@ -58,8 +58,9 @@ func startNode(t *testing.T, dir string, variables ...string) *served {
 		"AIONDB_HA_AUTH_TOKEN=0123456789abcdef0123456789abcdef", "AIONDB_HA_API_ADDR=127.0.0.1:0",
 		"AIONDB_HA_DATA_ADDR=127.0.0.1:0",
 	}, variables...)}
-	go func() { s.code <- a.run([]string{"serve"}) }()
-	t.Cleanup(func() { cancel(); in.Close() })
+	var running sync.WaitGroup
+	running.Go(func() { s.code <- a.run([]string{"serve"}) })
+	t.Cleanup(func() { cancel(); in.Close(); running.Wait() })
 	return s
 }
 

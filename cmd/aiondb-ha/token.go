@@ -48,7 +48,15 @@ func setupToken(flags *pflag.FlagSet) runner {
 	read := flags.Bool("api-read", false, "an API token that may only read")
 	name := flags.String("name", "", "begin a new API token with a `NAME`, which the journal shows for its requests")
 	ca := flags.Bool("api-ca", false, "the certificate by which clients can trust the nodes' APIs")
+	config := flags.String("config", "", "derive from the secret of this config `FILE`")
 	return func(a *app, _ *input) error {
+		a, err := a.withConfig(*config)
+		if err != nil {
+			return err
+		}
+		if *out = a.path(*out); *out == "-" {
+			*out = ""
+		}
 		if *name != "" && (!credentials.ValidTokenName(*name) || *admin || *read || *ca) {
 			return misused("--name %s: want up to %d letters, digits, - and _, and no flag for a derived token", *name,
 				credentials.MaxTokenNameLen)

@@ -117,11 +117,11 @@ func (c *APICertificate) reload(now time.Time) error {
 
 // readPair reads a certificate and its key, and returns the digest of what it read.
 func readPair(certFile, keyFile string, now time.Time) (_ *tls.Certificate, read [sha256.Size]byte, err error) {
-	certPEM, err := ReadFile(certFile)
+	certPEM, err := ReadPEM(certFile)
 	if err != nil {
 		return nil, read, fmt.Errorf("read the API's certificate: %w", err)
 	}
-	keyPEM, err := ReadPrivateFile(keyFile)
+	keyPEM, err := ReadPrivatePEM(keyFile)
 	if err != nil {
 		return nil, read, fmt.Errorf("read the API's private key: %w", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strconv"
 
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -77,24 +78,24 @@ func CheckPrivate(path string) error {
 	return nil
 }
 
-// ReadSecret reads a private file that holds one secret. Surrounding white space
-// is ignored.
-func ReadSecret(path string) (protocol.Secret, error) {
-	raw, err := ReadPrivateFile(path)
-	if err != nil {
-		return protocol.Secret{}, err
-	}
-	if raw = bytes.TrimSpace(raw); len(raw) == 0 {
-		return protocol.Secret{}, errors.New(path + " is empty")
-	}
-	return protocol.NewSecret(raw), nil
+// ReadPEM reads a file with certificates, however it was saved or indented.
+func ReadPEM(path string) ([]byte, error) { return asPEM(ReadFile(path)) }
+
+// ReadPrivatePEM is ReadPEM for a private key; see ReadPrivateFile.
+func ReadPrivatePEM(path string) ([]byte, error) { return asPEM(ReadPrivateFile(path)) }
+
+func asPEM(raw []byte, err error) ([]byte, error) {
+	return bytes.TrimSpace(textinput.Unindent(raw)), err
 }
 
 // ReadToken reads the first token of a file of API tokens: the one that clients send.
 func ReadToken(path string) (protocol.Secret, error) {
-	all, err := ReadSecret(path)
+	raw, err := ReadPrivateFile(path)
 	if err != nil {
 		return protocol.Secret{}, err
 	}
-	return protocol.NewSecret(bytes.Fields(all.Bytes())[0]), nil
+	for _, word := range words(raw) {
+		return protocol.NewSecret(word), nil
+	}
+	return protocol.Secret{}, errors.New(path + " is empty, or has only comments")
 }

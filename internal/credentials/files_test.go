@@ -42,7 +42,7 @@ func TestUnusableSecretFiles(t *testing.T) {
 		wants[foreign] = "permission denied: let the user " + userName() + " read it: chown " + userName() + " " + foreign
 	}
 	for path, want := range wants {
-		_, err := ReadSecret(path)
+		_, err := ReadToken(path)
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), testSecret) {
 			t.Errorf("%s: got %v, want %q", path, err, want)
 		}

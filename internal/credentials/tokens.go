@@ -26,6 +26,9 @@ const (
 	derivedTokenSize = 32 // bytes
 )
 
+var errToken = fmt.Errorf("want %d to %d letters, digits or -._~+/= without blanks: make one with `aiondb-ha token`",
+	MinTokenLen, MaxTokenLen)
+
 // Tokens are the API tokens that an operator has set. Tokens derived from the
 // cluster secret are accepted besides them.
 type Tokens struct {
@@ -67,9 +70,7 @@ func (t Tokens) check(clusterSecrets [][]byte, fault func(field string, err erro
 			text := string(s.Bytes())
 			switch {
 			case !sendable(text):
-				fault(list.field,
-					fmt.Errorf("%s token %d: want %d to %d letters, digits or -._~+/= without blanks: make one with `aiondb-ha token`",
-						list.name, i+1, MinTokenLen, MaxTokenLen))
+				fault(list.field, fmt.Errorf("%s token %d: %w", list.name, i+1, errToken))
 			case seen[text]:
 				fault(list.field,
 					fmt.Errorf("%s token %d is also the cluster secret or another token: make a new one with `aiondb-ha token`",

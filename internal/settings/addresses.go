@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -39,6 +40,7 @@ func (l *loader) addresses(out *Settings) {
 	if host != "" {
 		c.BindAddr = net.JoinHostPort(host, strconv.Itoa(port))
 	}
+	out.APITLS = l.apiURL(slices.DeleteFunc(slices.Clone(c.Nodes), func(node string) bool { return node == advertised }))
 	_, out.APIAddrSet = l.get("api-addr")
 	out.APIAddr = l.listen("api-addr", "127.0.0.1", port, apiPortOffset)
 	out.DataAddr = l.listen("data-addr", host, port, dataPortOffset)
@@ -52,7 +54,7 @@ func (l *loader) addresses(out *Settings) {
 // the advertised ones.
 func (l *loader) bind(host string, port int) (string, int) {
 	portText, portWhere := l.setting("port")
-	n, havePort := l.number("port", 1, 65535)
+	n, havePort := l.number("port")
 	if havePort {
 		port = int(n)
 	}
@@ -130,7 +132,7 @@ func (l *loader) api(out *Settings) {
 
 	public := out.APIAddr != "" && !isLoopback(out.APIAddr)
 	text, tlsFrom := l.setting("api-tls")
-	out.APITLS = l.boolean("api-tls", public || out.APICert != "")
+	out.APITLS = l.boolean("api-tls", out.APITLS || public || out.APICert != "")
 	if text != "" && !out.APITLS {
 		if public {
 			l.faults.add("%s: other machines reach %s, and would send their tokens unencrypted: "+
@@ -172,5 +174,5 @@ func isLoopback(addr string) bool {
 		return false
 	}
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.Unmap().IsLoopback()
+	return strings.EqualFold(host, "localhost") || err == nil && ip.Unmap().IsLoopback()
 }

@@ -9,32 +9,49 @@ import (
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
+
+var secretNames = []string{"auth-token", "auth-token-next", "auth-token-previous"}
 
 // credentials reads the secrets and the node's certificate. It
 // reads the secret in use before the others. Operators replace them in the other
 // order, so whatever is read in between accepts what other nodes send.
 func (l *loader) credentials() (c ha.Credentials) {
-	c.Secret = l.secret("Secret", "auth-token")
-	for _, name := range []string{"auth-token-next", "auth-token-previous"} {
-		field := fmt.Sprintf("OtherSecrets[%d]", len(c.OtherSecrets))
-		if other := l.secret(field, name); other.Len() > 0 && !other.Equal(c.Secret) {
-			c.OtherSecrets = append(c.OtherSecrets, other)
+	var all []protocol.Secret
+	for _, name := range secretNames {
+		field := "Secret"
+		if len(all) > 0 {
+			field = fmt.Sprintf("OtherSecrets[%d]", len(all)-1)
+		}
+		for _, s := range l.secret(field, name) {
+			if !slices.ContainsFunc(all, s.Equal) {
+				all = append(all, s)
+			}
+		}
+		if len(all) == 0 {
+			all = append(all, protocol.Secret{}) // the one in use is missing
 		}
 	}
-	c.CA = l.pem("CA", "tls-ca", credentials.ReadFile)
-	c.Certificate = l.pem("Certificate", "tls-cert", credentials.ReadFile)
-	c.Key = protocol.NewSecret(l.pem("Key", "tls-key", credentials.ReadPrivateFile))
+	c.Secret, c.OtherSecrets = all[0], append(c.OtherSecrets, all[1:]...)
+	c.CA = l.pem("CA", "tls-ca", credentials.ReadPEM)
+	c.Certificate = l.pem("Certificate", "tls-cert", credentials.ReadPEM)
+	c.Key = protocol.NewSecret(l.pem("Key", "tls-key", credentials.ReadPrivatePEM))
 	return c
 }
 
 func (l *loader) apiTokens() ha.APITokens {
-	return ha.APITokens{
+	t := ha.APITokens{
 		Admin:    l.tokens("API.Admin", "api-token"),
 		Read:     l.tokens("API.Read", "api-read-token"),
 		Required: l.boolean("api-require-token", false),
 	}
+	// Commenting out the last token must not open the API to everybody.
+	if len(t.Admin)+len(t.Read) == 0 && (l.secretIsSet("api-token") || l.secretIsSet("api-read-token")) {
+		t.Required = true
+	}
+	return t
 }
 
 // pem reads the file that a setting names; nil if it is not set.
@@ -54,23 +71,17 @@ func (l *loader) pem(field, name string, read func(string) ([]byte, error)) []by
 	return raw
 }
 
-// secret reads one secret. White space around it is ignored, as in AionDB.
-func (l *loader) secret(field, name string) protocol.Secret {
-	text, ok := l.secretText(field, name)
-	if !ok {
-		return protocol.Secret{}
-	}
-	return protocol.NewSecret(text)
-}
-
-// tokens reads API tokens, separated by white space.
-func (l *loader) tokens(field, name string) (list []protocol.Secret) {
-	text, ok := l.secretText(field, name)
-	for word := range strings.FieldsSeq(text) {
-		list = append(list, protocol.NewSecret(word))
-	}
-	if ok && len(list) == 0 {
+// tokens reads API tokens. A file of comments revokes all, but an empty one may be half written.
+func (l *loader) tokens(field, name string) []protocol.Secret {
+	raw, file, ok := l.secretText(field, name)
+	list, err := credentials.ParseTokens(raw)
+	switch {
+	case err != nil:
+		l.reject(field, file, err)
+	case ok && len(textinput.Lines(raw)) == 0:
 		l.explain(field, errors.New("there is no token in it: make one with `aiondb-ha token -o FILE`"))
+	case ok && len(list) == 0:
+		l.warn("%s: it has only comments, so it gives nobody access", l.origins[field])
 	}
 	return list
 }
@@ -83,7 +94,7 @@ var optionalSuffix = map[string]string{"auth-token-next": ".next", "auth-token-p
 // secretText reads a secret from the setting with its text or the one with its
 // file, whichever has precedence. It returns false if neither is set or the file
 // is unusable.
-func (l *loader) secretText(field, name string) (string, bool) {
+func (l *loader) secretText(field, name string) (raw []byte, path string, ok bool) {
 	text, haveText := l.get(name)
 	file, haveFile := l.get(name + "-file")
 	suffix, optional := optionalSuffix[name]
@@ -94,40 +105,41 @@ func (l *loader) secretText(field, name string) (string, bool) {
 	switch {
 	case !haveText && !haveFile:
 		l.origins[field] = Option{Name: name + "-file"}.Env()
-		return "", false
+		return nil, "", false
 	case haveText && haveFile && text.layer == file.layer:
 		l.faults.add("%s and %s are both set: unset one", text.from, file.from)
 		l.origins[field] = alreadyReported
-		return "", false
+		return nil, "", false
 	case !haveFile || haveText && text.layer < file.layer:
 		l.origins[field] = text.from
-		return text.text, true
+		return []byte(text.text), "", true
 	}
 	l.origins[field] = file.from
 	raw, err := credentials.ReadPrivateFile(file.text)
 	content := strings.TrimSpace(string(raw))
 	switch {
 	case optional && (errors.Is(err, fs.ErrNotExist) || err == nil && content == ""):
-		return "", false
+		return nil, "", false
 	case err != nil:
 		if name == "auth-token" && errors.Is(err, fs.ErrNotExist) {
 			err = fmt.Errorf("%w, or create it on one node (aiondb-ha token -o FILE) and copy it to the others", err)
 		}
 		l.explain(field, err)
 		l.origins[field] = alreadyReported
-		return "", false
+		return nil, "", false
 	}
-	return content, true
+	return raw, file.text, true
 }
 
 // ClusterSecrets returns the cluster secrets of the environment that this user may
 // read, the one in use first. Clients derive API tokens and the API's CA from them.
 func ClusterSecrets(environ []string) (list []protocol.Secret) {
-	l, _ := newLoader(&Flags{}, environ)
-	for _, name := range []string{"auth-token", "auth-token-next", "auth-token-previous"} {
-		s := l.secret("", name)
-		if s.Len() >= protocol.MinSecretLen && !slices.ContainsFunc(list, s.Equal) {
-			list = append(list, s)
+	l := newLoader(&Flags{}, environ)
+	for _, name := range secretNames {
+		for _, s := range l.secret("", name) {
+			if s.Len() >= protocol.MinSecretLen && !slices.ContainsFunc(list, s.Equal) {
+				list = append(list, s)
+			}
 		}
 	}
 	return list
@@ -135,21 +147,21 @@ func ClusterSecrets(environ []string) (list []protocol.Secret) {
 
 // Peers returns the list of nodes in the environment, and the credentials to connect to them. Both may be missing.
 func Peers(environ []string) (nodes []string, c ha.Credentials, err error) {
-	l, _ := newLoader(&Flags{}, environ)
+	l := newLoader(&Flags{}, environ)
 	if c = l.credentials(); c.Secret.Len() > 0 {
 		credentials.Set(c).Check(l.explain)
 	}
-	return l.list("Nodes", "cluster-nodes"), c, errors.Join(l.faults.list...)
+	return textinput.List(l.text("Nodes", "cluster-nodes")), c, errors.Join(l.faults.list...)
 }
 
 // ClientToken returns the API token that the environment sets for clients and
 // where it came from; an empty one if there is none.
 func ClientToken(environ []string) (token protocol.Secret, from string, err error) {
-	l, _ := newLoader(&Flags{}, environ)
+	l := newLoader(&Flags{}, environ)
 	for _, name := range []string{"api-token", "api-read-token"} {
 		before := len(l.faults.list)
 		tokens := l.tokens(name, name)
-		if len(l.faults.list) > before {
+		if len(tokens) == 0 && len(l.faults.list) > before { // only the first one is sent
 			return token, "", errors.Join(l.faults.list[before:]...)
 		}
 		if len(tokens) > 0 {

@@ -3,18 +3,14 @@ package settings
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"net"
 	"os/exec"
-	"strconv"
-	"strings"
-	"time"
+	"slices"
 
 	"github.com/hashicorp/go-hclog"
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Settings is everything that `aiondb-ha serve` needs.
@@ -61,23 +57,24 @@ const (
 
 // Load reads and checks all settings. environ has the form of os.Environ. The
 // error joins all faults. Each is one line, names the setting, and contains no
-// secret. After a mistake in the JSON of the config file, it has only those of
+// secret. After a mistake in the syntax or keys of the config file, it has only those of
 // that file.
 func Load(flags *Flags, environ []string) (Settings, error) {
-	l, warnings := newLoader(flags, environ)
+	l := newLoader(flags, environ)
 	if l.partial {
-		return Settings{Warnings: warnings}, errors.Join(l.faults.list...)
+		return Settings{Warnings: l.warnings}, errors.Join(l.faults.list...)
 	}
-	out := Settings{Enabled: l.boolean("enabled", true), LogLevel: l.logLevel(), LogJSON: l.logJSON(),
-		Warnings: warnings}
+	out := Settings{Enabled: l.boolean("enabled", true), LogLevel: l.logLevel(), LogJSON: l.logJSON()}
 	if !out.Enabled {
-		return Settings{Warnings: warnings}, errors.Join(l.faults.list...)
+		return Settings{Warnings: l.warnings}, errors.Join(l.faults.list...)
 	}
-	l.node(&out.Node)
+	l.engine(&out)
+	l.fields(&out)
+	l.excuseTimes()
 	out.Node.Credentials = l.credentials()
 	out.Node.Credentials.API = l.apiTokens()
 	out.Node.Reload = func() (ha.Credentials, error) {
-		l, _ := newLoader(flags, environ)
+		l := newLoader(flags, environ)
 		if l.partial {
 			return ha.Credentials{}, errors.Join(l.faults.list...)
 		}
@@ -91,7 +88,6 @@ func Load(flags *Flags, environ []string) (Settings, error) {
 		c.API.Unusable = errors.Join(l.faults.list...)
 		return c, nil
 	}
-	l.engine(&out)
 	l.roleCommand(&out)
 	l.addresses(&out)
 	l.api(&out)
@@ -101,6 +97,7 @@ func Load(flags *Flags, environ []string) (Settings, error) {
 			l.explain(fault.Field, fault.Err)
 		}
 	}
+	out.Warnings = l.warnings
 	return out, errors.Join(l.faults.list...)
 }
 
@@ -140,9 +137,8 @@ type loader struct {
 
 const alreadyReported = ""
 
-func newLoader(flags *Flags, environ []string) (*loader, []string) {
-	s, warnings := readSources(flags, environ)
-	return &loader{s, make(map[string]string)}, warnings
+func newLoader(flags *Flags, environ []string) *loader {
+	return &loader{readSources(flags, environ), make(map[string]string)}
 }
 
 // explain reports a fault in a field under the name of the setting it came from.
@@ -174,62 +170,42 @@ func (l *loader) setting(name string) (text, where string) {
 
 func (l *loader) boolean(name string, otherwise bool) bool {
 	text, where := l.setting(name)
-	switch strings.ToLower(text) {
-	case "":
+	if text == "" {
 		return otherwise
-	case "true", "1", "yes", "on":
-		return true
-	case "false", "0", "no", "off":
-		return false
 	}
-	l.faults.add("%s: %q is neither true nor false", where, text)
-	return otherwise
+	value, err := parseBool(text)
+	if err != nil {
+		l.faults.add("%s: %v", where, err)
+		return otherwise
+	}
+	return value
 }
 
-// number reads an integer from low to high. It returns 0 and false if the setting
-// is missing or wrong.
-func (l *loader) number(name string, low, high uint64) (n uint64, ok bool) {
+// number reads an integer. It returns 0 and false if the setting is missing or wrong.
+func (l *loader) number(name string) (n uint64, ok bool) {
 	text, where := l.setting(name)
 	if text == "" {
 		return 0, false
 	}
-	n, err := strconv.ParseUint(text, 10, 64)
-	if err == nil && n >= low && n <= high {
-		return n, true
+	n, err := option(name).parseNumber(text, nil)
+	if err != nil {
+		l.faults.add("%s: %v", where, err)
 	}
-	limits := fmt.Sprintf("from %d to %d", low, high)
-	if high == 1<<64-1 {
-		limits = fmt.Sprintf("of at least %d", low)
-	}
-	l.faults.add("%s: %q is not an integer %s", where, text, limits)
-	return 0, false
+	return n, err == nil
 }
 
-// numberFor is number for a field.
-func (l *loader) numberFor(field, name string, low, high uint64) uint64 {
-	text := l.text(field, name)
-	n, ok := l.number(name, low, high)
-	if !ok && text != "" {
-		l.origins[field] = alreadyReported
-	}
-	return n
-}
-
-// engine reads which database to run. PostgreSQL's settings without it are a mistake.
+// engine reads which database to run.
 func (l *loader) engine(out *Settings) {
 	text, where := l.setting("engine")
-	out.Engine = Engine(strings.ToLower(cmp.Or(text, string(EngineDemo))))
+	out.Engine = ParseEngine(text)
 	if out.Engine != EngineDemo && out.Engine != EnginePostgres {
 		l.faults.add("%s: there is no engine %q: choose %s or %s", where, text, EngineDemo, EnginePostgres)
-		return
-	}
-	for name, to := range map[string]*string{"pg-bin": &out.PGBin, "pg-user": &out.PGUser, "pg-adopt": &out.PGAdopt} {
-		var from string
-		if *to, from = l.setting(name); *to != "" && out.Engine != EnginePostgres {
-			l.faults.add("%s: it needs the engine %s: set %s", from, EnginePostgres, Option{Name: "engine"}.Env())
-		}
+		out.Engine = ""
 	}
 }
+
+// ParseEngine returns the usual name of an engine, which may not exist.
+func ParseEngine(text string) Engine { return cmp.Or(Engine(option("engine").word(text)), EngineDemo) }
 
 // roleCommand rejects a program that cannot be run now, and not only at the first failover.
 func (l *loader) roleCommand(out *Settings) {
@@ -248,7 +224,7 @@ func (l *loader) logLevel() hclog.Level {
 	if text == "" {
 		return hclog.Info
 	}
-	level := hclog.LevelFromString(text)
+	level := hclog.LevelFromString(option("log-level").word(text))
 	if level == hclog.NoLevel {
 		l.faults.add("%s: there is no level %q: use trace, debug, info, warn, error or off", where, text)
 		return hclog.Info
@@ -258,50 +234,19 @@ func (l *loader) logLevel() hclog.Level {
 
 func (l *loader) logJSON() bool {
 	text, where := l.setting("log-format")
-	if text != "" && text != "text" && text != "json" {
+	if text = option("log-format").word(text); text != "" && text != "text" && text != "json" {
 		l.faults.add("%s: there is no format %q: use text or json", where, text)
 	}
 	return text == "json"
 }
 
-// list reads values separated by commas.
-func (l *loader) list(field, name string) (all []string) {
-	for part := range strings.SplitSeq(l.text(field, name), ",") {
-		if part = strings.TrimSpace(part); part != "" {
-			all = append(all, part)
-		}
-	}
-	return all
-}
-
-// node reads everything but credentials and addresses.
-func (l *loader) node(c *ha.Config) {
-	c.Nodes, c.Join = l.list("Nodes", "cluster-nodes"), l.list("Join", "join")
-	c.NodeID = protocol.NodeID(l.numberFor("NodeID", "node-id", 1, 1<<64-1))
-	c.DataDir = l.text("DataDir", "data-dir")
-	c.FencingTokenPath = l.text("FencingTokenPath", "fencing-token-path")
-	c.LeaseFile = l.text("LeaseFile", "lease-file")
-	c.MaxFailoverLag = l.numberFor("MaxFailoverLag", "max-failover-lag", 0, 1<<64-1)
-	c.Witness = l.boolean("witness", false)
-	c.Priority = int(l.numberFor("Priority", "priority", 0, ha.MaxPriority))
-	c.Profile = ha.Profile(strings.ToLower(l.text("Profile", "profile")))
-
-	times := []struct {
-		field, name string
-		to          *time.Duration
-	}{
-		{"HealthCheckInterval", "health-check-interval-ms", &c.HealthCheckInterval},
-		{"HealthCheckTimeout", "health-check-timeout-ms", &c.HealthCheckTimeout},
-		{"ElectionTimeout", "election-timeout-ms", &c.ElectionTimeout},
-	}
-	before := len(l.faults.list)
-	for _, t := range times {
-		*t.to = time.Duration(l.numberFor(t.field, t.name, 1,
-			uint64(ha.MaxElectionTimeout/time.Millisecond))) * time.Millisecond
-	}
-	if len(l.faults.list) > before { // comparing the others with a default would report false errors
-		for _, t := range times {
-			l.origins[t.field] = alreadyReported
+// excuseTimes silences Validate about all three times if one is unreadable. Comparing the
+// others with its default would report false errors.
+func (l *loader) excuseTimes() {
+	times := []string{"HealthCheckInterval", "HealthCheckTimeout", "ElectionTimeout"}
+	if slices.ContainsFunc(times, func(field string) bool { return l.origins[field] == alreadyReported }) {
+		for _, field := range times {
+			l.origins[field] = alreadyReported
 		}
 	}
 }

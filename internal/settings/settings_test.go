@@ -286,8 +286,8 @@ func TestFaults(t *testing.T) {
 			[]string{"AIONDB_HA_ELECTION_TIMEOUT_MS: 250ms must be longer than the health check timeout, 250ms"}},
 		{"timeout too short", []string{"HEALTH_CHECK_TIMEOUT_MS", "10", "HEALTH_CHECK_INTERVAL_MS", "5"}, nil,
 			[]string{"10ms is too short"}},
-		{"a time in seconds", []string{"ELECTION_TIMEOUT_MS", "1s"}, nil,
-			[]string{`AIONDB_HA_ELECTION_TIMEOUT_MS: "1s" is not an integer from 1 to 600000`}},
+		{"too long a time", []string{"ELECTION_TIMEOUT_MS", "1h"}, nil,
+			[]string{`AIONDB_HA_ELECTION_TIMEOUT_MS: "1h" is not a whole number of milliseconds from 1 to 600000`}},
 		{"a negative lag", []string{"MAX_FAILOVER_LAG", "-1"}, nil, []string{"AIONDB_HA_MAX_FAILOVER_LAG"}},
 		{"no level", []string{"LOG_LEVEL", "loud"}, nil, []string{`there is no level "loud"`}},
 		{"neither on nor off", []string{"ENABLED", "maybe"}, nil,
@@ -297,7 +297,7 @@ func TestFaults(t *testing.T) {
 		{"config no object", nil, []string{"--config", file(t, `[1]`)}, []string{"is not a JSON object"}},
 		{"config cut off", nil, []string{"--config", file(t, `{"port": 7600`)}, []string{"the closing } is missing"}},
 		{"config with a tail", nil, []string{"--config", file(t, `{} {}`)}, []string{"after the closing }"}},
-		{"config broken", nil, []string{"--config", file(t, `{"port": 7600,}`)}, []string{"fix the JSON"}},
+		{"config broken", nil, []string{"--config", file(t, `{"port": 7600,,}`)}, []string{"fix the JSON"}},
 		{"config with an object", nil, []string{"--config", file(t, `{"port": {}}`)}, []string{`"port" must be a string`}},
 		{"config with a mixed list", nil, []string{"--config", file(t, `{"cluster_nodes": ["a:1", 2]}`)},
 			[]string{`"cluster_nodes" must be a string`}},
@@ -317,8 +317,8 @@ func TestFaults(t *testing.T) {
 		{"a token not required", []string{"API_TOKEN", tokenA, "API_REQUIRE_TOKEN", "false"}, nil,
 			[]string{"AIONDB_HA_API_REQUIRE_TOKEN: tokens are not required, but one is set"}},
 		{"a short API token", []string{"API_TOKEN", "hidden"}, nil,
-			[]string{"AIONDB_HA_API_TOKEN: admin token 1: want 32 to 512"}},
-		{"an API token that no header takes", []string{"API_TOKEN", secretB + "\xff"}, nil, []string{"admin token 1"}},
+			[]string{"AIONDB_HA_API_TOKEN: token 1: want 32 to 512"}},
+		{"an API token that no header takes", []string{"API_TOKEN", secretB + "\xff"}, nil, []string{"token 1"}},
 		{"the secret as API token", []string{"API_TOKEN", secretA}, nil,
 			[]string{"admin token 1 is also the cluster secret"}},
 		{"one token for both", []string{"API_TOKEN", tokenA, "API_READ_TOKEN", tokenA}, nil,
@@ -519,7 +519,7 @@ func TestReloadWithBadTokens(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, step := range []struct{ token, reason string }{{good, ""}, {"", "there is no token in it"},
-		{"short", "read token 1"}, {secretB, "also the cluster secret"}, {good, ""}} {
+		{"short", "line 1: token 1"}, {secretB, "also the cluster secret"}, {good, ""}} {
 		write("token", step.token)
 		write("secret", secretB)
 		c, err := s.Node.Reload()
@@ -609,7 +609,7 @@ func tokens(n int) string {
 func TestOneMistakeInTheFile(t *testing.T) {
 	for _, text := range []string{
 		`{"node_id": 1 "cluster_nodes": ["a:1", "b:1", "c:1"], "auth_token_file": "secret", "data_dir": "data"}`,
-		`{"node_id": 1, "cluster_nodes": [a:1], "auth_token_file": "secret", "data_dir": "data"}`,
+		`{"node_id": 1, "cluster_nodes": ["a:1", "auth_token_file": "secret", "data_dir": "data"}`,
 		`{"node_id": 1, "cluster_nodes": "a:1", "auth_token_file": "secret", "data_dir": "data"`,
 		`"node_id": 1, "cluster_nodes": "a:1", "auth_token_file": "secret", "data_dir": "data"}`,
 	} {

@@ -1,29 +1,41 @@
 package settings
 
 import (
-	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 )
+
+// The layers of sources.
+const (
+	fromFlag = iota
+	fromEnviron
+	fromFile
+)
+
+// maxFileFaults bounds the report about a file, which may be that of another program.
+const maxFileFaults = 20
 
 // value is the text of a setting and its origin.
 type value struct {
-	text  string // trimmed, not empty
-	from  string // --node-id, AIONDB_HA_NODE_ID, or node_id in ha.json
+	text  string // cleaned, except for a secret; "" switches the setting off
+	from  string // --node-id, AIONDB_HA_NODE_ID, or node_id in ha.json, line 2
+	err   error  // why the text cannot be used
 	layer int    // index into sources.layers
 }
 
 // sources holds the settings from flags, the environment and the config file.
 type sources struct {
-	layers [3]map[string]value // in order of precedence; by Option.Name
-	faults faults
-	// partial means that the config file was not read to its end. Settings may only seem to be missing.
+	layers   [3]map[string]value // in order of precedence; by Option.Name
+	faults   faults
+	warnings []string
+	home     string // of the user
+	// partial means that the config file was not understood completely. Settings may only seem to be missing.
 	partial bool
 }
 
@@ -38,37 +50,59 @@ func (f *faults) add(format string, args ...any) {
 func (s *sources) get(name string) (value, bool) {
 	for _, layer := range s.layers {
 		if v, ok := layer[name]; ok {
-			return v, true
+			return v, v.text != ""
 		}
 	}
 	return value{}, false
 }
 
 // readSources reads all settings as text. environ has the form of os.Environ.
-func readSources(flags *Flags, environ []string) (s *sources, warnings []string) {
-	s = &sources{}
+func readSources(flags *Flags, environ []string) *sources {
+	s := &sources{}
 	for i := range s.layers {
 		s.layers[i] = make(map[string]value)
 	}
-	for name, text := range flags.values {
-		s.set(0, name, text, "--"+name)
+	for _, pair := range environ {
+		if home, is := strings.CutPrefix(pair, "HOME="); is {
+			s.home = home
+		}
 	}
-	warnings = s.readEnviron(environ)
+	for _, name := range slices.Sorted(maps.Keys(flags.values)) {
+		s.set(fromFlag, name, flags.values[name], "--"+name)
+	}
+	s.readEnviron(environ)
 	if file, ok := s.get(configOption); ok {
 		s.readFile(file)
 	}
-	return s, warnings
+	for _, o := range Options() {
+		if v, _ := s.get(o.Name); v.err != nil {
+			s.faults.add("%s: %v", v.from, v.err)
+		}
+	}
+	slices.Sort(s.warnings)
+	return s
+}
+
+func (s *sources) warn(format string, args ...any) {
+	s.warnings = append(s.warnings, fmt.Sprintf(format, args...))
 }
 
 func (s *sources) set(layer int, name, text, from string) {
-	if text = strings.TrimSpace(text); text != "" {
-		s.layers[layer][name] = value{text, from, layer}
+	if textinput.Unquote(text) == "" {
+		return
 	}
+	v := value{text: strings.TrimSpace(text), from: from, layer: layer}
+	if o := option(name); !o.Secret {
+		if text, v.err = s.clean(o, v); v.err == nil {
+			v.text = text
+		}
+	}
+	s.layers[layer][name] = v
 }
 
 // readEnviron reads the variables with our prefix. An unknown one is probably
 // misspelt but may belong to another program, so it causes only a warning.
-func (s *sources) readEnviron(environ []string) (warnings []string) {
+func (s *sources) readEnviron(environ []string) {
 	byEnv := map[string]string{EnvPrefix + "CONFIG": configOption}
 	for _, o := range Options() {
 		byEnv[o.Env()] = o.Name
@@ -77,18 +111,16 @@ func (s *sources) readEnviron(environ []string) (warnings []string) {
 	others := []string{EnvPrefix + "EXIT_WITH_STDIN", EnvPrefix + "ALGORITHM", EnvPrefix + "API_CA", EnvPrefix + "LIBRARY"}
 	for _, pair := range environ {
 		env, text, _ := strings.Cut(pair, "=")
+		env = textinput.Trim(strings.TrimPrefix(textinput.Trim(env), "export "))
 		if name, ok := byEnv[env]; ok {
-			s.set(1, name, text, env)
-		} else if strings.HasPrefix(env, EnvPrefix) && !slices.Contains(others, env) {
-			warnings = append(warnings, env+" is not a setting"+didYouMean(env, optionNames(Option.Env)))
+			s.set(fromEnviron, name, text, env)
+		} else if upper := strings.ToUpper(env); strings.HasPrefix(upper, EnvPrefix) && !slices.Contains(others, env) {
+			s.warn("%s is not a setting%s", env, didYouMean(upper, optionNames(Option.Env)))
 		}
 	}
-	slices.Sort(warnings)
-	return warnings
 }
 
-// readFile reads a config file: one JSON object with strings, numbers, booleans
-// and arrays of strings.
+// readFile reads a config file.
 func (s *sources) readFile(path value) {
 	s.partial = true
 	raw, err := credentials.ReadFile(path.text)
@@ -96,80 +128,61 @@ func (s *sources) readFile(path value) {
 		s.faults.add("%s: the config file cannot be read: %v", path.from, err)
 		return
 	}
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	dec.UseNumber()
-	if open, err := dec.Token(); err != nil || open != json.Delim('{') {
-		s.faults.add(`%s: %s is not a JSON object such as {"node_id": 1, ...}`, path.from, path.text)
+	members, err := parseFile(raw)
+	if err != nil {
+		s.faults.add("%s: %v", path.text, err)
 		return
 	}
-	byKey := make(map[string]Option)
-	for _, o := range Options() {
-		byKey[o.FileKey()] = o
-	}
-	seen := make(map[string]bool)
-	for dec.More() {
-		key, err := dec.Token()
-		if err != nil {
-			s.faults.add("%s: %v: fix the JSON", path.text, err)
-			return
+	s.partial = false
+	byKey, lines := fileKeys(), map[string]int{}
+	for _, m := range slices.DeleteFunc(members, func(m member) bool { return isRemark(m.name) }) {
+		o := byKey[fold(m.name)]
+		if err := m.check(o, lines[o.Name]); err != nil {
+			s.faults.add("%s: line %d: %v", path.text, m.line, err)
+			s.partial = true
+		} else {
+			s.set(fromFile, o.Name, strings.Join(m.items, ","), fmt.Sprintf("%s in %s, line %d", m.name, path.text, m.line))
 		}
-		name := fmt.Sprint(key)
-		var content any
-		if err := dec.Decode(&content); err != nil {
-			s.faults.add("%s: the value of %q: %v: fix the JSON", path.text, name, err)
-			return
-		}
-		o, known := byKey[name]
-		text, ok := scalar(content)
-		switch {
-		case !known:
-			s.faults.add("%s: unknown setting %q%s", path.text, name, didYouMean(name, optionNames(Option.FileKey)))
-		case seen[name]:
-			s.faults.add("%s: %q is set twice: remove one", path.text, name)
-		case !ok:
-			s.faults.add("%s: %q must be a string, a number, true, false, or a list of strings", path.text, name)
-		default:
-			s.set(2, o.Name, text, name+" in "+path.text)
-		}
-		seen[name] = true
-		if known && o.Secret {
+		lines[o.Name] = m.line
+		if o.Secret && len(m.items) > 0 {
 			if err := credentials.CheckPrivate(path.text); err != nil {
 				s.faults.add("%s contains a secret: %v", path.text, err)
 			}
 		}
-	}
-	if _, err := dec.Token(); err != nil {
-		s.faults.add("%s: the closing } is missing: fix the JSON", path.text)
-		return
-	}
-	s.partial = false
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		s.faults.add("%s: there is more text after the closing }: remove it", path.text)
+		if len(s.faults.list) >= maxFileFaults {
+			return
+		}
 	}
 }
 
-func scalar(content any) (string, bool) {
-	switch c := content.(type) {
-	case nil:
-		return "", true
-	case string:
-		return c, true
-	case bool:
-		return fmt.Sprint(c), true
-	case json.Number:
-		return c.String(), true
-	case []any:
-		var parts []string
-		for _, p := range c {
-			text, ok := p.(string)
-			if !ok {
-				return "", false
-			}
-			parts = append(parts, text)
+// fileKeys returns the settings by their folded keys.
+func fileKeys() map[string]Option {
+	keys := map[string]Option{}
+	for _, o := range Options() {
+		for _, key := range append(o.Aliases, o.Name, strings.TrimSuffix(o.Name, "-ms")) {
+			keys[fold(key)] = o
 		}
-		return strings.Join(parts, ","), true
 	}
-	return "", false
+	return keys
+}
+
+// check rejects a member that cannot be the setting o. earlier is a line that has set it, or 0.
+func (m member) check(o Option, earlier int) error {
+	_, notBare := textinput.Number(strings.Join(m.items, ","), nil)
+	switch {
+	case o.Name == "":
+		name := m.name[:strings.IndexAny(m.name+":", ":=")] // a secret may follow
+		return fmt.Errorf("unknown setting %.40q%s", name, didYouMean(strings.ToLower(name), optionNames(Option.FileKey)))
+	case earlier > 0:
+		return fmt.Errorf("%q is set twice, also in line %d: remove one", m.name, earlier)
+	case !m.ok:
+		return fmt.Errorf("%q must be a string, a number, true, false, or a list of strings; it may need quotes", m.name)
+	case len(m.items) > 1 && o.isPath():
+		return fmt.Errorf("%q takes one path, not a list", m.name)
+	case strings.HasSuffix(o.Name, "-ms") && !strings.HasSuffix(fold(m.name), "ms") && notBare == nil:
+		return fmt.Errorf("%q has no unit: add ms or s to the number, or write %s", m.name, o.FileKey())
+	}
+	return nil
 }
 
 func didYouMean(name string, candidates []string) string {

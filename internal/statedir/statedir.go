@@ -34,6 +34,7 @@ type Config struct {
 	FloorPath string        // fencing.json
 	LeasePath string        // "": no lease file
 	Lease     time.Duration // D, for the lease file; Identity.Timing takes precedence
+	KeyID     string        // of the secret in use; see MayHaveUsed
 	Logger    hclog.Logger
 }
 
@@ -76,6 +77,9 @@ func Open(ctx context.Context, c Config) (*Files, error) {
 }
 
 func (f *Files) openRest(ctx context.Context, c Config) (err error) {
+	if err := recordSecret(c.Dir, c.KeyID); err != nil { // a node must start on a full disk too
+		c.Logger.Warn("cannot record the key ID of the secret; the next start tries again", "error", err)
+	}
 	if err := core.PrepareFloor(f.Floor, f.Log); errors.Is(err, core.ErrFloorLost) {
 		return fmt.Errorf("%s has been in use, and %w, or set the fencing token path to its location", c.Dir, err)
 	} else if err != nil {

@@ -1,0 +1,42 @@
+package main
+
+import (
+	"fmt"
+
+	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/internal/term"
+)
+
+// checkSettings prints how serve reads its settings. It opens no port and writes no file, so
+// it can run beside the node.
+func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
+	s, err := a.loadSettings(flags)
+	if err != nil {
+		return err
+	}
+	a.warn(s.Warnings)
+	identity, err := credentials.Set(s.Node.Credentials).Identity(s.Node.NodeID)
+	if err != nil {
+		return err
+	}
+	tokens := s.Node.Credentials.API
+	rows := append(s.Describe(), [2]string{"secret_key_id", identity.KeyIDs()[0]},
+		[2]string{"api_tokens", fmt.Sprintf("%d admin, %d read", len(tokens.Admin), len(tokens.Read))})
+	tab, values := term.NewTable(), map[string]string{}
+	for _, row := range rows {
+		tab.Row(a.style().Dim(row[0]), term.Safe(row[1]))
+		values[row[0]] = row[1]
+	}
+	if asJSON {
+		return a.object(map[string]any{"ok": true, "settings": values, "warnings": append([]string{}, s.Warnings...)})
+	}
+	tab.Row(a.style().Dim("verdict"), a.style().Green("the settings are valid"))
+	return tab.Write(a.stdout, a.style())
+}
+
+func (a *app) warn(warnings []string) {
+	for _, w := range warnings {
+		fmt.Fprintln(a.stderr, "aiondb-ha: warning: "+term.Safe(w))
+	}
+}
