@@ -39,6 +39,9 @@ func Open(dir string, opts ...Option) (*Store, error) {
 		}
 		return nil, err
 	}
+	if op.newFile && op.newState {
+		op.s.warnIfUnmigrated()
+	}
 	return op.s, nil
 }
 

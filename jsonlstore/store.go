@@ -95,7 +95,8 @@ type options struct {
 }
 
 // WithLogger sets the logger for messages to operators, such as the removal of an
-// interrupted write. By default, nothing is logged.
+// interrupted write. By default, only the warning about a new store beside another
+// store's log is logged, to hclog.Default.
 func WithLogger(l hclog.Logger) Option { return func(o *options) { o.logger = l } }
 
 // WithMaxEntrySize sets the maximum total size of Data and Extensions of an entry,
@@ -117,13 +118,13 @@ func WithForeignCommands(normalize func(command []byte) (payload []byte, err err
 }
 
 func collect(opts []Option) (options, error) {
-	o := options{logger: hclog.NewNullLogger(), rules: lineRules{maxEntry: DefaultMaxEntryBytes}, fs: vfs.OS{},
+	o := options{rules: lineRules{maxEntry: DefaultMaxEntryBytes}, fs: vfs.OS{},
 		room: roomBytes, partBytes: partBytes, loadedParts: maxLoadedParts}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	if o.logger == nil {
-		o.logger = hclog.NewNullLogger()
+		o.logger = unsetLogger{hclog.NewNullLogger()}
 	}
 	if o.rules.maxEntry == 0 {
 		o.rules.maxEntry = DefaultMaxEntryBytes

@@ -79,7 +79,7 @@ r, err := raft.NewRaft(config, fsm, store, store, snapshots, transport)`, path)
 	}
 }
 
-// BoltDB returns the kind of hashicorp/raft-boltdb.
+// BoltDB returns the kind of hashicorp/raft-boltdb. It writes boltstore.OldTimes; see BoltDBWith.
 func BoltDB() Kind {
 	return Kind{
 		Name:    "boltdb",

@@ -29,6 +29,8 @@ type layout struct {
 
 const stopped = "While it is stopped, its log can be migrated to jsonlstore, to read it with grep and jq, and back. "
 
+func rqliteFiles() []string { return []string{"rsnapshots", "wsnapshots", "db.sqlite"} }
+
 func layouts() []layout {
 	return []layout{
 		{
@@ -55,7 +57,7 @@ func layouts() []layout {
 		},
 		{
 			name: "rqlite", bolt: "raft.db",
-			signs: [][]string{{"raft.db"}, {"rsnapshots", "wsnapshots", "db.sqlite"}},
+			signs: [][]string{{"raft.db"}, rqliteFiles()},
 			offline: stopped +
 				"Its binary opens raft-boltdb and no other store: to use jsonlstore, change its source code in store/store.go. " +
 				"Its entries are protobuf messages. Large requests in them are compressed and cannot be read.",

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/migrate"
+	"github.com/aiondb/aiondb-ha/migrate/boltstore"
 )
 
 func logMigrateCommand() *cobra.Command {
@@ -36,6 +37,8 @@ func setupLogMigrate(fs *pflag.FlagSet) runner {
 	from := fs.String("from", "", "copy the log at `KIND:PATH`")
 	to := fs.String("to", "", "create the log at `KIND:PATH`")
 	index := fs.Uint64("from-index", 0, "skip the entries before `INDEX`, which a snapshot must cover")
+	times := fs.String("bolt-times", "", "`FORMAT` of times in a boltdb target: old (go-msgpack v0.5), "+
+		"new (v1.1.5, rqlite) or portable (default: detected)")
 	return func(a *app, in *input) error {
 		source, program, err := findSource(*from)
 		if err != nil {
@@ -43,6 +46,9 @@ func setupLogMigrate(fs *pflag.FlagSet) runner {
 		}
 		target, err := locate("--to", *to)
 		if err != nil {
+			return err
+		}
+		if target.Kind, err = a.targetKind(source, target, boltstore.TimeFormat(*times)); err != nil {
 			return err
 		}
 		if program != nil {
@@ -63,6 +69,26 @@ func setupLogMigrate(fs *pflag.FlagSet) runner {
 		}
 		return a.migrated(in, source, target, report, time.Since(start))
 	}
+}
+
+// targetKind returns the kind of the target. For boltdb it writes times in a format that the program reads.
+func (a *app) targetKind(from, to migrate.Location, times boltstore.TimeFormat) (migrate.Kind, error) {
+	switch bolt := to.Kind.Name == migrate.BoltDB().Name; {
+	case !bolt && times != "":
+		return to.Kind, misused("--bolt-times needs a target of the kind boltdb")
+	case !bolt:
+		return to.Kind, nil
+	case times == "":
+		var why string
+		if times, why = migrate.DetectBoltTimes(from.Path, to.Path); times == boltstore.PortableTimes {
+			why += "; every program reads such entries, without their times"
+		}
+		fmt.Fprintf(a.stderr, "Using --bolt-times %s: %s.\n", times, term.Safe(why))
+	}
+	if err := times.Validate(); err != nil {
+		return to.Kind, misused("--bolt-times: %v", err)
+	}
+	return migrate.BoltDBWith(times), nil
 }
 
 func locate(flagName, text string) (migrate.Location, error) {

@@ -2,6 +2,7 @@ package boltstore
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -42,6 +43,9 @@ type Options struct {
 	// NoSync skips the syncs to disk until Sync or Close. It is for a file that is
 	// useless until it is complete.
 	NoSync bool
+
+	// Times is the format in which times are written. Default: OldTimes.
+	Times TimeFormat
 }
 
 // Store is an open file. It is safe for concurrent use. Use Open, and Close it
@@ -50,6 +54,7 @@ type Store struct {
 	path   string
 	db     *bbolt.DB
 	noSync bool
+	times  TimeFormat
 	read   codec.MsgpackHandle // accepts both time formats
 	write  codec.MsgpackHandle
 }
@@ -63,6 +68,10 @@ var (
 // has it open, fs.ErrNotExist, ErrNotRaft, or logstore.ErrCorrupt if the file is
 // damaged.
 func Open(path string, o Options) (*Store, error) {
+	o.Times = cmp.Or(o.Times, OldTimes)
+	if err := o.Times.Validate(); err != nil {
+		return nil, err
+	}
 	if o.ReadOnly {
 		if err := checkFile(path); err != nil {
 			return nil, err
@@ -72,11 +81,9 @@ func Open(path string, o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{path: path, db: db, noSync: o.NoSync}
-	// Write the older time format of go-msgpack, which is also the default of
-	// raft-boltdb v2. s.read must not set this, or it would accept only that
-	// format.
-	s.write.TimeNotBuiltin = true
+	s := &Store{path: path, db: db, noSync: o.NoSync, times: o.Times}
+	// s.read must not set this, or it would accept only the old format.
+	s.write.TimeNotBuiltin = o.Times == OldTimes
 	if err := s.buckets(o.ReadOnly); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -224,14 +231,19 @@ func (s *Store) Each(index uint64, yield func(*raft.Log) bool) error {
 }
 
 func (s *Store) decode(index uint64, value []byte, log *raft.Log) error {
-	var l raft.Log
+	var l portableEntry
 	if err := codec.NewDecoderBytes(value, &s.read).Decode(&l); err != nil {
 		return s.damagedEntry(index, err.Error())
 	}
 	if l.Index != index {
 		return s.damagedEntry(index, fmt.Sprintf("the entry has the index %d", l.Index))
 	}
-	*log = l
+	if l.PortableTime != nil {
+		if err := l.AppendedAt.UnmarshalBinary(l.PortableTime); err != nil {
+			return s.damagedEntry(index, err.Error())
+		}
+	}
+	*log = l.Log
 	return nil
 }
 
@@ -245,8 +257,8 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 		bucket := tx.Bucket(logsBucket())
 		bucket.FillPercent = 0.9 // entries come in order
 		for _, l := range logs {
-			var value []byte
-			if err := codec.NewEncoderBytes(&value, &s.write).Encode(l); err != nil {
+			value, err := s.encode(l)
+			if err != nil {
 				return fmt.Errorf("encoding log entry %d: %w", l.Index, err)
 			}
 			if err := bucket.Put(key(l.Index), value); err != nil {

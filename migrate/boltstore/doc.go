@@ -9,10 +9,7 @@
 //
 // Version 1 used boltdb/bolt, which has the same file format as bbolt. The time of
 // an entry has one of two formats, depending on the version of go-msgpack that
-// wrote it. This package reads both and writes the older one. raft-boltdb v2 writes
-// that one by default, and v1 reads it with go-msgpack v0.5.5, which it requires.
-// With go-msgpack v1.1.5, retracted since, v1 reads only the newer format, and
-// therefore nothing that v2 writes by default.
+// wrote it. This package reads both; see [TimeFormat] for what it writes.
 //
 // A Store behaves like raft-boltdb v2 where a program might rely on it. Wrap it in
 // logstore.Checked to get a logstore.Store.
