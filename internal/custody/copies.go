@@ -1,0 +1,66 @@
+package custody
+
+import (
+	"fmt"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Foreign returns an error if following the last primary would destroy data that only an operator may give up.
+func (f Facts) Foreign(id protocol.NodeID, c Copy) error {
+	why := f.foreign(c)
+	if why == "" {
+		return nil
+	}
+	return fmt.Errorf("node %s keeps data that is not the cluster's, and follows no primary: %s. Give the node the "+
+		"right disk, or give that data up with `aiondb-ha node discard %s`", id, why, id)
+}
+
+func (f Facts) foreign(c Copy) string {
+	var committed Database
+	if f.Database != nil {
+		committed = *f.Database
+	}
+	_, ours := f.start(c.Position.Timeline)
+	tip := protocol.Position{Timeline: f.LastEpoch(), LSN: protocol.MaxLSN}
+	switch {
+	case c.Database != "" && committed.ID != "" && c.Database != committed.ID:
+		return fmt.Sprintf("it has another database, %q, and the cluster has %q", c.Database, committed.ID)
+	case c.Refusal != "":
+		return c.Refusal
+	case c.Empty(), len(f.History) == 0, f.common(c.Position, tip) == c.Position:
+		return ""
+	case c.Fetched && c.Position.Timeline < f.History[0].Parent: // an adopted log has timelines of its own
+		return ""
+	case !ours:
+		return fmt.Sprintf("its log ends at %v, which this cluster has neither written nor adopted", c.Position)
+	case c.Position.Timeline < committed.Since:
+		return fmt.Sprintf("its log ends at %v, and the cluster has begun another database in epoch %d",
+			c.Position, committed.Since)
+	case c.Position.Timeline < f.Recovered && f.Recovered <= tip.Timeline:
+		return fmt.Sprintf("its log ends at %v, and a recovery has kept only the writes up to %v",
+			c.Position, f.common(c.Position, tip))
+	}
+	return ""
+}
+
+// Owns reports whether a copy is the cluster's, so that its position counts as confirmed.
+func (f Facts) Owns(c Copy) bool { return len(f.History) > 0 && f.foreign(c) == "" }
+
+// Lacks returns an error if a node has less than it has confirmed, without an order to rewind.
+//
+// Positions are sampled, so such a node may have confirmed more than anybody remembers. Before it follows a
+// primary, the caller must raise its entry in Confirmed to the position of that primary.
+func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
+	confirmed := f.Confirmed[id]
+	owed := f.kept(confirmed)
+	if c.Rewind > confirmed.Timeline || c.Position.Compare(owed) >= 0 {
+		return nil
+	}
+	return fmt.Errorf("node %s lacks writes that it has confirmed: its database is at %v, and counts again at %v. "+
+		"It catches up from a primary. If there is none, %s", id, c.Position, owed, wayOut(id))
+}
+
+func wayOut(id protocol.NodeID) string {
+	return fmt.Sprintf("start the other nodes, or accept the loss with `aiondb-ha failover --to %s`", id)
+}
