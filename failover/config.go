@@ -13,7 +13,7 @@ import (
 )
 
 // DriverConfig holds what a Driver needs. All fields are required except
-// Health, Logger, Timing, Timeouts, PollInterval and MaxFailoverLag.
+// Health, Inspector, Logger, Timing, Timeouts, PollInterval and MaxFailoverLag.
 type DriverConfig struct {
 	Local    protocol.NodeID
 	Raft     Consensus
@@ -25,6 +25,8 @@ type DriverConfig struct {
 	Guard    *fencing.Guard
 	Health   Health // nil: no other node is known to be reachable
 	Logger   hclog.Logger
+	// Inspector keeps wrong databases out of failovers. nil: every database is trusted.
+	Inspector Inspector
 
 	// Timing holds the times of the machine's decisions. SetTiming changes it, Timeouts.Stall
 	// and PollInterval.
@@ -97,6 +99,9 @@ func (c DriverConfig) Validate() error {
 func (c DriverConfig) withDefaults() DriverConfig {
 	if c.Logger == nil {
 		c.Logger = hclog.NewNullLogger()
+	}
+	if c.Inspector == nil {
+		c.Inspector = trusting{c.Database, c.Peers}
 	}
 	c.Timing = c.Timing.WithDefaults()
 	c.Timeouts.Database = cmp.Or(c.Timeouts.Database, DefaultDatabaseTimeout)

@@ -53,6 +53,12 @@ func (d *Driver) perform(action machine.Action) {
 				ready, _ := d.target(ctx, protocol.NoNode) // NoNode if no other database answers
 				return machine.Failed{Attempt: a.Attempt, Reason: err.Error(), Starting: true, Successor: ready}, nil
 			}
+			if err != nil {
+				return nil, err
+			}
+			if to, err := d.cfg.Inspector.Candidate(ctx, a.Epoch, position); err != nil {
+				return unfit(a.Attempt, err, to), nil
+			}
 			previous := d.previous(a.Epoch)
 			in := machine.Prepared{Attempt: a.Attempt, Durable: durable, Position: position, Voters: d.cfg.Raft.Voters(),
 				Reachable: d.reachable(), Address: d.cfg.Cluster.Address(d.cfg.Local),
@@ -61,10 +67,13 @@ func (d *Driver) perform(action machine.Action) {
 				Age: d.age(a.Epoch, previous.Epoch+1), Previous: previous.NodeID,
 				Lease: cmp.Or(previous.Lease, d.times.Load().Lease), MaxLag: d.cfg.MaxFailoverLag}
 			in.Lag, in.Successor = d.lag(position)
-			return in, err
+			return in, nil
 		})
 	case machine.CommitFork:
 		d.attempt(d.cfg.Timeouts.Commit, a.Attempt, func(ctx context.Context) (machine.Input, error) {
+			if err := d.cfg.Inspector.Fork(ctx, a.Fork); err != nil {
+				return unfit(a.Attempt, err, protocol.NoNode), nil
+			}
 			return machine.ForkCommitted{Attempt: a.Attempt}, d.cfg.Raft.CommitFork(ctx, a.Fork)
 		})
 	case machine.AcquireToken:
@@ -213,7 +222,7 @@ func (d *Driver) acquire(epoch protocol.Epoch) error {
 
 // askVoter sends a ballot request to one voter.
 func (d *Driver) askVoter(ctx context.Context, round uint64, m protocol.DirectedMessage) machine.Input {
-	reply, err := d.cfg.Peers.Call(ctx, m.To, m.Message)
+	reply, err := d.cfg.Inspector.Call(ctx, m.To, m.Message)
 	if err != nil {
 		return machine.BallotUnanswered{Round: round, Node: m.To, Reason: err.Error()}
 	}

@@ -30,8 +30,12 @@ type databaseWorker struct {
 
 	// Owned by run:
 	promoted    bool            // Promote was called, and no Demote has succeeded since
+	withheld    bool            // the Inspector has kept the primary out of the last Demote
 	pendingRise *machine.Demote // the node follows this epoch, but its floor is still lower
 }
+
+// withheldBackoffs is after how many of the shortest waits the Inspector is asked again about a primary.
+const withheldBackoffs = 4
 
 var (
 	errReplaced    = errors.New("replaced by a demotion")
@@ -158,14 +162,21 @@ func (w *databaseWorker) run() {
 	defer retry.Stop()
 	defer raise.Stop()
 	for {
-		if raise.Stop(); w.pendingRise != nil {
+		if raise.Stop(); w.withheld {
+			raise.Reset(withheldBackoffs * w.d.times.Load().BackoffMin)
+		} else if w.pendingRise != nil {
 			raise.Reset(w.d.times.Load().BackoffMax)
 		}
 		select {
 		case <-w.wake:
 		case <-retry.C:
 		case <-raise.C:
-			w.raiseFloor()
+			if w.withheld {
+				w.withheld = false
+				w.again()
+			} else {
+				w.raiseFloor()
+			}
 		case <-w.d.ctx.Done():
 			w.demoteAtEnd()
 			return
@@ -260,12 +271,18 @@ func (w *databaseWorker) tryDemote(ctx context.Context, a machine.Demote) error 
 	d := w.d
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeouts.Database)
 	defer cancel()
-	w.pendingRise = nil
+	w.pendingRise, w.withheld = nil, false
 	demotion := Demotion{Epoch: a.Epoch}
 	if a.Primary != protocol.NoNode {
 		var err error
 		if demotion, err = w.follow(ctx, a); err != nil {
 			return err
+		}
+	}
+	if demotion.Primary != protocol.NoNode {
+		if err := d.cfg.Inspector.Follow(ctx, demotion); err != nil {
+			d.cfg.Logger.Debug("the database does not follow the primary yet", "reason", err)
+			demotion, w.withheld = Demotion{Epoch: demotion.Epoch}, true
 		}
 	}
 	w.setDemoting(time.Now())

@@ -144,7 +144,7 @@ func (d *Driver) pollPosition() {
 }
 
 func (d *Driver) readPosition(ctx context.Context) (protocol.Position, error) {
-	position, err := d.cfg.Database.Position(ctx)
+	position, err := d.cfg.Inspector.Position(ctx)
 	if err != nil {
 		return protocol.Position{}, fmt.Errorf("read the position of the database: %w", err)
 	}

@@ -53,7 +53,7 @@ func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
 
 func (d *Driver) handOver(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) error {
 	if d.cfg.Cluster.Rules().Paused { // a pause stops automatic failovers, not this one
-		if err := d.cfg.Raft.CommitPermit(ctx, machine.Permit{Node: to, After: epoch}); err != nil {
+		if err := d.cfg.Raft.CommitPermit(ctx, machine.Permit{Node: to, After: epoch, Lossless: true}); err != nil {
 			return fmt.Errorf("permit the switchover while failover is paused: %w", err)
 		}
 	}

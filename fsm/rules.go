@@ -43,6 +43,12 @@ type NodeMark struct {
 type Permit struct {
 	NodeID protocol.NodeID `json:"node_id"`
 	After  protocol.Epoch  `json:"after"`
+	// Position is that of the node when the permit was given. Only writes after it may be lost.
+	Position protocol.Position `json:"position,omitzero"`
+	// Expires is when the permit lapses, by the clock of each node. Zero: only the next promotion ends it.
+	Expires time.Time `json:"expires,omitzero"`
+	// Lossless means that the permit lifts a pause, and accepts no loss.
+	Lossless bool `json:"lossless,omitempty"`
 	Mark
 }
 

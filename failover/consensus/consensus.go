@@ -268,7 +268,7 @@ func (c *Consensus) CommitFork(ctx context.Context, f protocol.Fork) error {
 
 // CommitPermit commits an exception to the rules for one node.
 func (c *Consensus) CommitPermit(ctx context.Context, p machine.Permit) error {
-	write, err := fsm.PermitCommand(fsm.Permit{NodeID: p.Node, After: p.After,
+	write, err := fsm.PermitCommand(fsm.Permit{NodeID: p.Node, After: p.After, Lossless: p.Lossless,
 		Mark: fsm.Mark{At: time.Now().UTC(), Reason: "a planned switchover"}})
 	if err == nil {
 		err = c.commit(ctx, write)

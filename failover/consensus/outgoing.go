@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"io"
 	"sync"
 	"time"
@@ -77,7 +78,7 @@ func (t *Transport) answered(id raft.ServerID, args *raft.AppendEntriesRequest,
 // RequestVote asks for a vote, unless the disk hangs.
 func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestVoteRequest, resp *raft.RequestVoteResponse) error {
-	if err := t.mayAsk(); err != nil {
+	if err := cmp.Or(t.mayAsk(), t.checkLog(args.LastLogIndex)); err != nil {
 		return err
 	}
 	t.candidacy.stood(args.Term, t.lastContact())
@@ -87,7 +88,7 @@ func (t *Transport) RequestVote(id raft.ServerID, target raft.ServerAddress,
 // RequestPreVote asks whether a vote would be granted, unless the disk hangs.
 func (t *Transport) RequestPreVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
-	if err := t.mayAsk(); err != nil {
+	if err := cmp.Or(t.mayAsk(), t.checkLog(args.LastLogIndex)); err != nil {
 		return err
 	}
 	t.candidacy.asked(args.Term, t.lastContact())

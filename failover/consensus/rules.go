@@ -28,7 +28,7 @@ func Rules(s *fsm.State) machine.Rules {
 		out.WriteSet = machine.WriteSet{Nodes: set.Nodes, Complete: set.Complete}
 	}
 	if p := rules.Permit; p != nil {
-		out.Permit = machine.Permit{Node: p.NodeID, After: p.After}
+		out.Permit = machine.Permit{Node: p.NodeID, After: p.After, Lossless: p.Lossless}
 	}
 	return out
 }

@@ -82,8 +82,10 @@ type Transport struct {
 	receiving *reception        // the latest; only pump uses it
 	received  chan *reception   // complete snapshots
 
-	replay    replay             // only pump uses it
-	postponed []raft.RPC         // received while Raft was busy, in order; only pump uses it
+	replay      replay        // only pump uses it
+	postponed   []raft.RPC    // received while Raft was busy, in order; only pump uses it
+	knownCommit func() uint64 // see Options.Committed
+
 	apart     atomic.Bool        // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
 	holds     chan chan struct{} // stop pump until the received channel is closed; see hold
 	committed atomic.Uint64      // index that was committed when Raft was last restarted
@@ -115,6 +117,9 @@ type Options struct {
 	// Applied returns the index of the last command in the state machine. nil: it is never
 	// known how current that is.
 	Applied func() uint64
+	// Committed returns an index that is known to be committed. A shorter log neither gets nor asks
+	// for votes. nil: none is known.
+	Committed func() uint64
 
 	// WriteInFlight returns when the write that is waiting for the disk began, zero if
 	// there is none. nil: the disk never hangs.
@@ -133,7 +138,7 @@ func NewTransport(inner Inner, opts Options) *Transport {
 	t := &Transport{Inner: inner, lease: newLease(opts), fresh: newFreshness(), applied: opts.Applied,
 		removed: opts.Removed, early: earlyLog{stored: make(chan struct{})}, writeTime: opts.WriteTime,
 		writeInFlight: opts.WriteInFlight, received: make(chan *reception), holds: make(chan chan struct{}),
-		consumer: make(chan raft.RPC), done: make(chan struct{})}
+		consumer: make(chan raft.RPC), done: make(chan struct{}), knownCommit: opts.Committed}
 	t.stallLimit.Store(int64(cmp.Or(opts.StallLimit, MinStallLimit)))
 	return t
 }
@@ -250,11 +255,17 @@ func (t *Transport) pass(rpc raft.RPC) bool {
 		t.receive(rpc, command)
 		return true
 	case *raft.RequestVoteRequest:
+		if err := t.checkLog(command.LastLogIndex); err != nil {
+			return t.reply(rpc, raft.RPCResponse{Error: err})
+		}
 		vote := *command
 		vote.ID = t.entitled(command.ID)
 		rpc.Command = &vote
 		return t.hand(rpc)
 	case *raft.RequestPreVoteRequest:
+		if err := t.checkLog(command.LastLogIndex); err != nil {
+			return t.reply(rpc, raft.RPCResponse{Error: err})
+		}
 		question := *command
 		question.ID = t.entitled(command.ID)
 		rpc.Command = &question

@@ -29,7 +29,7 @@ func (o *Orchestrator) openBallot(in Prepared) {
 	}
 	passedOver = sorted(passedOver)
 	if in.MaxLag > 0 && in.Lag > in.MaxLag {
-		if !o.rules.Permit.Permits(o.local, o.previous.Epoch) {
+		if !o.rules.Permit.Permits(o.local, o.previous.Epoch) || o.rules.Permit.Lossless {
 			o.tooFarBehind(in, passedOver)
 			return
 		}

@@ -11,7 +11,8 @@ import (
 // node that may become primary instead, one of reachable if possible, NoNode if the rules name none.
 func (o *Orchestrator) ineligible(reachable []protocol.NodeID) (why string, to protocol.NodeID) {
 	permitted := o.rules.Permit.Node
-	if !o.rules.Permit.Permits(permitted, o.previous.Epoch) {
+	if !o.rules.Permit.Permits(permitted, o.previous.Epoch) ||
+		o.rules.Permit.Lossless && o.rules.WriteSet.Lacks(permitted) {
 		permitted = protocol.NoNode
 	}
 	if to = permitted; to == protocol.NoNode {

@@ -95,6 +95,9 @@ type (
 		// a node whose database answers, NoNode if there is none.
 		Starting  bool
 		Successor protocol.NodeID
+		// Unfit means that Prepare or CommitFork was refused because of the data that the nodes hold. Successor
+		// is a node that may be promoted then.
+		Unfit bool
 	}
 
 	// EpochSeen reports that another node has begun Epoch. This node has promised itself

@@ -150,7 +150,10 @@ func (o *Orchestrator) answered(in Input) {
 		return
 	}
 	o.awaited = 0
-	if failed, is := in.(Failed); is {
+	if failed, is := in.(Failed); is && failed.Unfit {
+		o.unfit(failed)
+		return
+	} else if is {
 		o.failed(failed)
 		return
 	}

@@ -76,6 +76,8 @@ type Permit struct {
 	// After is the epoch of the last promotion when the permit was given. The next
 	// promotion uses the permit up, whichever node is promoted.
 	After protocol.Epoch
+	// Lossless limits the permit to an exception to Paused, as a switchover needs it.
+	Lossless bool
 }
 
 // Permits reports whether id may succeed the primary of epoch last.

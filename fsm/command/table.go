@@ -83,7 +83,9 @@ type laterKey struct {
 	prefix string
 }
 
-var laterKeys = []laterKey{}
+var laterKeys = []laterKey{
+	{"Custody", "ha/custody/"},
+}
 
 func row[C Command](since int, read func(*parser) (C, error), write func([]byte, C) []byte) kind {
 	var zero C

@@ -64,3 +64,14 @@ func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
 func wayOut(id protocol.NodeID) string {
 	return fmt.Sprintf("start the other nodes, or accept the loss with `aiondb-ha failover --to %s`", id)
 }
+
+// Dispensable reports whether an operator may discard a copy: it is foreign, or one of several databases of
+// which the cluster has none yet.
+func (f Facts) Dispensable(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy) bool {
+	for _, other := range all {
+		if !f.settled() && c.Database != "" && other.Database != "" && other.Database != c.Database {
+			return true
+		}
+	}
+	return f.Excluded(id, c) != nil
+}

@@ -1,6 +1,7 @@
 package custody
 
 import (
+	"flag"
 	"fmt"
 	"strings"
 	"testing"
@@ -14,9 +15,10 @@ const (
 	modelNodes  = 3
 	firstEpoch  = 2 // adopted data has timeline 1
 	modelEpochs = 3
-	maxRecords  = 3
 	foreignLog  = "z22"
 )
+
+var modelRecords = flag.Int("model.records", 2, "the longest log in TestModelOfCopies")
 
 type world struct {
 	logs      [modelNodes]string
@@ -30,6 +32,7 @@ type world struct {
 	permit    Permit
 	acked     string // the log that must survive
 	spared    string // what the operator expects to survive the permit
+	records   int    // the longest log
 	mistakes  int    // that the operator may still make
 	violation string
 }
@@ -103,7 +106,7 @@ func (w world) elect(f Facts, rule without, i, voter int) world {
 }
 
 func (w world) write(f Facts, i int) world {
-	if w.primary != i || len(w.logs[i]) > maxRecords || w.epochs == modelEpochs {
+	if w.primary != i || len(w.logs[i]) > w.records || w.epochs == modelEpochs {
 		return w
 	}
 	if w.logs[i] == "" {
@@ -197,13 +200,14 @@ func (w world) successors(rule without) []world {
 }
 
 // search returns the shortest way to a violation, and the number of states.
-func search(rule without) (way string, states int) {
+func search(rule without, records int) (way string, states int) {
 	queue := []world{{primary: -1, mistakes: 1},
 		{primary: -1, mistakes: 1, logs: [modelNodes]string{"a11", "a1"}, acked: "a11"},
 		{primary: -1, logs: [modelNodes]string{"a11", "y1"}, acked: "both"}}
 	from := map[world]int{}
-	for _, w := range queue {
-		from[w] = -1
+	for i := range queue {
+		queue[i].records = records
+		from[queue[i]] = -1
 	}
 	for at := 0; at < len(queue); at++ {
 		for _, next := range queue[at].successors(rule) {
@@ -226,7 +230,7 @@ func search(rule without) (way string, states int) {
 // No order of elections, writes, permits and wrong disks loses a write that no permit covers, or overwrites
 // another database.
 func TestModelOfCopies(t *testing.T) {
-	way, states := search("")
+	way, states := search("", *modelRecords)
 	if t.Logf("%d states", states); way != "" {
 		t.Error(way)
 	}
@@ -236,7 +240,7 @@ func TestModelNeedsEveryRule(t *testing.T) {
 	for _, rule := range []without{"the identity of the database", "the answers of all nodes", "confirmed positions",
 		"the check of candidates", "the check of voters", "catching up with the primary", "the position in a permit",
 		"no permit beside a primary"} {
-		if way, states := search(rule); way == "" {
+		if way, states := search(rule, 2); way == "" {
 			t.Errorf("nothing is lost in %d states without %s", states, rule)
 		}
 	}

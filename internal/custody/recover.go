@@ -14,6 +14,7 @@ type View struct {
 	Side
 	Voters  []protocol.NodeID // empty if its version does not say
 	Changed uint64            // the revision of the last change of members
+	Index   uint64            // of the last entry of Raft's log
 	Leader  protocol.NodeID   // that it hears at present
 }
 
@@ -28,7 +29,7 @@ func Recoverable(id protocol.NodeID, own View, running map[protocol.NodeID]View)
 			return fmt.Errorf("node %s was recovered already, at %s, and node %s runs in its cluster: empty the "+
 				"directory of this node, and add it to that cluster with a new ID",
 				other.Recovery.Node, other.Recovery.At.Format(time.RFC3339), node)
-		case other.Changed > own.Changed:
+		case other.Changed > own.Changed, other.Index > own.Index && !slices.Equal(other.Voters, own.Voters):
 			return fmt.Errorf("node %s runs, and knows later members than this directory: see `aiondb-ha status` there. "+
 				"If that cluster has lost its majority too, stop all its nodes, and recover the one with the highest position",
 				node)
