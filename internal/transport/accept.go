@@ -34,6 +34,7 @@ const (
 	reasonStranger   = "not a node of this cluster"
 	reasonSecret     = "different cluster secret"
 	reasonNode       = "it wants to reach another node; the address in its settings or in gossip is wrong"
+	reasonCluster    = "it belongs to another cluster"
 	reasonRepeated   = "repeated first packet of an earlier connection"
 	reasonBusy       = "too many unfinished handshakes"
 	reasonFull       = "too many connections"
@@ -101,6 +102,7 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 	id, config := served.id, served.config.Clone()
 	var asked []string // the protocols that the client requested
 	var secret *credential
+	var member bool // the client belongs to a cluster, and wants this node
 	config.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		asked = hello.SupportedProtos
 		k, ok := parseKnock(hello.ServerName)
@@ -116,6 +118,10 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 		if own := protocol.NodeID(m.node.Load()); k.node != protocol.NoNode && own != protocol.NoNode && k.node != own {
 			return nil, errOtherNode
 		}
+		if m.foreign(clusterOf(asked)) {
+			return nil, errOtherCluster
+		}
+		member = k.node != protocol.NoNode && (clusterOf(asked) != "" || slices.Contains(asked, ALPNRaft))
 		if !m.gate.advance(v) {
 			return nil, errCrowded
 		}
@@ -127,7 +133,7 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 		switch {
 		case errors.Is(err, errOtherSecret):
 			_, _ = raw.TCPConn.Write(accessDenied)
-		case errors.Is(err, errOtherNode):
+		case errors.Is(err, errOtherNode), errors.Is(err, errOtherCluster):
 			_, _ = raw.TCPConn.Write(unrecognizedName)
 		case errors.Is(err, ErrWrongSecret), errors.Is(err, ErrCertificate):
 			m.letRead(raw)
@@ -156,13 +162,14 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 	}
 	c := &peerConn{
 		Conn: conn, mux: m, proto: state.NegotiatedProtocol, release: func() { m.gate.leave(v) },
-		id: id, secret: secret, node: node, at: at,
+		id: id, secret: secret, node: node, at: at, cluster: clusterOf(asked),
 	}
 	if !m.keep(raw, c) {
 		_ = c.Close()
 		return
 	}
 	m.stats.accepted.Add(1)
+	m.expected.CompareAndSwap(false, member)
 	if !l.deliver(c) {
 		_ = c.Close()
 		m.note(v.source, c.proto+": "+reasonQueue, nil)
@@ -209,6 +216,8 @@ func handshakeReason(err error, asked, served []string) string {
 		return reasonStranger
 	case errors.Is(err, errOtherNode):
 		return reasonNode
+	case errors.Is(err, errOtherCluster):
+		return reasonCluster
 	case errors.Is(err, ErrWrongSecret), errors.Is(err, errOtherSecret):
 		return reasonSecret
 	case errors.Is(err, errRepeated):

@@ -27,6 +27,8 @@ type peerConn struct {
 	node   protocol.NodeID // the node that the peer's certificate names; NoNode without certificates
 	at     time.Time       // end of the handshake
 
+	cluster string // that the dialing peer has named; empty if none
+
 	dialed  string      // the dialed address; empty on the accepting side
 	settled atomic.Bool // a first read has succeeded, so the peer has accepted our certificate
 

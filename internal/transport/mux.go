@@ -63,6 +63,8 @@ type Mux struct {
 
 	instance [instanceSize]byte // random, to notice when this node dials itself
 	node     atomic.Uint64      // this node's ID; 0 until a Messenger sets it
+	cluster  atomic.Value       // a string; see SetCluster
+	expected atomic.Bool        // see Expected
 
 	gate  gate
 	quiet *logonce.Limiter
@@ -434,12 +436,13 @@ func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint
 	}
 	id := m.Identity()
 	c := &peerConn{mux: m, proto: proto, dialed: addr, id: id, secret: &id.accepted[0]}
-	c.Conn = tls.Client(raw, id.clientTLS(want, proto))
+	config := id.clientTLS(want, proto)
+	config.NextProtos = m.offered(proto)
+	c.Conn = tls.Client(raw, config)
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = c.Close()
 		if isAlert(err, "unrecognized name") {
-			got, _, _ := m.probe(ctx, addr) // NoNode if it fails
-			return nil, &WrongNodeError{Addr: addr, Want: want, Got: got}
+			return nil, m.refusal(ctx, addr, want)
 		}
 		return nil, m.handshakeError(addr, err)
 	}
@@ -501,7 +504,7 @@ func (m *Mux) track(c net.Conn, proto string) bool {
 func (m *Mux) keep(raw net.Conn, c *peerConn) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if id := m.Identity(); m.closed || (id != c.id && !c.acceptedBy(id)) {
+	if id := m.Identity(); m.closed || m.foreign(c.cluster) || (id != c.id && !c.acceptedBy(id)) {
 		return false
 	}
 	m.conns[raw] = openConn{proto: c.proto, peer: c}

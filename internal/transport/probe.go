@@ -16,7 +16,7 @@ import (
 
 // The server answers a probe without reading a request:
 //
-//	version u8 | node_id u64 LE | instance (16 random bytes)
+//	version u8 | node_id u64 LE | instance (16 random bytes) | cluster (text, up to the end; may be empty)
 //
 // If the client can read it, both sides accept each other's secret.
 const (
@@ -45,9 +45,8 @@ type PeerReport struct {
 // started are unreachable.
 func CheckPeers(ctx context.Context, m *Mux, addrs []string) PeerReport {
 	type result struct {
-		node protocol.NodeID
-		self bool
-		err  error
+		probed
+		err error
 	}
 	results := make([]result, len(addrs))
 	var wg sync.WaitGroup
@@ -57,7 +56,7 @@ func CheckPeers(ctx context.Context, m *Mux, addrs []string) PeerReport {
 			slots <- struct{}{}
 			defer func() { <-slots }()
 			r := &results[i]
-			r.node, r.self, r.err = m.probe(ctx, addr)
+			r.probed, r.err = m.probe(ctx, addr)
 		})
 	}
 	wg.Wait()
@@ -81,13 +80,20 @@ func CheckPeers(ctx context.Context, m *Mux, addrs []string) PeerReport {
 	return report
 }
 
+// probed is the answer to a probe.
+type probed struct {
+	node    protocol.NodeID
+	self    bool
+	cluster string
+}
+
 // probe asks for the node ID at an address.
-func (m *Mux) probe(ctx context.Context, addr string) (node protocol.NodeID, self bool, err error) {
+func (m *Mux) probe(ctx context.Context, addr string) (probed, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	conn, err := m.Dial(ctx, addr, ALPNProbe)
 	if err != nil {
-		return 0, false, err
+		return probed{}, err
 	}
 	defer func() { _ = conn.Close() }()
 	defer context.AfterFunc(ctx, func() { _ = conn.SetReadDeadline(time.Unix(1, 0)) })()
@@ -96,14 +102,15 @@ func (m *Mux) probe(ctx context.Context, addr string) (node protocol.NodeID, sel
 		if ctx.Err() != nil && !errors.Is(err, ErrWrongSecret) && !errors.Is(err, ErrCertificate) {
 			err = fmt.Errorf("probe %s: no answer: %w", addr, context.Cause(ctx))
 		}
-		return 0, false, err
+		return probed{}, err
 	}
 	if answer[0] != probeVersion {
-		return 0, false, fmt.Errorf("probe %s: the answer has version %d, want %d: install the same release on all nodes",
+		return probed{}, fmt.Errorf("probe %s: the answer has version %d, want %d: install the same release on all nodes",
 			addr, answer[0], probeVersion)
 	}
-	node = protocol.NodeID(binary.LittleEndian.Uint64(answer[1:9]))
-	return node, bytes.Equal(answer[9:], m.instance[:]), nil
+	cluster, _ := io.ReadAll(io.LimitReader(conn, maxClusterLen)) // the connection ends without a TLS alert
+	node := protocol.NodeID(binary.LittleEndian.Uint64(answer[1:9]))
+	return probed{node, bytes.Equal(answer[9:], m.instance[:]), validCluster(string(cluster))}, nil
 }
 
 // answerProbes answers each connection and closes it.
@@ -120,7 +127,7 @@ func (m *Mux) answerProbes(l net.Listener) {
 		// The answer fits into any socket buffer. The deadline is for a peer that
 		// has closed its window.
 		_ = conn.SetWriteDeadline(time.Now().Add(probeTimeout))
-		_, _ = conn.Write(answer[:])
+		_, _ = conn.Write(append(answer[:], m.ownCluster()...))
 		_ = conn.Close()
 	}
 }
