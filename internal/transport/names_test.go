@@ -22,11 +22,11 @@ func TestDialWithoutTheNameServer(t *testing.T) {
 	} {
 		from.Hosts.Close()
 		from.Hosts = hosts.NewBook(lookup)
-		if _, _, err := from.probe(t.Context(), addr); err == nil { // the mutant: nothing is remembered
+		if _, err := from.probe(t.Context(), addr); err == nil { // the mutant: nothing is remembered
 			t.Errorf("%s: connected without an address", name)
 		}
 		from.Hosts.Learn(addr, to.Addr().String())
-		if _, _, err := from.probe(t.Context(), addr); err != nil {
+		if _, err := from.probe(t.Context(), addr); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
