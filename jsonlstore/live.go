@@ -97,13 +97,7 @@ func (s *Store) checkBeforeAppend() error {
 
 // checkAfterAppend returns the log that has the synced batch under the name of the open part: next, or a copy.
 func (s *Store) checkAfterAppend(cur, next *snapshot) (*snapshot, error) {
-	if s.live.patrol == nil {
-		return next, nil
-	}
-	if !s.endsAsNoted(cur) {
-		return nil, s.latch(s.setFault(s.overwritten(cur)))
-	}
-	if named(next.file, s.live.log) {
+	if s.live.patrol == nil || named(next.file, s.live.log) {
 		return next, nil
 	}
 	err := s.mendLock()
