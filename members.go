@@ -2,10 +2,12 @@ package ha
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/transport"
@@ -56,8 +58,19 @@ func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (
 }
 
 // RemoveMember removes a node from the cluster for good, and returns when that is done. A primary
-// hands over first. The node stops taking part by itself, and its ID is never used again.
+// hands over first. The node stops taking part by itself, and its ID is never used again. Its shard
+// assignments go with it, so a node that has any is removed only with AcceptRisk.
 func (n *Node) RemoveMember(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
+	shards := 0
+	if _, err := n.core.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
+		shards = len(slices.DeleteFunc(s.Shards(), func(shard fsm.Shard) bool { return shard.NodeID != id }))
+	}); err != nil {
+		return err
+	}
+	if shards > 0 && !o.AcceptRisk {
+		return &fsm.RefusedError{Reason: fmt.Sprintf("node %s has shard assignments (%d), which would be dropped: move "+
+			"them with `aiondb-ha shard transfer`, or repeat the command with --yes", id, shards)}
+	}
 	return n.core.Remove(ctx, id, n.memberOptions(ctx, o))
 }
 
@@ -65,7 +78,17 @@ func (n *Node) RemoveMember(ctx context.Context, id protocol.NodeID, o MemberOpt
 // with an empty directory. The primary takes the vote from the lost directory, and gives it to
 // the new one when that has caught up.
 func (n *Node) ReplaceNode(ctx context.Context, id protocol.NodeID, reason string) error {
-	return n.core.Replace(ctx, id, n.memberOptions(ctx, MemberOptions{Reason: reason}))
+	return n.ReplaceMember(ctx, id, MemberOptions{Reason: reason})
+}
+
+// ReplaceMember is ReplaceNode with options.
+func (n *Node) ReplaceMember(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
+	return n.core.Replace(ctx, id, n.memberOptions(ctx, o))
+}
+
+// ReplaceMember implements httpapi.Backend.
+func (b backend) ReplaceMember(ctx context.Context, m api.Replace) error {
+	return b.Node.ReplaceMember(ctx, m.Node, MemberOptions{AcceptRisk: m.AcceptRisk, Reason: m.Reason})
 }
 
 // others returns the IDs of all other nodes that this one can look up.

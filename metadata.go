@@ -78,9 +78,15 @@ func (n *Node) SaveSnapshot(ctx context.Context, c fsm.Consistency, w io.Writer)
 // as they are, so the snapshot may come from another cluster.
 //
 // The contents change command by command, and clients can read and write meanwhile. After an
-// error, call Restore again.
+// error, call Restore again. If the restore cannot be complete, the error is a *fsm.RefusedError and nothing
+// has changed. After the snapshot of another cluster, all keys have new revisions and watches end.
 func (n *Node) Restore(ctx context.Context, from *fsm.State) (changed int, err error) {
 	return n.core.Restore(ctx, from)
+}
+
+// RestoreWith is Restore with options.
+func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (changed int, err error) {
+	return n.core.RestoreWith(ctx, from, o)
 }
 
 // Read calls read with the replicated state and returns how fresh it was. read must not

@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
@@ -70,6 +71,10 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 	set := credentials.Set(cfg.Credentials)
 	p.config.Credentials = Credentials{} // the secrets are not needed after this function
 	id, err := set.Identity(cfg.NodeID)
+	if err != nil {
+		return nil, err
+	}
+	err = hosts.Lookup(hosts.System).Await(ctx, p.config.BindAddr, p.config.AdvertiseAddr, p.config.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -321,6 +326,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Version:      n.config.Version,
 		Heartbeat:    func() protocol.Heartbeat { return n.core.Driver.Heartbeat() },
 		Report:       func() []byte { return encodeCondition(n.condition()) },
+		Located:      n.mux.Hosts.Learn,
 		Evidence:     n.observe,
 		Logger:       log.Named("gossip"),
 	})

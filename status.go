@@ -73,7 +73,7 @@ func (n *Node) Status() Status {
 		s.Database = n.describer.Describe()
 	}
 	n.core.FSM.Read(func(state *fsm.State) {
-		s.AppliedIndex, _ = state.Applied()
+		s.AppliedIndex = state.Revision()
 		if m, there := state.Member(s.Primary); there {
 			s.PrimaryAddress = m.Address
 		}
@@ -358,7 +358,7 @@ func (b backend) Metrics() []metrics.Sample {
 	gauge("raft_term", "Raft term.", float64(s.Term))
 	gauge("wal_timeline", "Timeline of the last record in this node's WAL.", float64(s.Position.Timeline))
 	gauge("wal_lsn", "Flushed LSN of this node's WAL.", float64(s.Position.LSN))
-	gauge("applied_index", "Index of the last applied Raft entry.", float64(s.AppliedIndex))
+	gauge("applied_index", "Revision of the last applied command.", float64(s.AppliedIndex))
 	gauge("last_contact_seconds", "Time since the last contact with the leader, negative if there was none.",
 		float64(s.LastContactMS)/1000)
 	gauge("last_contact_ms", "Deprecated: use aiondb_ha_last_contact_seconds.", float64(s.LastContactMS))

@@ -177,8 +177,12 @@ func (c *Client) RemoveNode(ctx context.Context, node protocol.NodeID) (a Result
 // with an empty directory. The call returns when the cluster has accepted that; the node gets
 // its vote when it has caught up.
 func (c *Client) ReplaceNode(ctx context.Context, node protocol.NodeID, reason string) error {
-	var rules Rules
-	return c.post(ctx, "/v1/replace", Replace{Node: node, Reason: reason}, &rules)
+	return c.ReplaceMember(ctx, Replace{Node: node, Reason: reason})
+}
+
+// ReplaceMember is ReplaceNode with all options.
+func (c *Client) ReplaceMember(ctx context.Context, m Replace) error {
+	return c.post(ctx, "/v1/replace", m, new(Rules))
 }
 
 // Switchover hands the primary role to another node, or to the best replica if

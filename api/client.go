@@ -29,7 +29,7 @@ const (
 	maxErrorLen = 64 << 10
 	// dialTimeout limits the time to connect to a node.
 	dialTimeout = 3 * time.Second
-	// answerGrace is how much longer than the node's own deadline a client waits.
+	// answerGrace is how much longer than the node's own deadline a client waits at most.
 	answerGrace = 2 * time.Second
 	// idleTimeout is how long an unused connection stays open. It is shorter than
 	// the server's, so that the client does not use one that is being closed.
@@ -168,7 +168,8 @@ type request struct {
 	path   string // escaped
 	query  url.Values
 	body   []byte
-	probe  bool // status 503 is an answer too
+	stream io.Reader // in place of body
+	probe  bool      // status 503 is an answer too
 }
 
 // write reports whether the request may change something.
@@ -177,7 +178,7 @@ func (r request) write() bool { return r.method != http.MethodGet }
 // do sends a request to one node after the other until one of them answers, and
 // decodes the answer into target.
 func (c *Client) do(ctx context.Context, r request, target any) error {
-	ctx, cancel := context.WithTimeout(ctx, c.timeout+answerGrace)
+	ctx, cancel := context.WithTimeout(ctx, c.patience())
 	defer cancel()
 	queue := c.order()
 	tried := make(map[string]bool)
@@ -357,7 +358,10 @@ func (c *Client) send(ctx context.Context, node *url.URL, r request, header http
 		&httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected = true }})
 	// The path is not parsed: "a%2F%2Fb" must not become another key.
 	address := node.String() + r.path + "?" + r.query.Encode()
-	req, err := http.NewRequestWithContext(ctx, r.method, address, bytes.NewReader(r.body))
+	if r.stream == nil {
+		r.stream = bytes.NewReader(r.body)
+	}
+	req, err := http.NewRequestWithContext(ctx, r.method, address, r.stream)
 	if err != nil {
 		return nil, err
 	}

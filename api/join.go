@@ -136,7 +136,7 @@ func (q *queue[T]) next() []*call[T] {
 
 // share prepares the queues of the client.
 func (c *Client) share() {
-	patience := c.timeout + answerGrace
+	patience := c.patience()
 	gaveUp := func(cause error, unknown bool) error {
 		return &NoAnswerError{URL: c.order()[0].String(), Err: cause, Unknown: unknown}
 	}

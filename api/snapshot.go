@@ -15,17 +15,46 @@ type Restored struct {
 }
 
 // SaveSnapshot writes the whole replicated state to w, as a text file that ends with a checksum.
-// It has no time limit but ctx. Of the options, only Stale has a meaning.
+// It leaves a node that is silent for longer than Config.Timeout, and asks the next one if nothing was
+// written yet. Of the options, only Stale has a meaning.
 func (c *Client) SaveSnapshot(ctx context.Context, w io.Writer, options ...ReadOption) error {
-	resp, err := c.transfer(ctx, request{method: http.MethodGet, path: "/v1/snapshot", query: readQuery(options)})
-	if err != nil {
+	if err := c.Reach(ctx); err != nil {
 		return err
 	}
-	defer resp.Body.Close()
-	if _, err := io.Copy(w, resp.Body); err != nil {
-		return fmt.Errorf("receive the snapshot: %w", err)
+	r := request{method: http.MethodGet, path: "/v1/snapshot", query: readQuery(options)}
+	r.query.Set("timeout", c.timeout.String())
+	var failures []error
+	nodes := c.order()
+	for i, node := range nodes {
+		if i > 0 && node == nodes[0] {
+			continue
+		}
+		begun, err := c.download(ctx, node, r, w)
+		if begun {
+			return err
+		}
+		if failures = append(failures, err); ctx.Err() != nil || !retriable(r, err) {
+			break
+		}
+		// The first node has waited for a leader already.
+		r.query.Set("timeout", min(c.timeout, minGrace).String())
 	}
-	return nil
+	return summary(failures)
+}
+
+// download copies the answer of one node to w.
+func (c *Client) download(ctx context.Context, node *url.URL, r request, w io.Writer) (begun bool, err error) {
+	ctx, dog, stop := c.watchdog(ctx)
+	defer stop()
+	resp, err := c.send(ctx, node, r, nil)
+	if err != nil {
+		return false, err
+	}
+	defer resp.Body.Close()
+	if _, err := io.Copy(w, dog.receiving(resp.Body)); err != nil {
+		return true, fmt.Errorf("receive the snapshot from %s: %w", node, cause(ctx, err))
+	}
+	return true, nil
 }
 
 // RestoreSnapshot gives the replicated state the contents of a snapshot. The nodes of the cluster

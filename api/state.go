@@ -13,7 +13,7 @@ import (
 
 // Result is the result of a write.
 type Result struct {
-	Index   uint64  `json:"index"`             // Raft index of the entry
+	Index   uint64  `json:"index"`             // revision of the write
 	Changed bool    `json:"changed"`           // false if the state was as requested already
 	Removed []Shard `json:"removed,omitempty"` // shard assignments that were removed together with a node
 }
@@ -49,7 +49,7 @@ type WriteResults struct {
 type Freshness struct {
 	Stale bool   `json:"stale"`  // the read was not linearizable
 	AgeMS int64  `json:"age_ms"` // the state has every write that was acknowledged longer ago than this; -1: unknown
-	Index uint64 `json:"index"`  // Raft index of the last command that was applied
+	Index uint64 `json:"index"`  // revision of the last command that was applied
 }
 
 // Entry is a key and its value. In JSON, UTF-8 text is in "key" and "value", and other
@@ -57,7 +57,7 @@ type Freshness struct {
 type Entry struct {
 	Key      []byte
 	Value    []byte
-	Revision uint64 // Raft index of the last change
+	Revision uint64 // of the last change
 }
 
 // entryJSON is the JSON form of an Entry. Of each pair one is nil.
@@ -158,7 +158,7 @@ func (a *KeyValue) UnmarshalJSON(raw []byte) error {
 // Entries is the answer that lists keys, sorted as bytes.
 type Entries struct {
 	Entries []Entry `json:"entries"`
-	More    bool    `json:"more"` // the list was cut: use a longer prefix or a higher limit
+	More    bool    `json:"more"` // the list was cut: continue it with AfterKey
 	Freshness
 }
 
@@ -232,7 +232,7 @@ type SettingValue struct {
 // Settings is the answer that lists the replicated configuration.
 type Settings struct {
 	Settings []Setting `json:"settings"`
-	More     bool      `json:"more"` // the list was cut: use a longer prefix
+	More     bool      `json:"more"` // the list was cut: continue it with AfterKey
 	Freshness
 }
 
@@ -318,8 +318,9 @@ type Pause struct {
 
 // Replace asks to make a node that has lost its state directory a voter again.
 type Replace struct {
-	Node   protocol.NodeID `json:"node"`
-	Reason string          `json:"reason"`
+	Node       protocol.NodeID `json:"node"`
+	Reason     string          `json:"reason"`
+	AcceptRisk bool            `json:"accept_risk,omitempty"` // as in AddMember
 }
 
 // SetTiming changes the timing of the cluster. An interval or election timeout of 0 is derived

@@ -28,6 +28,11 @@ type builder struct {
 	records int // applied
 	last    place
 	err     error
+
+	// The key with the offset comes among the others, whose revisions include it already.
+	revisions revisions
+	highest   uint64 // revision
+	highestAt int    // how many records are before it
 }
 
 // portion is a part of a snapshot.
@@ -78,12 +83,15 @@ func (b *builder) send() bool {
 }
 
 // end returns the state, or the first error and how many records are before it.
-func (b *builder) end() (s *State, records int, err error) {
+func (b *builder) end(complete bool) (s *State, records int, err error) {
 	b.send()
 	close(b.decode)
 	close(b.apply)
 	b.tasks.Wait()
-	b.state.index, b.state.term = b.index, b.term
+	b.state.index, b.state.term, b.state.revisions = b.index, b.term, b.revisions
+	if complete && b.err == nil && b.highest > b.state.Revision() {
+		return b.state, b.highestAt, damaged("revision %d is above the index %d", b.highest, b.state.Revision())
+	}
 	return b.state, b.records, b.err
 }
 
@@ -118,7 +126,10 @@ func (b *builder) execute(r record) error {
 	if b.last = at; r.revision > 0 && at.kind != kindKey {
 		return damaged("%s has a revision", c.Name())
 	}
-	if r.revision > b.index {
+	if r.revision > b.highest {
+		b.highest, b.highestAt = r.revision, b.records
+	}
+	if r.revision > b.index && bytes.HasPrefix(at.key, []byte(ReservedPrefix)) {
 		return damaged("revision %d is above the index %d", r.revision, b.index)
 	}
 	s.index, s.term = r.revision, 0
@@ -134,6 +145,9 @@ func (b *builder) execute(r record) error {
 		return damaged("%s", r.Refused)
 	} else if !r.Changed {
 		return damaged("%s changes nothing", c.Name())
+	}
+	if s.revisions.offset > 0 {
+		b.revisions, s.revisions = s.revisions, revisions{}
 	}
 	b.records++
 	return nil

@@ -72,8 +72,9 @@ func (f *Feed) Apply(c Change) {
 	updates, known := updatesOf(c)
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	c.Index += c.offset
 	f.now = Cursor{revision: c.Index, term: c.Term, part: allParts}
-	if c.Restored || !known {
+	if c.Restored || !known || c.raisesOffset() {
 		f.restart()
 		return
 	}

@@ -152,7 +152,7 @@ func (f *FSM) Apply(entry *raft.Log) any {
 	}
 	f.mu.Lock()
 	result := f.state.Apply(entry.Index, entry.Term, c)
-	applied, _ := f.state.Applied()
+	applied, offset := f.state.index, f.state.revisions.offset
 	told := f.onApply
 	f.mu.Unlock()
 
@@ -161,7 +161,7 @@ func (f *FSM) Apply(entry *raft.Log) any {
 	}
 	f.waiters.advance(applied)
 	for _, fn := range told {
-		fn(Change{Index: entry.Index, Term: entry.Term, Command: c, Result: result})
+		fn(Change{Index: entry.Index, Term: entry.Term, Command: c, Result: result, offset: offset})
 	}
 	return result
 }
@@ -228,7 +228,7 @@ func (f *FSM) replace(state *State) error {
 	if err := f.Halted(); err != nil {
 		return fmt.Errorf("restore a snapshot: %w", err)
 	}
-	index, term := state.Applied()
+	index, term, offset := state.index, state.term, state.revisions.offset
 	f.mu.Lock()
 	f.state = state
 	told := f.onApply
@@ -238,7 +238,7 @@ func (f *FSM) replace(state *State) error {
 	f.waiters.advance(index)
 	for _, fn := range told {
 		fn(Change{Index: index, Term: term, Command: command.Noop{}, Result: Result{Index: index, Changed: true},
-			Restored: true})
+			Restored: true, offset: offset})
 	}
 	return nil
 }

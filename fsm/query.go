@@ -59,13 +59,16 @@ func (s *State) KVGet(key []byte) (Entry, bool) {
 	if !ok {
 		return Entry{}, false
 	}
-	return v.entry(string(key)), true
+	return s.entry(string(key), v), true
 }
 
 // KVRevision returns the revision of a key, 0 if it does not exist.
 func (s *State) KVRevision(key []byte) uint64 {
-	v, _ := s.kv.get(string(key))
-	return v.revision
+	v, there := s.kv.get(string(key))
+	if !there {
+		return 0
+	}
+	return s.revisionOf(string(key), v)
 }
 
 // KVList returns at most limit keys that begin with prefix, sorted as bytes. A
@@ -88,14 +91,19 @@ func (s *State) KVList(prefix []byte, limit int) []Entry {
 // KVScan calls visit for every key that begins with prefix, in order, until visit
 // returns false. entry copies key and value; it may be called only during visit.
 func (s *State) KVScan(prefix []byte, visit func(key string, entry func() Entry) bool) {
+	s.KVScanFrom(prefix, "", visit)
+}
+
+// KVScanFrom is KVScan without the keys before first.
+func (s *State) KVScanFrom(prefix []byte, first string, visit func(key string, entry func() Entry) bool) {
 	begin := string(prefix)
-	s.kv.ascend(begin, func(key string, v kvValue) bool {
-		return strings.HasPrefix(key, begin) && visit(key, func() Entry { return v.entry(key) })
+	s.kv.ascend(max(begin, first), func(key string, v kvValue) bool {
+		return strings.HasPrefix(key, begin) && visit(key, func() Entry { return s.entry(key, v) })
 	})
 }
 
-func (v kvValue) entry(key string) Entry {
-	return Entry{Key: []byte(key), Value: append([]byte{}, v.data...), Revision: v.revision}
+func (s *State) entry(key string, v kvValue) Entry {
+	return Entry{Key: []byte(key), Value: append([]byte{}, v.data...), Revision: s.revisionOf(key, v)}
 }
 
 // History returns the timeline history in a new slice.

@@ -194,7 +194,7 @@ func (r *snapshotReader) read() (*State, error) {
 			break
 		}
 	}
-	s, records, wrong := b.end()
+	s, records, wrong := b.end(err == nil)
 	if wrong != nil { // on an earlier line
 		r.lines = 1 + records + 1
 		return nil, wrong

@@ -44,6 +44,7 @@ type State struct {
 	dataSize     int              // counted as for MaxDataSize
 	reservedSize int              // counted as for MaxReservedSize
 	index, term  uint64           // of the last applied command
+	revisions    revisions
 }
 
 type shardKey struct {
@@ -93,7 +94,7 @@ func (s *State) Apply(index, term uint64, c command.Command) Result {
 	}
 	s.index, s.term = index, term
 	r := s.execute(c)
-	r.Index = index
+	r.Index = s.indexFor(c)
 	return r
 }
 
@@ -217,13 +218,16 @@ func (s *State) kvWrite(c command.KvWrite) Result {
 	if strings.HasPrefix(key, TimelinePrefix) {
 		return s.writeTimeline(key, c)
 	}
+	if key == command.RevisionOffsetKey {
+		return s.raiseOffset(c)
+	}
 	old, ok := s.kv.get(key)
 	if c.Delete && !ok || !c.Delete && ok && bytes.Equal(old.data, c.Value) {
 		return Result{}
 	}
-	account, limit := &s.dataSize, MaxDataSize
+	account, limit, revision := &s.dataSize, MaxDataSize, s.Revision()
 	if strings.HasPrefix(key, ReservedPrefix) {
-		account, limit = &s.reservedSize, MaxReservedSize
+		account, limit, revision = &s.reservedSize, MaxReservedSize, s.index
 	}
 	if c.Delete {
 		*account -= len(key) + len(old.data) + RecordOverhead
@@ -235,7 +239,7 @@ func (s *State) kvWrite(c command.KvWrite) Result {
 		return refuse("the state holds %d of at most %d bytes: delete something first", *account, limit)
 	}
 	*account = size
-	s.kv.put(key, kvValue{data: bytes.Clone(c.Value), revision: s.index})
+	s.kv.put(key, kvValue{data: bytes.Clone(c.Value), revision: revision})
 	return Result{Changed: true}
 }
 

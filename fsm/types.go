@@ -31,13 +31,13 @@ type Setting struct {
 type Entry struct {
 	Key      []byte `json:"key"`
 	Value    []byte `json:"value"`
-	Revision uint64 `json:"revision"` // Raft index of the entry that last changed it
+	Revision uint64 `json:"revision"` // of the command that last changed it; see State.Revision
 }
 
 // Result is the effect of a command. Changed is false and Refused is empty if the
 // effect already existed.
 type Result struct {
-	Index   uint64  `json:"index"`             // Raft index of the entry
+	Index   uint64  `json:"index"`             // revision of the command
 	Changed bool    `json:"changed"`           // the state has changed
 	Removed []Shard `json:"removed,omitempty"` // assignments that a RemoveNode removed, sorted
 	Refused string  `json:"refused,omitempty"` // why the command was not applied; "" if it was
@@ -97,6 +97,8 @@ type Change struct {
 	// Restored is true if a snapshot that was taken at Index has replaced the whole
 	// state. Command is Noop then.
 	Restored bool
+
+	offset uint64 // Index plus this is the revision
 }
 
 // Consistency defines how fresh a read must be.
@@ -125,5 +127,5 @@ func (c Consistency) String() string {
 type Freshness struct {
 	Stale bool   `json:"stale"`  // the read was not linearizable
 	AgeMS int64  `json:"age_ms"` // the state has every write that was acknowledged longer ago; -1: unknown
-	Index uint64 `json:"index"`  // Raft index of the last command in the state
+	Index uint64 `json:"index"`  // State.Revision
 }

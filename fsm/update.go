@@ -22,7 +22,7 @@ const (
 // several updates with the same revision.
 type Update struct {
 	Kind    string
-	Entry          // Revision is the Raft index of the command. Its memory is shared: do not modify it.
+	Entry          // Revision is that of the command. Its memory is shared: do not modify it.
 	Deleted bool   // there is no Value
 	Cursor  Cursor // to continue behind this update
 }

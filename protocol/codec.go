@@ -311,6 +311,10 @@ func checkForward(m ForwardRequest) error {
 		return checkLen("read index request", m.Payload, 0)
 	case ForwardIntroduce:
 		return checkLen("introduction request", m.Payload, 0)
+	case ForwardSurveyTiming:
+		return checkLen("request for the round trips", m.Payload, 0)
+	case ForwardResetTiming, ForwardWrites:
+		return checkLen("forward request", m.Payload, MaxForwardPayload)
 	case ForwardFailovers:
 		return checkLen("request for the failovers", m.Payload, 0)
 	case ForwardSwitchover:

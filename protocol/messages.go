@@ -152,6 +152,12 @@ const (
 	ForwardAdoptTiming ForwardKind = 6
 	// no payload; every node answers; the reply's payload: the failovers in the node's journal, as JSON
 	ForwardFailovers ForwardKind = 7
+	// no payload; every member answers; the reply's payload: its round trips and its timing's revision, as JSON
+	ForwardSurveyTiming ForwardKind = 9
+	// payload: a timing, as JSON, which the receiver uses without a commit; to any member
+	ForwardResetTiming ForwardKind = 10
+	// payload: a canonical KvBatch, whose writes the leader commits one by one
+	ForwardWrites ForwardKind = 11
 )
 
 // ForwardRequest asks the Raft leader to do something for a client of the sender.

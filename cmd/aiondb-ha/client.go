@@ -110,7 +110,26 @@ func (a *app) clientWith(in *input, timeout time.Duration) (*api.Client, error) 
 	if err != nil {
 		return nil, err
 	}
-	return api.NewClient(api.Config{Addresses: addresses, Token: token, TLS: trust, Timeout: timeout})
+	c, err := api.NewClient(api.Config{Addresses: addresses, Token: token, TLS: trust, Timeout: timeout})
+	if err != nil {
+		return nil, err
+	}
+	return c, c.Reach(a.ctx)
+}
+
+// withQuorum returns a client with a long timeout, after a read with the usual one. So a missing quorum is
+// reported within seconds. The read returns the shard assignments.
+func (a *app) withQuorum(in *input, timeout time.Duration) (*api.Client, []api.Shard, error) {
+	c, err := a.client(in)
+	if err != nil {
+		return nil, nil, err
+	}
+	list, err := c.Shards(a.ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	c, err = a.clientWith(in, timeout)
+	return c, list.Shards, err
 }
 
 // withScheme adds a scheme to an address if it follows from the node's settings in the
@@ -150,13 +169,13 @@ func explain(err error) error {
 func nextStep(code api.Code) string {
 	switch code {
 	case api.CodeNoQuorum:
-		return ": start the nodes that are down (aiondb-ha nodes); reads still work with --stale"
+		return ": start the nodes that are down (aiondb-ha nodes); `aiondb-ha kv get --stale` still reads"
 	case api.CodeUnknownOutcome:
 		return ": read the state before you try again"
 	case api.CodeNotLeader:
 		return ": there may be an election, try again"
 	case api.CodeTimeout:
-		return ": try a longer --timeout, or --stale for reads"
+		return ": try a longer --timeout"
 	case api.CodeRevision:
 		return "; read the key again before you decide"
 	}

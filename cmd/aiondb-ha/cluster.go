@@ -104,7 +104,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 				Use: "remove ID", Short: "remove a node from the cluster for good",
 				Long: "A primary hands over first. The command returns when the node has no vote. Then stop the node. Its\n" +
 					"ID is never used again. A removal after which no quorum would answer is refused. One after which\n" +
-					"the loss of one more node would stop all writes needs --yes.",
+					"the loss of one more node would stop all writes needs --yes. So does one that drops shards.",
 				Example: "aiondb-ha node remove 3",
 			}, setupNodeRemove),
 			a.remote(&cobra.Command{
@@ -113,7 +113,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 					"Then the lost directory loses its vote, and the new one gets it when it has caught up; " +
 					"`aiondb-ha nodes` shows who has a vote. A majority of the voters must still have their directories.",
 				Example: "aiondb-ha node replace 2",
-			}, simple(runNodeReplace)),
+			}, setupNodeReplace),
 		),
 	}
 }
@@ -285,7 +285,7 @@ func setupSwitchover(fs *pflag.FlagSet) runner {
 // request knows the new primary.
 func runSwitchover(a *app, in *input, to protocol.NodeID) error {
 	limit := cmp.Or(time.Duration(in.timeout), switchoverTimeout)
-	c, err := a.clientWith(in, limit)
+	c, _, err := a.withQuorum(in, limit)
 	if err != nil {
 		return err
 	}
@@ -543,9 +543,14 @@ func setupNodeRemove(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return misused("%v", err)
 		}
-		c, err := a.clientWith(in, cmp.Or(time.Duration(in.timeout), switchoverTimeout))
+		c, shards, err := a.withQuorum(in, cmp.Or(time.Duration(in.timeout), switchoverTimeout))
 		if err != nil {
 			return err
+		}
+		for _, s := range shards {
+			if s.NodeID == id && *yes {
+				fmt.Fprintf(a.stderr, "the removal drops the assignment of shard %d of table %d\n", s.ShardID, s.TableID)
+			}
 		}
 		if err := c.RemoveMember(a.ctx, api.RemoveMember{Node: id, AcceptRisk: *yes,
 			Reason: "`aiondb-ha node remove`"}); err != nil {
@@ -559,7 +564,12 @@ func setupNodeRemove(fs *pflag.FlagSet) runner {
 	}
 }
 
-func runNodeReplace(a *app, in *input) error {
+func setupNodeReplace(fs *pflag.FlagSet) runner {
+	yes := riskFlag(fs)
+	return func(a *app, in *input) error { return runNodeReplace(a, in, *yes) }
+}
+
+func runNodeReplace(a *app, in *input, yes bool) error {
 	id, err := protocol.ParseNodeID(in.args[0])
 	if err != nil {
 		return misused("%v", err)
@@ -568,7 +578,8 @@ func runNodeReplace(a *app, in *input) error {
 	if err != nil {
 		return err
 	}
-	if err := c.ReplaceNode(a.ctx, id, "`aiondb-ha node replace`"); err != nil {
+	err = c.ReplaceMember(a.ctx, api.Replace{Node: id, AcceptRisk: yes, Reason: "`aiondb-ha node replace`"})
+	if err != nil {
 		return err
 	}
 	if in.json {

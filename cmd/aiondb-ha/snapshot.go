@@ -2,16 +2,21 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -35,9 +40,10 @@ func (a *app) snapshotCommand() *cobra.Command {
 			Use: "restore FILE", Short: "give a running cluster the contents of a snapshot",
 			Long: "The cluster may be new or another one: its nodes and its rules for failover stay as they are. Keys that\n" +
 				"the file does not have are deleted. Clients can read and write meanwhile, so stop those that write. If\n" +
-				"the command fails, repeat it.",
+				"the command fails, repeat it. A restore that cannot be complete changes nothing, and says why.\n" +
+				"--timeout limits the time without progress.",
 			Example: "aiondb-ha snapshot restore backup.txt",
-		}, simple(runSnapshotRestore)),
+		}, setupSnapshotRestore),
 	)
 }
 
@@ -107,7 +113,7 @@ func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadO
 	if err != nil {
 		return err
 	}
-	if err := os.Rename(file.Name(), path); err != nil {
+	if err := durable.Rename(file.Name(), path); err != nil {
 		return err
 	}
 	return a.showContents(in, c)
@@ -121,16 +127,55 @@ func runSnapshotInspect(a *app, in *input) error {
 	return a.showContents(in, c)
 }
 
-func runSnapshotRestore(a *app, in *input) error {
-	raw, err := os.ReadFile(in.args[0])
+func setupSnapshotRestore(fs *pflag.FlagSet) runner {
+	var o api.RestoreOptions
+	fs.BoolVar(&o.Partial, "yes", false, "accept a restore that cannot be complete")
+	var moves []string
+	fs.Func("move-shards", "give the shards of a node to another: `OLD=NEW`, such as 4=1,5=2", func(text string) error {
+		moves = append(moves, text)
+		return nil
+	})
+	return func(a *app, in *input) (err error) {
+		if len(moves) > 0 {
+			if o.MoveShards, err = api.ParseShardMoves(strings.Join(moves, ",")); err != nil {
+				return misused("--move-shards %v", err)
+			}
+		}
+		return runSnapshotRestore(a, in, o)
+	}
+}
+
+// checkBeginning rejects a file that is no snapshot, before any of it is sent.
+func checkBeginning(file *bufio.Reader) error {
+	const want = "aiondb-ha state "
+	begin, err := file.Peek(len(want))
+	if err == nil && bytes.Equal(begin, []byte(want)) || err != nil && !errors.Is(err, io.EOF) {
+		return err
+	}
+	return fmt.Errorf("not a snapshot: it begins with %q: name a file from `aiondb-ha snapshot save`", begin)
+}
+
+func runSnapshotRestore(a *app, in *input, o api.RestoreOptions) error {
+	file, err := os.Open(in.args[0])
 	if err != nil {
 		return err
+	}
+	defer file.Close()
+	snapshot := bufio.NewReader(file)
+	if err := checkBeginning(snapshot); err != nil {
+		return fmt.Errorf("%s: %w", term.Safe(in.args[0]), err)
 	}
 	client, err := a.client(in)
 	if err != nil {
 		return err
 	}
-	restored, err := client.RestoreSnapshot(a.ctx, raw)
+	shown := 0
+	o.Progress = func(p api.RestoreProgress) {
+		for ; shown < len(p.Notes); shown++ {
+			fmt.Fprintln(a.stderr, term.Safe(p.Notes[shown]))
+		}
+	}
+	restored, err := client.RestoreFrom(a.ctx, snapshot, o)
 	if err != nil {
 		return err
 	}

@@ -173,13 +173,17 @@ func runKVDel(a *app, in *input, options ...api.WriteOption) error {
 
 func setupKVList(fs *pflag.FlagSet) runner {
 	options := staleFlag(fs)
-	limit := fs.Int("limit", api.DefaultListLimit, fmt.Sprintf("at most `N` entries, up to %d", api.MaxListLimit))
+	limit := fs.Int("limit", api.DefaultListLimit, "at most `N` entries")
+	after := fs.String("after", "", "continue a list behind `KEY`")
 	all := fs.Bool("all", false, "include the cluster's own keys, those under "+fsm.ReservedPrefix)
 	return func(a *app, in *input) error {
-		if *limit < 1 || *limit > api.MaxListLimit {
-			return misused("--limit %d: want 1 to %d", *limit, api.MaxListLimit)
+		if *limit < 1 {
+			return misused("--limit %d: want 1 or more", *limit)
 		}
-		options := append(options(), api.Limit(*limit))
+		options := options()
+		if *after != "" {
+			options = append(options, api.AfterKey(*after))
+		}
 		if *all {
 			options = append(options, api.Reserved())
 		}
@@ -191,12 +195,12 @@ func setupKVList(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		return runKVList(a, in, c, prefix, options...)
+		return runKVList(a, in, c, prefix, *limit, options...)
 	}
 }
 
-func runKVList(a *app, in *input, c *api.Client, prefix string, options ...api.ReadOption) error {
-	list, err := c.List(a.ctx, prefix, options...)
+func runKVList(a *app, in *input, c *api.Client, prefix string, limit int, options ...api.ReadOption) error {
+	list, err := c.ListAll(a.ctx, prefix, limit, options...)
 	if err != nil {
 		return err
 	}
@@ -212,7 +216,7 @@ func runKVList(a *app, in *input, c *api.Client, prefix string, options ...api.R
 		return err
 	}
 	if list.More {
-		fmt.Fprintln(a.stderr, "there are more: give a longer PREFIX, or a higher --limit")
+		fmt.Fprintln(a.stderr, "there are more: give a higher --limit, or continue with --after KEY")
 	}
 	return nil
 }
@@ -291,7 +295,7 @@ func runConfigList(a *app, in *input, c *api.Client, options ...api.ReadOption) 
 	if len(in.args) > 0 {
 		prefix = in.args[0]
 	}
-	list, err := c.Settings(a.ctx, prefix, options...)
+	list, err := c.AllSettings(a.ctx, prefix, options...)
 	if err != nil {
 		return err
 	}
@@ -303,13 +307,7 @@ func runConfigList(a *app, in *input, c *api.Client, options ...api.ReadOption) 
 	for _, s := range list.Settings {
 		tab.Row(term.Safe(s.Key), term.Safe(s.Value))
 	}
-	if err := tab.Write(a.stdout, a.style()); err != nil {
-		return err
-	}
-	if list.More {
-		fmt.Fprintln(a.stderr, "there are more: give a longer PREFIX")
-	}
-	return nil
+	return tab.Write(a.stdout, a.style())
 }
 
 func runShards(a *app, in *input, c *api.Client, options ...api.ReadOption) error {

@@ -94,6 +94,9 @@ type UpdateConfig struct {
 	Value string // UTF-8
 }
 
+// RevisionOffsetKey holds what is added to Raft indexes to get revisions, in decimal. It is its own name in Later.
+const RevisionOffsetKey = "ha/revision-offset"
+
 // KvWrite sets or deletes one key. nil and empty slices are equivalent; Decode
 // returns empty ones.
 type KvWrite struct {

@@ -1,12 +1,12 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
-	"sync"
-	"sync/atomic"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
@@ -14,117 +14,166 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// The commands of one step of a restore are under way at the same time, so Raft stores many with one sync.
 const (
-	// restoreWorkers is how many commands of a restoration are under way at the same time. Raft
-	// writes several of them with one sync.
-	restoreWorkers = 256
-	// batchWorkers is the same for commands with many keys.
-	batchWorkers = 8
-	// batchBytes is the size of such a command, unless one key needs more. Raft stores it in the
-	// loop that also answers votes.
-	batchBytes = 64 << 10
+	stepCommands = 1024
+	stepBytes    = 256 << 10 // of their keys and values
 )
 
-// Restore gives the replicated state the contents of a snapshot, and returns how many changes
-// that took. fsm.State.Difference describes what stays as it is. It may be called on any node,
-// and again after an error.
-//
-// The contents change step by step. Clients can read and write meanwhile, and a write of theirs
-// may be overwritten. A step has many keys if all nodes know command.KvBatch, and one otherwise,
-// which takes many times longer.
+// Restore is RestoreWith without options.
 func (n *Node) Restore(ctx context.Context, from *fsm.State) (changed int, err error) {
-	var now *fsm.State
-	if _, err := n.Read(ctx, fsm.Linearizable, func(s *fsm.State) { now = s.Clone() }); err != nil {
+	return n.RestoreWith(ctx, from, fsm.RestoreOptions{})
+}
+
+// RestoreWith carries out fsm.State.PlanRestore, and returns how many changes that took. It may be called on
+// any node, and again after an error. ha.Node.RestoreWith has the whole contract.
+func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (changed int, err error) {
+	r := restoration{node: n, patience: cmp.Or(o.Patience, DefaultRequestTimeout)}
+	plan, err := r.prepare(ctx, from, o)
+	if err != nil {
 		return 0, err
 	}
-	workers, steps := restoreWorkers, now.Difference(from)
-	if n.lacksCommands() == protocol.NoNode {
-		workers, steps = batchWorkers, inBatches(steps)
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	commands := make(chan command.Command)
-	var done atomic.Int64
-	var tasks sync.WaitGroup
-	for range workers {
-		tasks.Go(func() {
-			for c := range commands {
-				if err := n.repeat(ctx, c); err != nil {
-					cancel(err)
-					return
-				}
-				if batch, is := c.(command.KvBatch); is {
-					done.Add(int64(len(batch.Writes)))
-				} else {
-					done.Add(1)
-				}
-			}
-		})
-	}
-	for c := range steps {
-		select {
-		case commands <- c:
-			continue
-		case <-ctx.Done():
+	r.report = func() {
+		if o.Progress != nil {
+			o.Progress(r.changed, plan.Notes)
 		}
-		break
 	}
-	close(commands)
-	tasks.Wait()
-	changed = int(done.Load())
-	if ctx.Err() != nil {
-		return changed, fmt.Errorf("restored in part, %d changes: repeat this: %w", changed, context.Cause(ctx))
+	r.report()
+	if plan.NewRevisions != nil {
+		limited, cancel := context.WithTimeout(ctx, r.patience)
+		defer cancel()
+		if _, err := n.propose(limited, plan.NewRevisions); err != nil {
+			return 0, fmt.Errorf("begin new revisions: %w", err)
+		}
+		r.report()
 	}
-	return changed, nil
+	for _, phase := range plan.Phases {
+		for step := range inSteps(phase) {
+			if err := r.commit(ctx, step); err != nil {
+				return r.changed, fmt.Errorf("%w: restored in part, %d changes: repeat this: %w",
+					failover.ErrOutcomeUnknown, r.changed, err)
+			}
+		}
+	}
+	return r.changed, nil
 }
 
-// inBatches joins the writes of keys to batches of about batchBytes.
-func inBatches(commands iter.Seq[command.Command]) iter.Seq[command.Command] {
-	return func(yield func(command.Command) bool) {
-		var writes []command.KvWrite
+// restoration is a restore in progress.
+type restoration struct {
+	node     *Node
+	patience time.Duration
+	report   func()
+	changed  int
+}
+
+func (r *restoration) prepare(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (fsm.RestorePlan, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.patience)
+	defer cancel()
+	var now *fsm.State
+	if _, err := r.node.Read(ctx, fsm.Linearizable, func(s *fsm.State) { now = s }); err != nil {
+		return fsm.RestorePlan{}, err
+	}
+	return now.PlanRestore(from, o, r.node.lacksCommands(command.RevisionOffsetKey), time.Now())
+}
+
+// inSteps groups commands by stepCommands and stepBytes.
+func inSteps(commands iter.Seq[command.Command]) iter.Seq[[]command.Command] {
+	return func(yield func([]command.Command) bool) {
+		var step []command.Command
 		size := 0
-		flush := func() bool {
-			batch := command.KvBatch{Writes: writes}
-			writes, size = nil, 0
-			return len(batch.Writes) == 0 || yield(batch)
-		}
 		for c := range commands {
-			write, is := c.(command.KvWrite)
-			if !is {
-				if !yield(c) {
+			switch c := c.(type) {
+			case command.KvWrite:
+				size += len(c.Key) + len(c.Value)
+			case command.UpdateConfig:
+				size += len(c.Key) + len(c.Value)
+			}
+			if step = append(step, c); len(step) == stepCommands || size >= stepBytes {
+				if !yield(step) {
 					return
 				}
-				continue
+				step, size = nil, 0
 			}
-			more := command.SizeInBatch(write)
-			if size+more > batchBytes && !flush() {
-				return
-			}
-			writes, size = append(writes, write), size+more
 		}
-		flush()
+		if len(step) > 0 {
+			yield(step)
+		}
 	}
 }
 
-// repeat commits a command that may be committed more than once.
-func (n *Node) repeat(ctx context.Context, c command.Command) error {
-	for {
-		_, err := n.Propose(ctx, c)
-		if ctx.Err() != nil {
-			return context.Cause(ctx)
+// commit commits a step. It outlasts a change of the leader, and gives up after patience without progress.
+func (r *restoration) commit(ctx context.Context, step []command.Command) error {
+	for progress := time.Now(); ; {
+		limited, cancel := context.WithDeadline(ctx, progress.Add(r.patience))
+		left, err := r.try(limited, step)
+		cancel()
+		if len(left) < len(step) {
+			r.changed += len(step) - len(left)
+			r.report()
+			step, progress = left, time.Now()
 		}
-		if batch, is := c.(command.KvBatch); is && errors.Is(err, fsm.ErrRefused) {
-			// The leader does not know yet that all nodes know the command.
-			for _, write := range batch.Writes {
-				if err := n.repeat(ctx, write); err != nil {
-					return err
-				}
-			}
-			return nil
-		}
-		if !errors.Is(err, failover.ErrOutcomeUnknown) && !errors.Is(err, failover.ErrNotLeader) &&
-			!errors.Is(err, failover.ErrNoQuorum) {
+		passing := errors.Is(err, failover.ErrOutcomeUnknown) || errors.Is(err, failover.ErrNotLeader) ||
+			errors.Is(err, failover.ErrNoQuorum) || errors.Is(err, context.DeadlineExceeded)
+		// With less time left, a try could not find out that the quorum is missing.
+		if !passing || ctx.Err() != nil || time.Since(progress) > r.patience*2/3 {
 			return err
 		}
 	}
+}
+
+// try proposes a step. It returns the commands that may have failed, and the first error. A follower forwards
+// keys in one request, because only a few requests to a node run at the same time.
+func (r *restoration) try(ctx context.Context, step []command.Command) ([]command.Command, error) {
+	n := r.node
+	var batch command.KvBatch
+	for _, c := range step {
+		if write, is := c.(command.KvWrite); is {
+			batch.Writes = append(batch.Writes, write)
+		}
+	}
+	data, err := command.Encode(batch)
+	if err != nil || len(batch.Writes) < len(step) || n.lacksCommands(command.RevisionOffsetKey) != protocol.NoNode {
+		return proposeAll(ctx, n, step) // the version that introduced that key also introduced the request
+	}
+	err = n.atLeader(ctx, request{
+		what: "write keys",
+		here: func(ctx context.Context) (err error) {
+			step, err = proposeAll(ctx, n, step)
+			return err
+		},
+		forward: protocol.ForwardRequest{Kind: protocol.ForwardWrites, Payload: data},
+	})
+	if err != nil {
+		return step, err
+	}
+	return nil, nil
+}
+
+// serveWrites answers protocol.ForwardWrites.
+func (n *Node) serveWrites(ctx context.Context, payload []byte) error {
+	c, err := command.Decode(payload)
+	batch, is := c.(command.KvBatch)
+	if !is || len(batch.Writes) > stepCommands {
+		return errors.Join(fmt.Errorf("want a batch of at most %d writes", stepCommands), err)
+	}
+	_, err = proposeAll(ctx, n, batch.Writes)
+	return err
+}
+
+// proposeAll proposes all commands at once. It returns those that have failed, and the first error.
+func proposeAll[C command.Command](ctx context.Context, n *Node, step []C) (left []C, first error) {
+	waits := make([]func() (fsm.Result, error), len(step))
+	for i, c := range step {
+		if write, is := any(c).(command.KvWrite); is {
+			waits[i] = n.Submit(ctx, write, nil)
+		} else {
+			waits[i] = begin(func() (fsm.Result, error) { return n.Propose(ctx, c) })
+		}
+	}
+	for i, wait := range waits {
+		if _, err := wait(); err != nil {
+			left, first = append(left, step[i]), cmp.Or(first, err)
+		}
+	}
+	return left, first
 }

@@ -179,6 +179,8 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 		payload, err = n.serveProposeIf(ctx, r.Payload)
 	case protocol.ForwardIntroduce:
 		payload, err = json.Marshal(n.introduction())
+	case protocol.ForwardWrites:
+		err = n.serveWrites(ctx, r.Payload)
 	case protocol.ForwardFailovers:
 		payload, err = json.Marshal(n.ownFailovers())
 	case protocol.ForwardAdoptTiming:

@@ -50,7 +50,7 @@ func (n *Node) Read(ctx context.Context, c fsm.Consistency, read func(*fsm.State
 	}
 	var at uint64
 	n.FSM.Read(func(s *fsm.State) {
-		at, _ = s.Applied()
+		at = s.Revision()
 		read(s)
 	})
 	return fsm.Freshness{Index: at}, nil
@@ -60,7 +60,7 @@ func (n *Node) readStale(read func(*fsm.State)) fsm.Freshness {
 	f := fsm.Freshness{Stale: true, AgeMS: -1}
 	at, known := n.Consensus.CurrentAt() // before the state is read, which may then be newer
 	n.FSM.Read(func(s *fsm.State) {
-		f.Index, _ = s.Applied()
+		f.Index = s.Revision()
 		read(s)
 	})
 	if known {

@@ -81,7 +81,13 @@ func classify(err error) *api.Error {
 	return e
 }
 
+// answeredError is a failure that the client has received in a stream. Only the journal still needs it.
+type answeredError struct{ error }
+
 func (s *service) fail(w http.ResponseWriter, r *http.Request, err error) {
+	if errors.As(err, new(answeredError)) {
+		return
+	}
 	e := classify(err)
 	switch e.Status {
 	case statusClientGone:

@@ -88,7 +88,7 @@ func (s *service) replace(w http.ResponseWriter, r *http.Request) error {
 		if body.Node == protocol.NoNode {
 			return badRequest(`want {"node": 2, "reason": "..."}: name the node that has lost its state directory`)
 		}
-		return s.backend.ReplaceNode(ctx, body.Node, body.Reason)
+		return s.backend.ReplaceMember(ctx, body)
 	})
 }
 

@@ -78,15 +78,15 @@ type Backend interface {
 	Resume(ctx context.Context) error
 	BeginMaintenance(ctx context.Context, id protocol.NodeID, reason string) error
 	EndMaintenance(ctx context.Context, id protocol.NodeID) error
-	// Restore gives the replicated state the contents of another, and returns how many commands
+	// RestoreWith gives the replicated state the contents of another, and returns how many commands
 	// that took.
-	Restore(ctx context.Context, from *fsm.State) (changed int, err error)
+	RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (changed int, err error)
 	// AddMember adds a node to the cluster, and returns its ID.
 	AddMember(ctx context.Context, m api.AddMember) (protocol.NodeID, error)
 	// RemoveMember removes a node from the cluster for good.
 	RemoveMember(ctx context.Context, m api.RemoveMember) error
-	// ReplaceNode makes a node that has lost its state directory a voter again.
-	ReplaceNode(ctx context.Context, id protocol.NodeID, reason string) error
+	// ReplaceMember makes a node that has lost its state directory a voter again.
+	ReplaceMember(ctx context.Context, m api.Replace) error
 	// Timing returns the timing of the cluster, and SetTiming changes it.
 	Timing() api.ClusterTiming
 	SetTiming(ctx context.Context, timing api.Timing, reason string) error

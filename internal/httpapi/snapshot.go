@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"net/http"
 	"time"
@@ -33,7 +34,8 @@ func (s *service) snapshotSave(w http.ResponseWriter, r *http.Request) error {
 
 // snapshotRestore gives the replicated state the contents of the snapshot in the body.
 func (s *service) snapshotRestore(w http.ResponseWriter, r *http.Request) error {
-	if _, err := parse(r); err != nil {
+	options, err := parseRestore(r)
+	if err != nil {
 		return err
 	}
 	control, limit := http.NewResponseController(w), time.Now().Add(snapshotTimeout)
@@ -47,9 +49,42 @@ func (s *service) snapshotRestore(w http.ResponseWriter, r *http.Request) error 
 	}
 	ctx, cancel := context.WithDeadline(r.Context(), limit)
 	defer cancel()
-	changed, err := s.backend.Restore(ctx, state)
-	if err != nil {
-		return err
+	var progress api.RestoreProgress
+	line := func() { // a client that has gone ends ctx
+		_, _ = json.NewEncoder(w).Encode(progress), control.Flush()
 	}
-	return writeJSON(w, http.StatusOK, api.Restored{Changed: changed})
+	options.Progress = func(changed int, notes []string) {
+		progress.Changed, progress.Notes = changed, notes
+		if progress.Running = r.Header.Get("Accept") == api.ProgressType; progress.Running {
+			w.Header().Set("Content-Type", api.ProgressType)
+			line()
+		}
+	}
+	progress.Changed, err = s.backend.RestoreWith(ctx, state, options)
+	switch {
+	case !progress.Running && err != nil:
+		return err
+	case !progress.Running:
+		return writeJSON(w, http.StatusOK, progress)
+	case err != nil:
+		progress.Failure, err = classify(err), answeredError{err}
+	}
+	progress.Running = false
+	line()
+	return err
+}
+
+func parseRestore(r *http.Request) (o fsm.RestoreOptions, err error) {
+	q, err := parse(r, "partial", "move_shards")
+	if err != nil {
+		return o, err
+	}
+	if q.query.Has("move_shards") {
+		if o.MoveShards, err = api.ParseShardMoves(q.query.Get("move_shards")); err != nil {
+			return o, badRequest("parameter move_shards: %v", err)
+		}
+	}
+	o.Patience = q.timeout
+	o.Partial, err = q.flag("partial", false)
+	return o, err
 }

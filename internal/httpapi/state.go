@@ -220,7 +220,7 @@ func (s *service) kvList(w http.ResponseWriter, r *http.Request) error {
 	if r.URL.Query().Has(paramKey) {
 		return s.kvKeys(w, r)
 	}
-	q, err := parse(r, "prefix", "limit", "stale", "all")
+	q, err := parse(r, "prefix", "limit", "stale", "all", "after")
 	if err != nil {
 		return err
 	}
@@ -239,7 +239,7 @@ func (s *service) kvList(w http.ResponseWriter, r *http.Request) error {
 	}
 	var list entryList
 	freshness, err := s.read(r, q, func(state *fsm.State) {
-		state.KVScan([]byte(prefix), func(key string, entry func() fsm.Entry) bool {
+		state.KVScanFrom([]byte(prefix), q.firstKey(), func(key string, entry func() fsm.Entry) bool {
 			if !all && strings.HasPrefix(key, fsm.ReservedPrefix) {
 				return true
 			}
@@ -253,6 +253,14 @@ func (s *service) kvList(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	return list.write(w, freshness)
+}
+
+// firstKey returns the lowest key that a list may have: the one behind ?after=.
+func (q request) firstKey() string {
+	if !q.query.Has("after") {
+		return ""
+	}
+	return q.query.Get("after") + "\x00"
 }
 
 // kvKeys answers with several single keys. Those that do not exist are missing.
@@ -320,15 +328,15 @@ func jsonLen(text []byte) int {
 }
 
 func (s *service) configList(w http.ResponseWriter, r *http.Request) error {
-	q, err := parse(r, "prefix", "stale")
+	q, err := parse(r, "prefix", "stale", "after")
 	if err != nil {
 		return err
 	}
 	answer := api.Settings{Settings: []api.Setting{}} // in JSON an empty list, not null
 	answer.Freshness, err = s.read(r, q, func(state *fsm.State) {
-		size := 0
+		size, first := 0, q.firstKey()
 		for _, setting := range state.Settings() {
-			if !strings.HasPrefix(setting.Key, q.query.Get("prefix")) {
+			if setting.Key < first || !strings.HasPrefix(setting.Key, q.query.Get("prefix")) {
 				continue
 			}
 			size += jsonLen([]byte(setting.Key)) + jsonLen([]byte(setting.Value))

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"testing"
 	"time"
@@ -13,8 +14,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// A restoration through any node writes many keys in one entry, unless a node of an older version would
-// not understand it. What belongs to the cluster stays.
+// A restoration through any node writes only commands of AionDB. It begins new revisions, or says first that
+// a node of an older version prevents that. What belongs to the cluster stays.
 func TestRestore(t *testing.T) {
 	const keys = 600
 	saved := fsm.NewState()
@@ -35,10 +36,17 @@ func TestRestore(t *testing.T) {
 				time.Sleep(3 * time.Second) // the nodes tell each other what they know
 				epoch := first.epoch()
 				through := s.node(s.others(first.id)[0])
-				if changed, err := through.Restore(t.Context(), saved); err != nil || changed != keys+1 {
+				options := fsm.RestoreOptions{Partial: older != protocol.NoNode}
+				if options.Partial {
+					through, first = s.node(1), s.node(2)
+					if _, err := through.Restore(t.Context(), saved); !errors.Is(err, fsm.ErrRefused) {
+						t.Fatalf("with an older node: %v", err)
+					}
+				}
+				if changed, err := through.RestoreWith(t.Context(), saved, options); err != nil || changed != keys+1 {
 					t.Fatalf("%d changes, %v", changed, err)
 				}
-				if changed, err := first.Restore(t.Context(), saved); err != nil || changed != 0 {
+				if changed, err := first.RestoreWith(t.Context(), saved, options); err != nil || changed != 0 {
 					t.Errorf("again: %d changes, %v", changed, err)
 				}
 				first.FSM.Read(func(now *fsm.State) {
@@ -49,7 +57,7 @@ func TestRestore(t *testing.T) {
 						t.Errorf("the history is %v", history)
 					}
 				})
-				if batches := first.batches(t); (batches > 0) != (older == protocol.NoNode) || batches > keys/50 {
+				if batches := first.batches(t); batches > 0 {
 					t.Errorf("%d entries with many keys", batches)
 				}
 			})

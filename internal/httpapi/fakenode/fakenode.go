@@ -293,16 +293,23 @@ func (n *Node) EndMaintenance(ctx context.Context, id protocol.NodeID) error {
 	return n.set(ctx, fsm.EndMaintenanceCommand(id), nil)
 }
 
-// Restore implements httpapi.Backend.
-func (n *Node) Restore(ctx context.Context, from *fsm.State) (changed int, err error) {
+// RestoreWith implements httpapi.Backend.
+func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (changed int, err error) {
 	n.Lock()
 	now := n.state.Clone()
 	n.Unlock()
-	for c := range now.Difference(from) {
-		if _, err := n.Propose(ctx, c); err != nil {
-			return changed, err
+	plan, err := now.PlanRestore(from, o, protocol.NoNode, time.Now())
+	if err != nil {
+		return 0, err
+	}
+	o.Progress(0, plan.Notes)
+	for _, phase := range plan.Phases {
+		for c := range phase {
+			if _, err := n.Propose(ctx, c); err != nil {
+				return changed, err
+			}
+			changed++
 		}
-		changed++
 	}
 	return changed, nil
 }
@@ -325,10 +332,10 @@ func (n *Node) RemoveMember(ctx context.Context, m api.RemoveMember) error {
 	return err
 }
 
-// ReplaceNode implements httpapi.Backend.
-func (n *Node) ReplaceNode(ctx context.Context, id protocol.NodeID, reason string) error {
-	c, err := fsm.MemberChangeCommand(fsm.MemberChange{NodeID: id, Identity: "new",
-		Mark: fsm.Mark{Node: 1, Reason: reason}})
+// ReplaceMember implements httpapi.Backend.
+func (n *Node) ReplaceMember(ctx context.Context, m api.Replace) error {
+	c, err := fsm.MemberChangeCommand(fsm.MemberChange{NodeID: m.Node, Identity: "new",
+		Mark: fsm.Mark{Node: 1, Reason: m.Reason}})
 	return n.set(ctx, c, err)
 }
 

@@ -1,0 +1,108 @@
+package api_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+)
+
+// stalling begins an answer and never ends it.
+var stalling = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body)
+	_, _ = io.WriteString(w, `{"running":true}`)
+	_ = http.NewResponseController(w).Flush()
+	<-r.Context().Done()
+})
+
+func TestWriteLeavesANodeThatHangs(t *testing.T) {
+	for _, mutant := range []bool{false, true} {
+		inVirtualTime(t, func(t *testing.T, c *api.Client) {
+			if !mutant {
+				_ = c.Reach(t.Context())
+			}
+			if _, err := c.SetSetting(t.Context(), "k", "v"); (err != nil) != mutant {
+				t.Errorf("mutant: %v: %v", mutant, err)
+			}
+		}, stalling, handler(fakenode.New()))
+	}
+}
+
+func TestTransfersLeaveANodeThatHangs(t *testing.T) {
+	inVirtualTime(t, func(t *testing.T, c *api.Client) {
+		start := time.Now()
+		var backup bytes.Buffer
+		saved := c.SaveSnapshot(t.Context(), &backup)
+		_, written := c.SetSetting(t.Context(), "later", "v")
+		var first []api.RestoreProgress
+		_, err := c.RestoreFrom(t.Context(), &backup,
+			api.RestoreOptions{Progress: func(p api.RestoreProgress) { first = append(first, p) }})
+		if err := errors.Join(saved, written, err); err != nil || time.Since(start) > time.Second || first[0].Notes == nil {
+			t.Errorf("%v after %v; %+v", err, time.Since(start), first)
+		}
+	}, silent, handler(fakenode.New()))
+}
+
+func TestStalledTransfersEnd(t *testing.T) {
+	for _, nodes := range [][]http.Handler{{stalling}, {silent, silent}} {
+		inVirtualTime(t, func(t *testing.T, c *api.Client) {
+			start := time.Now()
+			saved := c.SaveSnapshot(t.Context(), io.Discard)
+			_, restored := c.RestoreFrom(t.Context(), strings.NewReader("x"), api.RestoreOptions{})
+			if saved == nil || restored == nil || time.Since(start) > 3*api.DefaultTimeout {
+				t.Errorf("%v and %v after %v", saved, restored, time.Since(start))
+			}
+		}, nodes...)
+	}
+}
+
+// A key of the first page changes before the second is read. A watch from the index of the list has that change.
+func TestListContinuesWithoutAGap(t *testing.T) {
+	const keys = api.MaxListLimit + 500
+	n := fakenode.New()
+	key := func(i int) []byte { return fmt.Appendf(nil, "app/\xff&%04d", i) }
+	for i := range keys {
+		_, _ = n.Propose(t.Context(), command.KvWrite{Key: key(i)})
+	}
+	node := handler(n)
+	c := newClient(t, api.Config{Addresses: []string{serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("after") {
+			_, _ = n.Propose(r.Context(), command.KvWrite{Key: key(0), Value: []byte("new")})
+		}
+		node.ServeHTTP(w, r)
+	}))}})
+	all, err := c.ListAll(t.Context(), "app/", 0)
+	changed, _ := c.Get(t.Context(), string(key(0)))
+	if err != nil || len(all.Entries) != keys || all.More || all.Index >= changed.Revision {
+		t.Fatalf("%d keys at %d, changed at %d: %v", len(all.Entries), all.Index, changed.Revision, err)
+	}
+	some, err := c.ListAll(t.Context(), "app/", 1200, api.AfterKey(string(key(9))))
+	if err != nil || len(some.Entries) != 1200 || !some.More || !bytes.Equal(some.Entries[1199].Key, key(1209)) {
+		t.Errorf("%d keys, %v", len(some.Entries), err)
+	}
+	for _, name := range []string{"a", "b"} { // each fills a page
+		_, _ = n.Propose(t.Context(), command.UpdateConfig{Key: name, Value: strings.Repeat("x", api.MaxListBytes/2+1)})
+	}
+	if settings, err := c.AllSettings(t.Context(), ""); err != nil || len(settings.Settings) != 2 || settings.More {
+		t.Errorf("%d settings, %v", len(settings.Settings), err)
+	}
+}
+
+func FuzzParseShardMoves(f *testing.F) {
+	for _, text := range []string{"4=1, 5=2", "4=1,4=2", "4", "0=1", ""} {
+		f.Add(text)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if moves, err := api.ParseShardMoves(text); err == nil && (len(moves) != strings.Count(text, ",")+1 || moves[0] != 0) {
+			t.Errorf("%q is read as %v", text, moves)
+		}
+	})
+}

@@ -1,0 +1,72 @@
+// Package timeouts decides which changes of a cluster's timing are accepted, and which timing a node uses
+// after a reset without a quorum. It has no clock and does no I/O.
+package timeouts
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// TripsPerTimeout is how many round trips must fit into the health check timeout T. A lease holds for 0.79 T
+	// from the sending of a heartbeat. The next answer arrives two round trips and up to 0.2 T later. That
+	// takes 3.4 round trips; the rest is for jitter.
+	TripsPerTimeout = 4
+	// MaxUnattended bounds the health check timeout of a change that ends in an election, during which no
+	// write succeeds. The election timeout may be three times as long.
+	MaxUnattended = 5 * time.Second
+)
+
+// Change is a timing that an operator asks for, with what was measured for it.
+type Change struct {
+	Current, Wanted time.Duration     // health check timeouts
+	Election        time.Duration     // the wanted election timeout
+	RoundTrip       time.Duration     // the longest between two voters that answer
+	Missing         []protocol.NodeID // voters that do not answer
+	Reset           bool              // all nodes restart Raft at once, without a commit
+}
+
+// Refusal returns why a change would leave the cluster without a primary, or "".
+func (c Change) Refusal() string {
+	long := c.Wanted > MaxUnattended || c.Election > 3*MaxUnattended
+	limit := fmt.Sprintf("choose at most %v, with an election timeout of at most %v", MaxUnattended, 3*MaxUnattended)
+	switch {
+	case c.Wanted < TripsPerTimeout*c.RoundTrip:
+		return fmt.Sprintf("a round trip between the voters takes %v, so no primary could keep its lease with a "+
+			"timeout of %v: choose %v or more", c.RoundTrip.Round(100*time.Microsecond), c.Wanted, Advised(c.RoundTrip))
+	case c.Reset && long:
+		return "after a reset, writes wait for an election, which would take too long: " + limit
+	case c.Reset || len(c.Missing) == 0:
+		return ""
+	case c.Wanted < c.Current:
+		return fmt.Sprintf("not all voters answer (%s), so their round trips are unknown: start or remove them "+
+			"before you shorten the timeout", protocol.ListNodes(c.Missing))
+	case long:
+		return fmt.Sprintf("not all voters answer (%s), so the change may cost an election, which would take too "+
+			"long: start or remove them, or %s", protocol.ListNodes(c.Missing), limit)
+	}
+	return ""
+}
+
+// Advised returns a round health check timeout with a margin for a round trip.
+func Advised(roundTrip time.Duration) time.Duration {
+	const step = 50 * time.Millisecond
+	return (2*TripsPerTimeout*roundTrip + step - 1) / step * step
+}
+
+// Basis is where the timing of a node comes from.
+type Basis struct {
+	// Revision is that of the committed timing which the node has adopted, or which its reset replaces.
+	Revision uint64
+	Reset    bool
+}
+
+// Adopts reports whether the node adopts the committed timing of a revision. A reset yields only to a later
+// one: the timing that it replaces would otherwise return with the first primary.
+func (b Basis) Adopts(committed uint64) bool { return committed > b.Revision }
+
+// Commits reports whether the node proposes its timing in place of that revision. A node that was away does
+// not undo a later change with its reset.
+func (b Basis) Commits(committed uint64) bool { return b.Reset && committed <= b.Revision }
