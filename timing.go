@@ -8,6 +8,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/timeouts"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 type (
@@ -36,11 +38,33 @@ func timing(timeout, interval, election time.Duration) Timing {
 // SetTiming changes the timing of the cluster. A quorum commits the change. Then the nodes
 // adopt it one after the other, and the primary hands over once. The settings of the nodes
 // count no longer. An interval or an election timeout of 0 is derived from the health check
-// timeout.
+// timeout. The error is a *fsm.RefusedError if round trips or missing voters rule the timing out.
 func (n *Node) SetTiming(ctx context.Context, t Timing, reason string) error {
+	wanted, err := n.completeTiming(ctx, t, reason)
+	if err != nil {
+		return err
+	}
+	return n.core.SetTiming(ctx, wanted)
+}
+
+// ResetTiming makes all nodes that answer use a timing at once. It needs no quorum, and is the way back from a
+// timing with which no leader lasts. Writes wait for the election that follows, and then the nodes commit the
+// timing. The lease of an earlier primary keeps its length, and its successor waits for it.
+func (n *Node) ResetTiming(ctx context.Context, t Timing, reason string) (api.TimingReset, error) {
+	wanted, err := n.completeTiming(ctx, t, reason)
+	if err != nil {
+		return api.TimingReset{}, err
+	}
+	missed, err := n.core.ResetTiming(ctx, wanted)
+	return api.TimingReset{Timing: timing(wanted.CheckTimeout, wanted.CheckInterval, wanted.ElectionTimeout),
+		Missed: append([]protocol.NodeID{}, missed...)}, err
+}
+
+// completeTiming derives what t leaves out, and validates the result.
+func (n *Node) completeTiming(ctx context.Context, t Timing, reason string) (none fsm.Timing, _ error) {
 	for _, ms := range []int64{t.HealthCheckTimeoutMS, t.HealthCheckIntervalMS, t.ElectionTimeoutMS} {
 		if t.HealthCheckTimeoutMS == 0 || ms < 0 || ms > MaxElectionTimeout.Milliseconds() {
-			return &fsm.RefusedError{Reason: fmt.Sprintf("a timeout of %d ms: want a positive one of at most %v", ms,
+			return none, &fsm.RefusedError{Reason: fmt.Sprintf("a timeout of %d ms: want a positive one of at most %v", ms,
 				MaxElectionTimeout)}
 		}
 	}
@@ -61,11 +85,31 @@ func (n *Node) SetTiming(ctx context.Context, t Timing, reason string) error {
 		faults = append(faults, &FieldError{field, fmt.Errorf(format, args...)})
 	})
 	if len(faults) > 0 {
-		return &fsm.RefusedError{Reason: errors.Join(faults...).Error()}
+		return none, &fsm.RefusedError{Reason: errors.Join(faults...).Error()}
 	}
-	write, err := fsm.TimingCommand(fsm.Timing{CheckInterval: c.HealthCheckInterval, CheckTimeout: c.HealthCheckTimeout,
-		ElectionTimeout: c.ElectionTimeout, Mark: n.mark(ctx, reason)})
-	return n.core.CommitRule(ctx, write, err)
+	return fsm.Timing{CheckInterval: c.HealthCheckInterval, CheckTimeout: c.HealthCheckTimeout,
+		ElectionTimeout: c.ElectionTimeout, Mark: n.mark(ctx, reason)}, nil
+}
+
+// unfitTiming returns the way back if a quorum runs without a primary, and the timeout is the likely cause.
+func unfitTiming(s Status, nodes []NodeInfo, timeout time.Duration) string {
+	slowest := time.Duration(s.FsyncUS) * time.Microsecond
+	for _, n := range nodes {
+		if n.Voter && n.Alive {
+			slowest = max(slowest, time.Duration(n.RTTUS)*time.Microsecond)
+		}
+	}
+	const begin = "the timing may prevent a primary: "
+	advised := min(max(timeouts.Advised(slowest), time.Second), timeouts.MaxUnattended)
+	switch {
+	case s.Primary != protocol.NoNode && s.Leader != protocol.NoNode || s.Quorum.Reachable < s.Quorum.Needed:
+	case timeout < timeouts.TripsPerTimeout*slowest:
+		return fmt.Sprintf(begin+"a round trip or a write takes %v, and the health check timeout is %v: "+
+			"run `aiondb-ha timing reset %v`", slowest.Round(time.Millisecond), timeout, advised)
+	case timeout > timeouts.MaxUnattended && s.Leader == protocol.NoNode:
+		return fmt.Sprintf(begin+"an election waits for %v or longer: run `aiondb-ha timing reset %v`", timeout, advised)
+	}
+	return ""
 }
 
 // timingWarnings compares the timing of the cluster with that of this node and its settings.

@@ -73,12 +73,13 @@ func TestListContinuesWithoutAGap(t *testing.T) {
 		_, _ = n.Propose(t.Context(), command.KvWrite{Key: key(i)})
 	}
 	node := handler(n)
-	c := newClient(t, api.Config{Addresses: []string{serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	address := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Query().Has("after") {
 			_, _ = n.Propose(r.Context(), command.KvWrite{Key: key(0), Value: []byte("new")})
 		}
 		node.ServeHTTP(w, r)
-	}))}})
+	}))
+	c := newClient(t, api.Config{Addresses: []string{address}})
 	all, err := c.ListAll(t.Context(), "app/", 0)
 	changed, _ := c.Get(t.Context(), string(key(0)))
 	if err != nil || len(all.Entries) != keys || all.More || all.Index >= changed.Revision {
@@ -101,7 +102,8 @@ func FuzzParseShardMoves(f *testing.F) {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
-		if moves, err := api.ParseShardMoves(text); err == nil && (len(moves) != strings.Count(text, ",")+1 || moves[0] != 0) {
+		moves, err := api.ParseShardMoves(text)
+		if err == nil && (len(moves) != strings.Count(text, ",")+1 || moves[0] != 0) {
 			t.Errorf("%q is read as %v", text, moves)
 		}
 	})

@@ -137,7 +137,8 @@ func TestRestoreSaysFirstWhichShardsItLacks(t *testing.T) {
 		t.Errorf("%+v, %v", p, err)
 	}
 	c.carryOut(plan(RestoreOptions{MoveShards: map[protocol.NodeID]protocol.NodeID{4: 1}}))
-	if got := c.view().Shards(); !slices.Equal(got, []Shard{{TableID: 7, NodeID: 1}}) || old.view().Shards()[0].NodeID != 4 {
+	got := c.view().Shards()
+	if !slices.Equal(got, []Shard{{TableID: 7, NodeID: 1}}) || old.view().Shards()[0].NodeID != 4 {
 		t.Errorf("the shards are %v", got)
 	}
 }

@@ -60,6 +60,9 @@ node replace 2
 timing
 timing set 500ms --reason busy
 timing --json
+timing reset
+timing reset 2s --json
+timing reset soon
 events --failover
 events --failover --json
 pause --reason maintenance_of_the_switch
@@ -431,7 +434,11 @@ func TestNobodyThere(t *testing.T) {
 // TestSeveralNodes checks that --api can name several nodes, and that a write whose
 // outcome is unknown is reported as such.
 func TestSeveralNodes(t *testing.T) {
-	silent := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+	silent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/health" { // it fails after the client has chosen it
+			_, _ = w.Write([]byte(`{"ok":true}`))
+			return
+		}
 		panic(http.ErrAbortHandler)
 	}))
 	defer silent.Close()

@@ -10,7 +10,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -70,7 +69,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 				"replace a working primary: use switchover for that.",
 			Example: "aiondb-ha failover --to 2 --reason 'node 1 burnt down'",
 		}, setupFailover),
-		a.groupLike("timing", "show or change the timeouts of the cluster: set", func(use string) *cobra.Command {
+		a.groupLike("timing", "show or change the timeouts of the cluster: set, reset", func(use string) *cobra.Command {
 			return a.remote(&cobra.Command{Use: use}, simple(runTiming))
 		},
 			a.remote(&cobra.Command{
@@ -79,9 +78,18 @@ func (a *app) clusterCommands() []*cobra.Command {
 					"calm.\n" +
 					"\n" +
 					"All nodes adopt the change while they run, one after the other. The primary hands over once. The\n" +
-					"settings of the nodes count only when a cluster begins.",
+					"settings of the nodes count only when a cluster begins.\n" +
+					"\n" +
+					"A timeout that the round trips between the voters, or missing voters, rule out is refused.",
 				Example: "aiondb-ha timing set 500ms --reason 'a busy machine'\naiondb-ha timing set fast",
 			}, setupTimingSet),
+			a.remote(&cobra.Command{
+				Use: "reset [TIMEOUT|PROFILE]", Short: "leave a timing with which the cluster finds no primary",
+				Long: "The command needs no quorum. All nodes that answer use the timing at once, by default the profile\n" +
+					"calm, and commit it after the next election. Writes wait for that election: while there is a\n" +
+					"primary, use `aiondb-ha timing set`.",
+				Example: "aiondb-ha timing reset\naiondb-ha timing reset 2s --reason 'a slow link'",
+			}, setupTimingReset),
 		),
 		a.group("node", "add, drain, remove and replace nodes",
 			a.remote(&cobra.Command{
@@ -414,55 +422,6 @@ func (a *app) rule(in *input, sentence string, change func(*api.Client) (api.Rul
 	}
 	_, err = fmt.Fprintln(a.stdout, sentence)
 	return err
-}
-
-func runTiming(a *app, in *input) error {
-	return a.timing(in, func(c *api.Client) (api.ClusterTiming, error) { return c.Timing(a.ctx) })
-}
-
-func setupTimingSet(fs *pflag.FlagSet) runner {
-	reason := fs.String("reason", "", "reason as `TEXT`, for the records")
-	return func(a *app, in *input) error {
-		interval, timeout, election, known := ha.Profile(in.args[0]).Times()
-		if !known {
-			var err error
-			if timeout, err = time.ParseDuration(in.args[0]); err != nil || timeout <= 0 {
-				return misused("%q is neither a profile %q nor a duration such as 500ms", in.args[0], ha.Profiles())
-			}
-		}
-		wanted := api.Timing{HealthCheckTimeoutMS: timeout.Milliseconds(), HealthCheckIntervalMS: interval.Milliseconds(),
-			ElectionTimeoutMS: election.Milliseconds()}
-		return a.timing(in, func(c *api.Client) (api.ClusterTiming, error) { return c.SetTiming(a.ctx, wanted, *reason) })
-	}
-}
-
-// timing prints the timing of the cluster that get returns.
-func (a *app) timing(in *input, get func(*api.Client) (api.ClusterTiming, error)) error {
-	c, err := a.client(in)
-	if err != nil {
-		return err
-	}
-	t, err := get(c)
-	if err != nil {
-		return err
-	}
-	if in.json {
-		return a.object(t)
-	}
-	_, err = fmt.Fprintln(a.stdout, describeTiming(t))
-	return err
-}
-
-func describeTiming(t api.ClusterTiming) string {
-	text := fmt.Sprintf("health check timeout %s, election timeout %s, health check interval %s",
-		millis(t.HealthCheckTimeoutMS), millis(t.ElectionTimeoutMS), millis(t.HealthCheckIntervalMS))
-	switch {
-	case t.Set == nil:
-		return text + " (from the settings of this node)"
-	case !t.Adopted:
-		text += ", not adopted by this node yet"
-	}
-	return text + " (" + since(*t.Set) + ")"
 }
 
 func setupNodeAdd(fs *pflag.FlagSet) runner {

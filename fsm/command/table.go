@@ -84,6 +84,7 @@ type laterKey struct {
 }
 
 var laterKeys = []laterKey{
+	{RevisionOffsetKey, RevisionOffsetKey},
 	{"Custody", "ha/custody/"},
 }
 

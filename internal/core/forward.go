@@ -181,6 +181,10 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 		payload, err = json.Marshal(n.introduction())
 	case protocol.ForwardWrites:
 		err = n.serveWrites(ctx, r.Payload)
+	case protocol.ForwardSurveyTiming:
+		payload, err = json.Marshal(n.surveyTiming(ctx))
+	case protocol.ForwardResetTiming:
+		err = n.serveReset(ctx, r.Payload)
 	case protocol.ForwardFailovers:
 		payload, err = json.Marshal(n.ownFailovers())
 	case protocol.ForwardAdoptTiming:

@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/timeouts"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -44,14 +45,20 @@ const (
 // AdoptedTiming is the timing of the cluster that a node has adopted.
 type AdoptedTiming struct {
 	fsm.Timing
-	Revision uint64 `json:"revision"` // see fsm.State.Timing
+	Revision uint64 `json:"revision"`        // see fsm.State.Timing
+	Reset    bool   `json:"reset,omitempty"` // it is not committed, and replaces that revision
 }
 
 // times is the timing that a node uses.
 type times struct {
 	Timing
 	settings Settings
-	revision uint64 // 0: it comes from the node's own settings
+	revision uint64      // 0: it comes from the node's own settings
+	reset    *fsm.Timing // nil: it does not come from a reset
+}
+
+func (t *times) basis() timeouts.Basis {
+	return timeouts.Basis{Revision: t.revision, Reset: t.reset != nil}
 }
 
 // timesFor returns what follows from the adopted timing, or from the node's own settings if
@@ -60,6 +67,9 @@ func (c Config) timesFor(adopted *AdoptedTiming) *times {
 	t := &times{settings: c.Settings}
 	if adopted != nil {
 		t.revision = adopted.Revision
+		if adopted.Reset {
+			t.reset = &adopted.Timing
+		}
 		t.settings.CheckInterval, t.settings.CheckTimeout = adopted.CheckInterval, adopted.CheckTimeout
 		t.settings.ElectionTimeout = adopted.ElectionTimeout
 	}
@@ -84,7 +94,7 @@ func (n *Node) Settings() Settings { return n.times.Load().settings }
 // it.
 func (n *Node) ClusterTiming() (committed fsm.Timing, there, adopted bool) {
 	committed, revision := n.committedTiming()
-	return committed, revision != 0, revision == n.times.Load().revision
+	return committed, revision != 0, n.times.Load().basis() == timeouts.Basis{Revision: revision}
 }
 
 // silencesPerTimeout is how many silences of a leader must fit into the health check timeout.
@@ -110,15 +120,20 @@ func (n *Node) committedTiming() (t fsm.Timing, revision uint64) {
 	return t, revision
 }
 
-// adoption is an order to adopt the timing of a revision.
+// adoption is an order to change the timing of this node.
 type adoption struct {
-	revision uint64
-	done     chan error // buffered
+	do   func(context.Context) error
+	done chan error // buffered
 }
 
 // orderAdoption makes this node adopt the timing of a revision, and returns when it has.
 func (n *Node) orderAdoption(ctx context.Context, revision uint64) error {
-	order := adoption{revision, make(chan error, 1)}
+	return n.inTurn(ctx, func(ctx context.Context) error { return n.adopt(ctx, revision) })
+}
+
+// inTurn passes an order to adoptTimings, and returns its result.
+func (n *Node) inTurn(ctx context.Context, do func(context.Context) error) error {
+	order := adoption{do, make(chan error, 1)}
 	select {
 	case n.adoptions <- order:
 	case <-ctx.Done():
@@ -140,7 +155,7 @@ func (n *Node) adoptTimings() {
 		select {
 		case order := <-n.adoptions:
 			ctx, cancel := context.WithTimeout(n.life, adoptTimeout)
-			order.done <- n.adopt(ctx, order.revision)
+			order.done <- order.do(ctx)
 			cancel()
 		case <-n.life.Done():
 			return
@@ -148,29 +163,41 @@ func (n *Node) adoptTimings() {
 	}
 }
 
-// adopt makes this node use the committed timing. It saves the timing, so that the next start
-// begins with it, and restarts Raft, which cannot change its timeouts otherwise.
+// adopt makes this node use the committed timing.
 func (n *Node) adopt(ctx context.Context, revision uint64) error {
 	if err := n.FSM.Wait(ctx, revision); err != nil {
 		return err
 	}
 	committed, latest := n.committedTiming()
+	if !n.times.Load().basis().Adopts(latest) {
+		return nil
+	}
+	leader, _ := n.Consensus.Leader()
+	if restarted, err := n.useTiming(&AdoptedTiming{Timing: committed, Revision: latest}); !restarted {
+		return err
+	}
+	if leader == n.cfg.Local {
+		_ = n.Consensus.Stand(ctx) // otherwise the election comes by itself
+	}
+	return n.awaitLeader(ctx)
+}
+
+// useTiming saves a timing, so that the next start begins with it. It restarts Raft, which cannot change its
+// timeouts otherwise.
+func (n *Node) useTiming(t *AdoptedTiming) (restarted bool, err error) {
 	before := n.times.Load()
 	identity := n.introduction().Identity
-	switch {
-	case latest == before.revision:
-		return nil
-	case !identity.Joined:
-		return ErrNotJoined
+	if !identity.Joined {
+		return false, ErrNotJoined
 	}
-	identity.Timing = &AdoptedTiming{Timing: committed, Revision: latest}
+	identity.Timing = t
 	if err := n.save(identity); err != nil {
-		return err
+		return false, err
 	}
 	after := n.cfg.timesFor(identity.Timing)
 	if after.settings == before.settings {
 		n.times.Store(after)
-		return nil
+		return false, nil
 	}
 	for {
 		err := n.Consensus.Restart(raftConfig(n.cfg.Local, after.Timing, n.cfg.RaftLogger), after.Stall)
@@ -181,15 +208,15 @@ func (n *Node) adopt(ctx context.Context, revision uint64) error {
 		select { // without Raft this node is useless, so only the end of the node ends this
 		case <-time.After(timingInterval):
 		case <-n.life.Done():
-			return err
+			return false, err
 		}
 	}
 	n.times.Store(after)
 	n.Health.setTimeout(after.Alive)
 	n.Driver.SetTiming(after.driver(), after.Stall, after.Poll, fmt.Sprintf(
 		"the health check timeout is %v now, and was %v%s", after.settings.CheckTimeout, before.settings.CheckTimeout,
-		because(committed.Reason)))
-	return n.awaitLeader(ctx)
+		because(t.Reason)))
+	return true, nil
 }
 
 func because(reason string) string {
@@ -224,6 +251,9 @@ func (n *Node) spreadTiming() {
 			return
 		}
 		wait = timingInterval
+		if err := n.commitReset(); err != nil {
+			n.cfg.Logger.Debug("the timing of the reset is not committed yet", "error", err)
+		}
 		status := n.Driver.Status()
 		if status.Role != protocol.RolePrimary {
 			continue
@@ -254,6 +284,9 @@ func (s *spread) step() error {
 		return n.proposeTiming()
 	}
 	own := n.times.Load()
+	if own.basis().Commits(revision) {
+		return nil // commitReset replaces it
+	}
 	same := n.cfg.timesFor(&AdoptedTiming{Timing: committed}).settings == own.settings
 	if same && own.revision != revision {
 		return n.orderAdoption(n.life, revision)
@@ -268,6 +301,11 @@ func (s *spread) step() error {
 		}
 	}
 	if same {
+		for id := range n.Consensus.Addresses() { // nodes without a vote come last: they cause no election
+			if id != n.cfg.Local && !slices.Contains(others, id) {
+				failed = append(failed, s.order(id, revision))
+			}
+		}
 		return errors.Join(failed...)
 	}
 	for _, id := range others {

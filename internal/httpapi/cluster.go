@@ -113,6 +113,21 @@ func (s *service) setTiming(w http.ResponseWriter, r *http.Request) error {
 	return writeJSON(w, http.StatusOK, s.backend.Timing())
 }
 
+func (s *service) resetTiming(w http.ResponseWriter, r *http.Request) error {
+	var body api.SetTiming
+	var answer api.TimingReset
+	if err := s.decide(r, &body, func(ctx context.Context) (err error) {
+		if body.HealthCheckTimeoutMS == 0 {
+			return badRequest(`want {"health_check_timeout_ms": 1000, "reason": "..."}`)
+		}
+		answer, err = s.backend.ResetTiming(ctx, body.Timing, body.Reason)
+		return err
+	}); err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, answer)
+}
+
 // setRule decodes the request into body, sets a rule and answers with all rules.
 func (s *service) setRule(w http.ResponseWriter, r *http.Request, body any, set func(context.Context) error) error {
 	if err := s.decide(r, body, set); err != nil {

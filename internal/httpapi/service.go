@@ -90,6 +90,8 @@ type Backend interface {
 	// Timing returns the timing of the cluster, and SetTiming changes it.
 	Timing() api.ClusterTiming
 	SetTiming(ctx context.Context, timing api.Timing, reason string) error
+	// ResetTiming changes it without a quorum.
+	ResetTiming(ctx context.Context, timing api.Timing, reason string) (api.TimingReset, error)
 	// PermitFailover lets one node become primary next although failover is paused
 	// or the node is too far behind.
 	PermitFailover(ctx context.Context, id protocol.NodeID, reason string) error
@@ -188,6 +190,7 @@ func newService(b Backend, auth *Auth, logger hclog.Logger) *service {
 		"POST /v1/switchover":      {ScopeAdmin, s.switchover},
 		"GET /v1/timing":           {ScopeRead, s.timing},
 		"POST /v1/timing":          {ScopeAdmin, s.setTiming},
+		"POST /v1/timing/reset":    {ScopeAdmin, s.resetTiming},
 		"GET /v1/pause":            {ScopeRead, s.rules},
 		"POST /v1/pause":           {ScopeAdmin, s.pause},
 		"DELETE /v1/pause":         {ScopeAdmin, s.resume},

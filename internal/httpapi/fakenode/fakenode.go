@@ -339,6 +339,11 @@ func (n *Node) ReplaceMember(ctx context.Context, m api.Replace) error {
 	return n.set(ctx, c, err)
 }
 
+// ResetTiming implements httpapi.Backend. Node 3 misses it.
+func (n *Node) ResetTiming(_ context.Context, t api.Timing, _ string) (api.TimingReset, error) {
+	return api.TimingReset{Timing: t, Missed: []protocol.NodeID{3}}, nil
+}
+
 // Timing implements httpapi.Backend.
 func (n *Node) Timing() api.ClusterTiming {
 	n.Lock()

@@ -1,0 +1,20 @@
+package api
+
+import (
+	"context"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// TimingReset is the result of Client.ResetTiming.
+type TimingReset struct {
+	Timing
+	Missed []protocol.NodeID `json:"missed"` // members that have not confirmed it
+}
+
+// ResetTiming makes all nodes that answer use a timing at once. It needs no quorum, and is the way back from a
+// timing with which no leader lasts. Writes wait for the election that follows.
+func (c *Client) ResetTiming(ctx context.Context, timing Timing, reason string) (r TimingReset, err error) {
+	err = c.post(ctx, "/v1/timing/reset", SetTiming{Timing: timing, Reason: reason}, &r)
+	return r, err
+}
