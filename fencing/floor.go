@@ -105,11 +105,11 @@ func OpenFloorOn(path string, disk Disk) (*Floor, error) {
 		return nil, fmt.Errorf("read the copy of the fencing file: %w", err)
 	}
 	f.inPlace = len(raw) == slotBytes && len(second) == slotBytes
-	token, err := parseToken(raw)
-	if f.inPlace {
-		if copied, copyErr := parseToken(second); copyErr == nil && (err != nil || copied.Epoch > token.Epoch) {
-			token, err, f.behind = copied, nil, true
-		}
+	token, err := parseResaved(raw)
+	// A later promise in the copy counts even if an editor has changed the length of a file.
+	copied, copyErr := parseResaved(second)
+	if copyErr == nil && (err != nil && f.inPlace || err == nil && copied.Epoch > token.Epoch) {
+		token, err, f.behind = copied, nil, true
 	}
 	if err != nil {
 		return nil, &CorruptError{Path: path, Reason: err.Error()}
@@ -240,6 +240,9 @@ func (f *Floor) catchUp() error {
 	if !f.behind {
 		return nil
 	}
+	if !f.inPlace {
+		return f.replace(*f.current.Load())
+	}
 	if err := f.disk.Overwrite(f.path, slot(*f.current.Load())); err != nil { // the copy still holds the promise
 		return fmt.Errorf("write the fencing file: %w", err)
 	}
@@ -251,19 +254,24 @@ func (f *Floor) catchUp() error {
 }
 
 // create makes the file and its copy, which an older version did not have, and replaces an
-// old file. Until then the copy is not used, because the old file is shorter.
+// old file.
 func (f *Floor) create(t Token) error {
+	if err := f.writeNew(f.path+copySuffix, t); err != nil {
+		return err
+	}
+	err := f.replace(t)
+	if err != nil && f.failed == nil {
+		f.disk.Remove(f.path + copySuffix)
+	}
+	f.inPlace = err == nil
+	return err
+}
+
+// replace replaces the file by one with t, and leaves the copy alone.
+func (f *Floor) replace(t Token) error {
 	temp := f.path + ".tmp"
-	for _, path := range []string{f.path + copySuffix, temp} {
-		err := f.disk.WriteTemp(path, slot(t))
-		if err == nil {
-			err = f.disk.SyncFile(path)
-		}
-		if err != nil {
-			f.disk.Remove(temp)
-			f.disk.Remove(f.path + copySuffix)
-			return fmt.Errorf("write fencing file: %w", err)
-		}
+	if err := f.writeNew(temp, t); err != nil {
+		return err
 	}
 	if err := f.disk.Rename(temp, f.path); err != nil {
 		return f.fail(err)
@@ -271,8 +279,21 @@ func (f *Floor) create(t Token) error {
 	if err := f.disk.SyncDir(f.path); err != nil {
 		return f.fail(err)
 	}
-	f.unsure, f.behind, f.inPlace = false, false, true
+	f.unsure, f.behind = false, false
 	f.current.Store(&t)
+	return nil
+}
+
+// writeNew writes and syncs a file, or removes it.
+func (f *Floor) writeNew(path string, t Token) error {
+	err := f.disk.WriteTemp(path, slot(t))
+	if err == nil {
+		err = f.disk.SyncFile(path)
+	}
+	if err != nil {
+		f.disk.Remove(path)
+		return fmt.Errorf("write fencing file: %w", err)
+	}
 	return nil
 }
 

@@ -111,7 +111,7 @@ func TestFloorDamaged(t *testing.T) {
 		"truncated":          good[:len(good)/2],
 		"no end":             strings.TrimSuffix(good, "}\n"),
 		"checksum":           strings.Replace(good, ":12", ":13", 1),
-		"checksum moved":     strings.Replace(good, `{"epoch"`, `{ "epoch"`, 1),
+		"blank and digit":    strings.Replace(good, `{"epoch":`, `{ "epoch":1`, 1),
 		"not JSON":           "epoch 3",
 		"a list":             "[1]",
 		"null":               "null",

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"slices"
 	"strconv"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -42,6 +43,25 @@ func appendToken(dst []byte, t Token) []byte {
 	dst = strconv.AppendUint(dst, t.TimestampUS, 10)
 	sum := crc32.Checksum(dst[start:], castagnoli)
 	return fmt.Appendf(dst, "%s%08x\"}\n", crcField, sum)
+}
+
+// parseResaved is parseToken for a file that an editor may have saved in another encoding or
+// indentation. A token is ASCII without blanks, so its checksum shows whether nothing else changed.
+func parseResaved(raw []byte) (Token, error) {
+	t, err := parseToken(bytes.TrimPrefix(raw, []byte("\ufeff")))
+	if err == nil || len(raw) > MaxTokenBytes {
+		return t, err
+	}
+	for _, mark := range []string{"\ufeff", "\xff\xfe", "\xfe\xff"} {
+		raw = bytes.TrimPrefix(raw, []byte(mark))
+	}
+	bare := slices.DeleteFunc(bytes.Clone(raw), func(b byte) bool {
+		return b == 0 || b == ' ' || b == '\t' || b == '\r' || b == '\n'
+	})
+	if t, bareErr := parseToken(bare); bareErr == nil && bytes.Contains(bare, []byte(crcField)) {
+		return t, nil
+	}
+	return Token{}, err
 }
 
 // parseToken reads a token of appendToken or AionDB. It rejects repeated and

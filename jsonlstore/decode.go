@@ -51,6 +51,12 @@ func (r lineRules) parseAny(text []byte) (parsedLine, error) {
 	text = trimBlanks(text)
 	var p parsedLine
 	summed, err := checkCRC(text)
+	if !summed && bytes.Contains(text, []byte(`"crc"`)) { // a formatter may have put blanks between the tokens
+		compact := compacted(text)
+		if summed, _ = checkCRC(compact); summed {
+			text, err = compact, nil
+		}
+	}
 	if err != nil {
 		return p, err
 	}
@@ -278,5 +284,8 @@ func parseTime(value []byte) (time.Time, error) {
 	return time.Unix(s, int64(ns)).UTC(), nil
 }
 
-// trimBlanks removes white space from both ends.
-func trimBlanks(text []byte) []byte { return bytes.Trim(text, " \t\r\n") }
+// trimBlanks removes white space from both ends, and a byte order mark from the front.
+func trimBlanks(text []byte) []byte {
+	const blanks = " \t\r\n"
+	return bytes.TrimLeft(bytes.TrimPrefix(bytes.Trim(text, blanks), []byte(byteOrderMark)), blanks)
+}

@@ -111,6 +111,11 @@ func (s *scanner) step(line rawLine) error {
 	parsed, reason := s.parse(line, text)
 	s.parsed = parsed
 	p := &s.parsed
+	if reason != nil && s.blankFrom == 0 { // the first line
+		if err := s.checkForm(); err != nil {
+			return err
+		}
+	}
 	if reason != nil {
 		s.blankFrom = line.end
 		return s.addBad(line, text, reason)

@@ -172,6 +172,11 @@ func decodeState(text []byte) (*stableState, error) {
 	if err := eachField(text, f.set); err != nil {
 		return nil, err
 	}
+	return f.state(summed)
+}
+
+// state decodes the fields. summed means that their checksum is right.
+func (f *stateFields) state(summed bool) (*stableState, error) {
 	if f.term == nil || f.commit == nil {
 		return nil, errors.New("current_term or commit_index is missing")
 	}

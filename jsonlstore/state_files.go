@@ -282,6 +282,11 @@ func loadState(fsys vfs.FS, path string) (l loadedState, err error) {
 		if reason == nil {
 			return l, nil
 		}
+		if len(text) <= MaxStateBytes {
+			if st := decodeResavedState(text); st != nil {
+				return loadedState{st: st, twinLen: l.twinLen}, nil // without its text, the next write replaces the file
+			}
+		}
 		if attempt > 0 && bytes.Equal(before, text) || attempt == stateAttempts-1 {
 			return loadedState{}, &logstore.CorruptionError{File: path, Reason: reason.Error(), Advice: stateAdvice}
 		}

@@ -19,20 +19,20 @@ func (a *app) logCommand() *cobra.Command {
 	return a.group("log", "read, check, repair and convert the Raft log on disk",
 		a.data(&cobra.Command{
 			Use: "cat DIR", Short: "print the Raft log of a state directory",
-			Long: "DIR is ha/node-N in a data directory. The node may be running: nothing is locked or changed.\n" +
+			Long: "DIR is a data directory, or ha/node-N in it. The node may be running: nothing is locked or changed.\n" +
 				"Damage is reported on standard error and skipped, and the exit status is 1. --json prints one\n" +
 				"object per line.\n" +
 				"\n" +
 				decoderHelp,
 			Example: "aiondb-ha log cat /var/lib/aiondb/ha/node-1 --from 100\naiondb-ha log cat --json DIR | jq -c .command",
-		}, setupLogCat),
+		}, inStateDir(setupLogCat)),
 		a.data(&cobra.Command{
 			Use: "verify DIR", Short: "check every byte of a state directory",
 			Long: "The command checks checksums, order and payloads, and compares the two files. The node may be\n" +
 				"running. On damage, the exit status is 1, and file, line and offset are printed. An incomplete end\n" +
 				"after a crash (a torn tail) is not damage: the node removes it when it starts.",
 			Example: "aiondb-ha log verify /var/lib/aiondb/ha/node-1\naiondb-ha log verify --json DIR | jq .damage",
-		}, simple(runLogVerify)),
+		}, inStateDir(simple(runLogVerify))),
 		a.data(&cobra.Command{
 			Use: "tail DIR", Short: "print the end of the Raft log, and follow it",
 			Long: "The node may be running: nothing is locked or changed. With -f the command prints new entries until\n" +
@@ -41,14 +41,14 @@ func (a *app) logCommand() *cobra.Command {
 				"\n" +
 				decoderHelp,
 			Example: "aiondb-ha log tail -f /var/lib/aiondb/ha/node-1\naiondb-ha log tail -n 100 --json DIR | jq -c .command",
-		}, setupLogTail),
+		}, inStateDir(setupLogTail)),
 		a.data(&cobra.Command{
 			Use: "stat DIR", Short: "print statistics of a state directory",
 			Long: "The command counts entries by term, type and command, appends, preallocated space and the remains\n" +
 				"of an interrupted write. It also prints the node's term, vote and commit index. The node may be\n" +
 				"running: nothing is locked or changed. On damage, the exit status is 1.",
 			Example: "aiondb-ha log stat /var/lib/aiondb/ha/node-1\naiondb-ha log stat --json DIR | jq .commands",
-		}, simple(runLogStat)),
+		}, inStateDir(simple(runLogStat))),
 		a.data(&cobra.Command{
 			Use: "repair DIR", Short: "show how to repair a damaged log, and do it with --yes",
 			Long: "The command truncates the log at the first damage. Without --yes it only shows what would be lost.\n" +
@@ -62,7 +62,7 @@ func (a *app) logCommand() *cobra.Command {
 				"node's term, but no votes. A node that forgets a vote can vote twice in one term, and then there can\n" +
 				"be two leaders.",
 			Example: "aiondb-ha log repair /var/lib/aiondb/ha/node-1\naiondb-ha log repair /var/lib/aiondb/ha/node-1 --yes",
-		}, setupLogRepair),
+		}, inStateDir(setupLogRepair)),
 		a.data(logMigrateCommand(), setupLogMigrate),
 	)
 }

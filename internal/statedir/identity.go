@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -24,7 +25,7 @@ func loadIdentity(dir string) (core.Identity, error) {
 	}
 	var identity core.Identity
 	if err == nil {
-		err = json.Unmarshal(text, &identity)
+		err = json.Unmarshal(textinput.Unindent(text), &identity)
 	}
 	if err == nil && identity.ID == "" {
 		err = errors.New("it names no identity")

@@ -36,6 +36,7 @@ type snapshots struct {
 }
 
 func openSnapshots(dir string, log hclog.Logger) (*snapshots, error) {
+	restoreSnapshotForms(dir, log)
 	store, err := raft.NewFileSnapshotStoreWithLogger(dir, math.MaxInt, log) // it never removes any
 	return &snapshots{FileSnapshotStore: store, dir: filepath.Join(dir, "snapshots"), log: log,
 		readers: map[string]int{}}, err

@@ -26,14 +26,10 @@ var wide = []encoding.Encoding{
 // Decode returns a file as UTF-8 with LF line ends and no byte order mark. It converts UTF-16
 // and UTF-32, and keeps other bytes that are not UTF-8. The result may share memory with raw.
 func Decode(raw []byte) []byte {
-	for _, e := range wide {
-		if !beginsAs(e, raw) {
-			continue
-		}
+	if e := encodingOf(raw); e != nil {
 		if text, err := e.NewDecoder().Bytes(raw); err == nil {
 			raw = text
 		}
-		break
 	}
 	raw = bytes.TrimLeft(raw, byteOrderMark)
 	if bytes.IndexByte(raw, '\r') >= 0 {
@@ -44,9 +40,21 @@ func Decode(raw []byte) []byte {
 	return raw
 }
 
+// sampleBytes is how much of a file decides on its encoding.
+const sampleBytes = 32
+
+// encodingOf returns the encoding of a file, nil if it is none of wide.
+func encodingOf(raw []byte) encoding.Encoding {
+	for _, e := range wide {
+		if beginsAs(e, raw) {
+			return e
+		}
+	}
+	return nil
+}
+
 // beginsAs reports whether raw begins with mostly ASCII in an encoding, or with its byte order mark.
 func beginsAs(e encoding.Encoding, raw []byte) bool {
-	const sampleBytes = 32
 	front, err := e.NewDecoder().Bytes(raw[:min(len(raw), sampleBytes)])
 	lead := 0 // of ASCII over other characters
 	for _, r := range string(front) {
@@ -71,9 +79,14 @@ func Trim(text string) string { return strings.TrimFunc(text, IsBlank) }
 func Unindent(raw []byte) []byte {
 	out := make([]byte, 0, len(raw)+1)
 	for line := range bytes.Lines(Decode(raw)) {
-		if line = bytes.TrimFunc(line, IsBlank); len(line) > 0 && !isComment(string(line[:min(len(line), 3)])) {
-			out = append(append(out, line...), '\n')
-		}
+		out = appendLine(out, line)
 	}
 	return out
+}
+
+func appendLine(out, line []byte) []byte {
+	if line = bytes.TrimFunc(line, IsBlank); len(line) == 0 || isComment(string(line[:min(len(line), len("// "))])) {
+		return out
+	}
+	return append(append(out, line...), '\n')
 }

@@ -3,9 +3,11 @@ package textinput
 import (
 	"bytes"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/resave"
 )
@@ -14,9 +16,15 @@ func TestResavedFiles(t *testing.T) {
 	const clean = "first line\n//base64 # kept\ngrüße 😀\n"
 	r := rand.New(rand.NewPCG(1, 0))
 	for range 1000 {
-		if raw := resave.File(r, clean, "# note", "// note"); string(Unindent(raw)) != clean {
-			t.Fatalf("%q is read as %q", raw, Unindent(raw))
+		raw := resave.File(r, clean, "# note", "// note")
+		err := iotest.TestReader(NewReader(iotest.OneByteReader(bytes.NewReader(raw))), []byte(clean))
+		if string(Unindent(raw)) != clean || err != nil {
+			t.Fatalf("%q is read as %q; as a stream: %v", raw, Unindent(raw), err)
 		}
+	}
+	long := NewReader(strings.NewReader("a\n" + strings.Repeat("b", MaxLineBytes+1)))
+	if got, err := io.ReadAll(long); string(got) != "a\n" || err == nil {
+		t.Errorf("too long a line: %d bytes, %v", len(got), err)
 	}
 	if got := Decode([]byte("\xff\xfe\x00\x00a\x00\x00\x00")); string(got) != "a" {
 		t.Errorf("UTF-32: %q", got)
@@ -61,6 +69,10 @@ func FuzzText(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		if bytes.ContainsRune(Unindent([]byte(text)), '\r') || !strings.Contains(text, Value(text)) {
 			t.Fatal("a line end remains, or the value is not a part of the text")
+		}
+		streamed, err := io.ReadAll(NewReader(strings.NewReader(text)))
+		if err != nil || !bytes.Equal(streamed, Unindent([]byte(text))) {
+			t.Fatalf("as a stream: %q, %v", streamed, err)
 		}
 		for _, line := range Lines([]byte(text)) {
 			List(line.Value)
