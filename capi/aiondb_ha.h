@@ -1,6 +1,6 @@
 /*
  * aiondb-ha for programs that are not written in Go: a node of the cluster in
- * this process. docs/aiondb.md shows how a database server uses it.
+ * this process. docs/linking.md shows how a database server uses it.
  *
  *      your database (WAL, SQL, clients)
  *           ^  fence  promote  demote          | position
@@ -305,6 +305,15 @@ int aha_events(aha_node node, uint64_t after, int64_t wait_ns, aha_buffer *answe
 /* aha_switchover makes the node to primary, or the best replica if to is 0. It may be called on any
  * node. It returns AHA_OK when the old primary knows that the new one is primary. */
 int aha_switchover(aha_node node, int64_t timeout_ns, uint64_t to, aha_buffer *error);
+
+/* aha_aiondb_enter is all that AionDB's own server needs; see docs/aiondb.md. Call it first in main, before
+ * any thread starts, and call no other function. It reads the arguments and the environment of the process.
+ *
+ * With AIONDB_HA_ENABLED=true it blocks while the node is a standby. At the promotion it sets the server's
+ * variables and returns. When another node takes over, the program starts again in the same process. SIGTERM
+ * and SIGINT hand over and end the process. With HA off it returns at once, unless the data directory belongs
+ * to a cluster. After an error it prints the reason and ends the process. */
+void aha_aiondb_enter(void);
 
 /* aha_free frees the text of a buffer and empties it. An empty buffer and NULL are allowed. */
 void aha_free(aha_buffer *buffer);

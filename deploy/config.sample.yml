@@ -84,12 +84,22 @@ data_dir: /var/lib/aiondb-ha
 # private key of that certificate, PEM
 #api_tls_key: FILE
 
-# address of this node's database, for replicas and PostgreSQL's clients (default: HA host, HA port +
-# 200)
+# address of this node's database, for replicas and SQL clients (default: HA host, HA port + 200)
 #data_addr: HOST:PORT
 
-# database of this node: demo, a small key-value store, or postgres (default: demo)
+# database of this node: demo, a small key-value store, postgres or aiondb (default: demo)
 #engine: NAME
+
+# program of AionDB's server, for the engine aiondb (default: aiondb on the PATH)
+#aiondb_bin: PROGRAM
+
+# for a new cluster: data directory of a stopped AionDB server to take over (default:
+# AIONDB_STORAGE_DATA_DIR, or the data directory)
+#aiondb_adopt: DIR
+
+# growth of AionDB's log between two checkpoints; less makes a failover faster (default: size of the
+# database, at least 8 MiB)
+#aiondb_checkpoint_bytes: BYTES
 
 # directory of PostgreSQL's programs, for the engine postgres (default: what pg_config names, or the
 # newest installed version)

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/daemon"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
@@ -163,7 +162,7 @@ func (a *app) report(c *cobra.Command, err error) int {
 		for line := range strings.SplitSeq(strings.TrimSpace(explain(err).Error()), "\n") {
 			fmt.Fprintln(daemon.LogTo(a.stderr, a.getenv), "aiondb-ha: "+line)
 		}
-		if errors.Is(err, core.ErrRemoved) || errors.Is(err, core.ErrReplaced) {
+		if daemon.Dismissed(err) {
 			return exitDismissed
 		}
 		return exitFailed

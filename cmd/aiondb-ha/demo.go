@@ -122,14 +122,16 @@ func profileEnv(profile string) ([]string, error) {
 	}, nil
 }
 
-// engineFlag adds the flag for the database of the nodes.
+// engineFlag adds the flags for the database of the nodes.
 func engineFlag(fs *pflag.FlagSet) *string {
+	fs.Func("aiondb-bin", "`PROGRAM` of AionDB's server (default: AIONDB_BIN, or aiondb on the PATH)",
+		func(path string) error { return os.Setenv(settings.EnvPrefix+"AIONDB_BIN", path) })
 	return fs.String("engine", string(settings.EngineDemo), "database `NAME`: "+engines.Names())
 }
 
 // installedEngine checks the value of engineFlag.
 func installedEngine(name string) (engines.Engine, error) {
-	engine, err := engines.Named(settings.Engine(name))
+	engine, err := engines.Named(settings.ParseEngine(name))
 	if err != nil {
 		return engine, misused("%v", err)
 	}

@@ -31,6 +31,7 @@ func (a *app) nodeCommands() []*cobra.Command {
 		a.tokenCommand(),
 		a.certCommand(),
 		a.recoverCommand(),
+		a.releaseCommand(),
 		a.logCommand(),
 	}
 }

@@ -2,8 +2,10 @@ package main
 
 import (
 	"fmt"
+	"path/filepath"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
@@ -16,6 +18,12 @@ func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 		return err
 	}
 	a.warn(s.Warnings)
+	if engine, _ := engines.Named(s.Engine); engine.Check != nil && !s.Node.Witness {
+		node := engines.Node{Settings: s, Environ: a.environ}
+		if err := engine.Check(node, filepath.Join(s.Node.DataDir, engine.Dir)); err != nil {
+			return err
+		}
+	}
 	identity, err := credentials.Set(s.Node.Credentials).Identity(s.Node.NodeID)
 	if err != nil {
 		return err

@@ -11,7 +11,6 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
-	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -19,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/settings"
@@ -46,14 +46,14 @@ type Process struct {
 	Adapt func(engines.Engine) engines.Engine
 }
 
-// getenv returns a variable of the process. Of two entries for one name, the later one counts.
-func (p Process) getenv(name string) string {
-	for _, entry := range slices.Backward(p.Environ) {
-		if value, ok := strings.CutPrefix(entry, name+"="); ok {
-			return value
-		}
-	}
-	return ""
+func (p Process) getenv(name string) string { return engines.Getenv(p.Environ, name) }
+
+// ErrRestart, as the cause of the end of Serve's context, means that the process will run the node again.
+var ErrRestart = errors.New("the process restarts")
+
+// Dismissed reports whether an error of Serve means that the cluster has removed or replaced the node.
+func Dismissed(err error) bool {
+	return errors.Is(err, core.ErrRemoved) || errors.Is(err, core.ErrReplaced)
 }
 
 // server is a node with its database and its API. Fields are nil until open has set them.
@@ -122,7 +122,9 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 			running = false
 		}
 	}
-	supervisor.say("STOPPING=1")
+	if !errors.Is(context.Cause(ctx), ErrRestart) {
+		supervisor.say("STOPPING=1")
+	}
 	stop()
 	closed := make(chan error, 1)
 	go func() { closed <- srv.close() }()

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/aiondb"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -34,8 +35,13 @@ type Engine struct {
 	// Heavy means that even an empty database takes seconds and much disk space to create and to copy.
 	Heavy bool
 
+	// Stress has the variables that make rare work of the engine frequent, for a torture.
+	Stress []string
+
 	// Installed returns an error if a program of the engine is missing from its default place.
 	Installed func() error
+	// Check reports the faults of settings that only the engine knows. It changes nothing, and may be nil.
+	Check func(n Node, dir string) error
 	// Open opens the database in dir. It calls Node.Prepare once, after its own checks.
 	Open func(ctx context.Context, n Node, dir string) (Opened, error)
 	// End returns the position of the stopped database in dir, or fs.ErrNotExist if it has no data.
@@ -68,7 +74,7 @@ type Opened struct {
 }
 
 // All returns the table.
-func All() []Engine { return []Engine{Demo, Postgres} }
+func All() []Engine { return []Engine{Demo, Postgres, AionDB} }
 
 // Named returns the engine with a name.
 func Named(name settings.Engine) (Engine, error) {
@@ -92,6 +98,9 @@ func Names() string {
 
 // In returns the engines that have files in the data directory of a node.
 func In(dataDir string) []Engine {
+	if aiondb.HasDatabase(dataDir) { // of a lone server, whose directory wal is not the demo's
+		return []Engine{AionDB}
+	}
 	return slices.DeleteFunc(All(), func(e Engine) bool { return !hasFiles(filepath.Join(dataDir, e.Dir)) })
 }
 
@@ -109,4 +118,14 @@ func End(ctx context.Context, dataDir string) (*protocol.Position, error) {
 func hasFiles(dir string) bool {
 	entries, err := os.ReadDir(dir)
 	return err == nil && len(entries) > 0
+}
+
+// Getenv returns a variable of an environment. Of two entries for one name, the later one counts.
+func Getenv(environ []string, name string) string {
+	for _, entry := range slices.Backward(environ) {
+		if value, ok := strings.CutPrefix(entry, name+"="); ok {
+			return value
+		}
+	}
+	return ""
 }

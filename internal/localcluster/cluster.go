@@ -145,9 +145,12 @@ func (n Node) WALDir() string { return filepath.Join(n.DataDir, "wal") }
 // but operations on the same node must not overlap. The caller must call Shutdown. If
 // this process ends without doing so, all nodes end with it.
 type Cluster struct {
-	cfg    Config
-	dir    string
-	temp   bool
+	cfg  Config
+	dir  string
+	temp bool
+
+	password string // of SQL clients
+
 	ports  *portSet
 	fork   *forkThread
 	http   *http.Client // for dumps, which are not part of the API
@@ -180,7 +183,7 @@ func New(cfg Config) (*Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{cfg: cfg, dir: dir, temp: temp}
+	c := &Cluster{cfg: cfg, dir: dir, temp: temp, password: "a0-" + rand.Text()}
 	c.roster.Store(&roster{})
 	if err := c.prepare(); err != nil {
 		c.removeTemp()
@@ -246,7 +249,9 @@ func (c *Cluster) prepare() error {
 // transport returns how clients reach the data of the nodes.
 func (c *Cluster) transport(plain *http.Transport) http.RoundTripper {
 	if c.cfg.Engine.Server != "" {
-		return newSQLTransport(plain, c.Nodes)
+		t := newSQLTransport(plain, c.Nodes)
+		t.rows = c.dialect().rows(c, t)
+		return t
 	}
 	return plain
 }
@@ -287,6 +292,9 @@ func (c *Cluster) Environ(id protocol.NodeID) []string {
 	env = append(env, c.PeerSettings(id)...)
 	if name := c.cfg.Engine.Name; name != "" {
 		env = append(env, "AIONDB_HA_ENGINE="+string(name))
+	}
+	if environ := c.dialect().environ; environ != nil {
+		env = append(env, environ(c)...)
 	}
 	if c.cfg.Engine.Heavy {
 		// All servers share a disk and its delays, above all while data is created and copied.

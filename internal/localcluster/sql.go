@@ -53,20 +53,21 @@ const ServiceName = "demo"
 func (c *Cluster) WriteService() (string, error) {
 	var hosts, ports []string
 	for _, n := range c.Nodes() {
-		hosts, ports = append(hosts, n.PostgresDir()), append(ports, strconv.Itoa(n.PostgresPort()))
+		hosts, ports = append(hosts, c.dialect().host(n)), append(ports, strconv.Itoa(n.PostgresPort()))
 	}
 	path := filepath.Join(c.dir, "psql")
-	text := fmt.Sprintf("[%s]\nhost=%s\nport=%s\nuser=%s\ndbname=postgres\ntarget_session_attrs=primary\n", ServiceName,
-		strings.Join(hosts, ","), strings.Join(ports, ","), sqlUser)
+	text := fmt.Sprintf("[%s]\nhost=%s\nport=%s\n%s\ntarget_session_attrs=primary\n", ServiceName,
+		strings.Join(hosts, ","), strings.Join(ports, ","), c.dialect().login(c))
 	return path, os.WriteFile(path, []byte(text), 0o600)
 }
 
-// sqlTransport answers requests for data with queries to the PostgreSQL servers of a cluster,
+// sqlTransport answers requests for data with queries to the SQL servers of a cluster,
 // so that the clients' records have the same form for every database. It sends all other
 // requests to the nodes.
 type sqlTransport struct {
 	*http.Transport
 	nodes func() []Node
+	rows  rows
 
 	mu   sync.Mutex
 	idle map[protocol.NodeID][]*pgwire.Conn
@@ -79,6 +80,10 @@ func newSQLTransport(next *http.Transport, nodes func() []Node) *sqlTransport {
 // CloseIdleConnections closes all connections that no request uses.
 func (t *sqlTransport) CloseIdleConnections() {
 	t.Transport.CloseIdleConnections()
+	t.rows.closeIdle()
+}
+
+func (t *sqlTransport) closeIdle() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, conns := range t.idle {
@@ -110,12 +115,12 @@ func (t *sqlTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var err error
 	switch {
 	case !isKey:
-		err = t.dump(r.Context(), node, &body)
+		err = t.rows.dump(r.Context(), node, &body)
 	case r.Method == http.MethodPut:
-		err = t.put(r.Context(), node, key, string(value), &body)
+		err = t.rows.put(r.Context(), node, key, string(value), &body)
 		header.Set(demodb.HeaderValid, strconv.FormatInt(sqlValid.Milliseconds(), 10))
 	default:
-		err = t.get(r.Context(), node, key, &body)
+		err = t.rows.get(r.Context(), node, key, &body)
 	}
 	status := http.StatusOK
 	var refused *api.Error

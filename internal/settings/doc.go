@@ -36,6 +36,9 @@ const configOption = "config"
 
 // Flags holds the settings of a command line; see Register.
 type Flags struct {
+	// Defaults replaces the defaults of settings, by name, for a program that embeds a node.
+	Defaults map[string]string
+
 	values  map[string]string
 	refused []Option // secrets
 }

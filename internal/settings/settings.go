@@ -27,6 +27,10 @@ type Settings struct {
 	PGBin   string
 	PGUser  string
 	PGAdopt string
+	// These are for EngineAionDB.
+	AionDBBin             string
+	AionDBAdopt           string
+	AionDBCheckpointBytes int64
 	// APIAddr and DataAddr are where to listen.
 	APIAddr  string
 	DataAddr string
@@ -53,6 +57,7 @@ type Engine string
 const (
 	EngineDemo     Engine = "demo"
 	EnginePostgres Engine = "postgres"
+	EngineAionDB   Engine = "aiondb"
 )
 
 // Load reads and checks all settings. environ has the form of os.Environ. The
@@ -198,8 +203,9 @@ func (l *loader) number(name string) (n uint64, ok bool) {
 func (l *loader) engine(out *Settings) {
 	text, where := l.setting("engine")
 	out.Engine = ParseEngine(text)
-	if out.Engine != EngineDemo && out.Engine != EnginePostgres {
-		l.faults.add("%s: there is no engine %q: choose %s or %s", where, text, EngineDemo, EnginePostgres)
+	if out.Engine != EngineDemo && out.Engine != EnginePostgres && out.Engine != EngineAionDB {
+		l.faults.add("%s: there is no engine %q: choose %s, %s or %s", where, text, EngineDemo, EnginePostgres,
+			EngineAionDB)
 		out.Engine = ""
 	}
 }

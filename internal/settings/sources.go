@@ -31,6 +31,7 @@ type value struct {
 
 // sources holds the settings from flags, the environment and the config file.
 type sources struct {
+	defaults map[string]string   // see Flags
 	layers   [3]map[string]value // in order of precedence; by Option.Name
 	faults   faults
 	warnings []string
@@ -53,12 +54,13 @@ func (s *sources) get(name string) (value, bool) {
 			return v, v.text != ""
 		}
 	}
-	return value{}, false
+	text, ok := s.defaults[name]
+	return value{text: text, from: Option{Name: name}.Env()}, ok
 }
 
 // readSources reads all settings as text. environ has the form of os.Environ.
 func readSources(flags *Flags, environ []string) *sources {
-	s := &sources{}
+	s := &sources{defaults: flags.Defaults}
 	for i := range s.layers {
 		s.layers[i] = make(map[string]value)
 	}

@@ -71,7 +71,8 @@
 //! # Ok::<(), Failure>(())
 //! ```
 //!
-//! `docs/aiondb.md` in the repository shows the whole way, including what the server itself must do.
+//! `docs/linking.md` in the repository shows the whole way, including what the server itself must do. AionDB's own
+//! server needs only [`aiondb::enter`].
 //!
 //! # The library
 //!
@@ -105,6 +106,7 @@
 #[doc = include_str!("../testdata/examples.md")]
 struct Examples;
 
+pub mod aiondb;
 mod batch;
 mod command;
 mod database;

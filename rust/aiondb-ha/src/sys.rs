@@ -163,7 +163,8 @@ fn library() -> Result<&'static Library, Error> {
     LIBRARY.get().ok_or_else(|| Error::new(ErrorKind::Closed, "no node was opened in this process"))
 }
 
-fn open_library(file: &str) -> Result<Library, Error> {
+/// Returns the handle of a library with the interface of this crate.
+fn open_file(file: &str) -> Result<*mut c_void, Error> {
     const RTLD_NOW: c_int = 2;
     let name = CString::new(file).map_err(|_| Error::invalid("the name of the library contains a zero byte"))?;
     // SAFETY: name is a C string. The constructors of the library start the Go runtime, and block the
@@ -183,6 +184,19 @@ fn open_library(file: &str) -> Result<Library, Error> {
             "{file} has interface {version}, this crate needs {INTERFACE}: install the library of this release"
         )));
     }
+    Ok(handle)
+}
+
+/// Loads the library from `file` and calls `aha_aiondb_enter`.
+pub(crate) fn enter_aiondb(file: &str) -> Result<(), Error> {
+    let handle = open_file(file)?;
+    // SAFETY: the header declares this function with this type. It has no arguments.
+    unsafe { function::<unsafe extern "C" fn()>(handle, file, "aha_aiondb_enter")?() };
+    Ok(())
+}
+
+fn open_library(file: &str) -> Result<Library, Error> {
+    let handle = open_file(file)?;
     // SAFETY: the fields have the types that the header of this interface version declares.
     let library = unsafe {
         Library {

@@ -1,0 +1,86 @@
+// Package aiondb makes an unmodified AionDB server highly available. DB implements ha.Database.
+//
+//	client ──► gate ──► server (on the primary only)
+//	             ▲         │ appends to its two logs
+//	      guard ─┤         ▼
+//	             └─ committed ◄── replicated log ──► the mirror on every node
+//
+// The gate holds each answer until a write quorum has everything that the server had written by then. After a
+// failover, a new server starts from the mirror. docs/aiondb.md is the manual.
+package aiondb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os/exec"
+	"path/filepath"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// DefaultBin is the name of AionDB's program.
+const DefaultBin = "aiondb"
+
+// Config is what Open needs. Zero values mean the defaults that are named.
+type Config struct {
+	NodeID protocol.NodeID
+	// Dir holds the replicated log, the mirror and the working directory of the server.
+	Dir string
+	// Adopt is a directory in which a lone server may have left a database. An empty node starts with a copy of
+	// it. The directory is marked as the cluster's, and its database must not change from then on.
+	Adopt string
+	// Bin is the server's program. Default: DefaultBin on the PATH.
+	Bin string
+	// Addr is where the primary accepts SQL clients. A standby refuses connections.
+	Addr string
+	// Environ is the environment of the server, in the form of os.Environ.
+	Environ []string
+	// CheckpointBytes is the growth of the server's log between two snapshots. Default: the size of the last
+	// snapshot, and at least 8 MiB.
+	CheckpointBytes int64
+	// Host runs the server in this process. Default: the server is a child process.
+	Host Host
+
+	// Listener accepts the other nodes, and DialNode connects to one; see ha.Prepared. Once Open has succeeded,
+	// the DB closes the Listener.
+	Listener net.Listener
+	DialNode func(context.Context, protocol.NodeID) (net.Conn, error)
+	// Logger also receives the output of a child process. Default: no log.
+	Logger hclog.Logger
+
+	maxLogBytes int64 // only tests set it
+}
+
+// Host is a process that contains the server. Its methods must not block.
+type Host interface {
+	// Run starts the server with an environment. It is called at most once.
+	Run(environ []string)
+	// Restart closes the node and starts the process again, which is the only way to end its server.
+	Restart()
+}
+
+// Validate reports all problems of c that can be found without a change on disk.
+func (c Config) Validate() error {
+	_, program := FindBin(c.Bin)
+	env := parseEnvironment(c.Environ)
+	_, _, clients := env.clientTLS(c.Addr)
+	errs := []error{program, env.check(), clients, env.checkEncryption(c.Dir)}
+	if c.Dir == "" || c.NodeID == protocol.NoNode || c.CheckpointBytes < 0 {
+		errs = append(errs, errors.New("Dir and NodeID must be set, and CheckpointBytes must not be negative"))
+	}
+	return errors.Join(errs...)
+}
+
+// FindBin returns the absolute path of the server's program; "" means DefaultBin.
+func FindBin(name string) (string, error) {
+	path, err := exec.LookPath(cmp.Or(name, DefaultBin))
+	if err != nil {
+		return "", fmt.Errorf("find AionDB's server: %w: give the path of its program with --aiondb-bin", err)
+	}
+	return filepath.Abs(path)
+}

@@ -1,0 +1,267 @@
+package aiondb
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/clock"
+	"github.com/aiondb/aiondb-ha/internal/replog"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// compactBytes is the least growth of the replicated log between two of its compactions.
+	compactBytes = 4 << 20
+	// peerTimeout ends a stream between two nodes that has stalled.
+	peerTimeout = 2 * time.Second
+	// drainTimeout is how long a switchover waits for open transactions. Those that remain are rolled back.
+	drainTimeout = time.Second
+	// restartDelay lets a former primary answer the request for a switchover before its Host restarts.
+	// restartLimit is how long it waits for its successor, which may need it for a quorum.
+	restartDelay = 200 * time.Millisecond
+	restartLimit = 5 * time.Second
+)
+
+var (
+	_ failover.Database          = (*DB)(nil)
+	_ failover.WriteStopper      = (*DB)(nil)
+	_ failover.WriteWatcher      = (*DB)(nil)
+	_ failover.ConditionReporter = (*DB)(nil)
+	_ failover.Identifier        = (*DB)(nil)
+	_ failover.Discarder         = (*DB)(nil)
+)
+
+// DB is the AionDB database of one node. It is safe for concurrent use.
+type DB struct {
+	cfg        Config
+	env        environment
+	tls        *tls.Config
+	requireTLS bool
+	logger     hclog.Logger
+	log        *replog.DB
+	mirror     *mirror.Mirror
+
+	tenure atomic.Pointer[tenure] // nil on a standby
+	resume atomic.Pointer[func()] // undoes StopWrites at the gate
+
+	changed, startFailure, checkpointFailure, sizeWarning note
+
+	// roles is held while the role changes. A tenure that runs owns server and hosted.
+	roles           sync.Mutex
+	server          *server
+	hosted          bool // a server has started in this process
+	restart         *time.Timer
+	stopMaintenance func()
+}
+
+// Open opens the database in cfg.Dir as a standby. It starts no server.
+func Open(cfg Config) (_ *DB, err error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	if cfg.Bin, err = FindBin(cfg.Bin); err != nil {
+		return nil, err
+	}
+	cfg.Dir, cfg.maxLogBytes = resolve(cfg.Dir), cmp.Or(cfg.maxLogBytes, maxLogBytes)
+	db := &DB{cfg: cfg, env: parseEnvironment(cfg.Environ), mirror: mirror.New(cfg.Dir),
+		logger: cmp.Or(cfg.Logger, hclog.NewNullLogger())}
+	if db.tls, db.requireTLS, err = db.env.clientTLS(cfg.Addr); err != nil {
+		return nil, err
+	}
+	if err := checkNotReleased(cfg.Dir); err != nil {
+		return nil, err
+	}
+	if err := adopt(cfg.Dir, cfg.Adopt, db.logger); err != nil {
+		return nil, err
+	}
+	db.log, err = replog.Open(replog.Config{
+		Dir: cfg.Dir, NodeID: cfg.NodeID, Machine: db.mirror, Listener: cfg.Listener, Dial: db.dial,
+		Logger: db.logger.Named("log"), Clock: clock.Boot, PeerTimeout: peerTimeout,
+		CompactBytes: min(compactBytes, cmp.Or(cfg.CheckpointBytes, compactBytes)),
+	})
+	if err != nil {
+		return nil, err
+	}
+	if err := mirror.Unstage(filepath.Join(cfg.Dir, serverName)); err != nil {
+		db.logger.Warn("cannot remove the working files of the last server", "error", err)
+	}
+	db.startMaintenance()
+	return db, nil
+}
+
+// dial connects to a primary, whose ID is its address for the log.
+func (db *DB) dial(ctx context.Context, addr string) (net.Conn, error) {
+	id, err := protocol.ParseNodeID(addr)
+	if err != nil {
+		return nil, err
+	}
+	return db.cfg.DialNode(ctx, id)
+}
+
+func (db *DB) startMaintenance() {
+	ctx, cancel := context.WithCancel(context.Background())
+	var tasks sync.WaitGroup
+	tasks.Go(func() { db.makeCheckpoints(ctx) })
+	tasks.Go(func() { every(ctx, inspectInterval, db.inspect) })
+	db.stopMaintenance = func() { cancel(); tasks.Wait() }
+}
+
+// Close ends the server and closes the files. Close the node first.
+func (db *DB) Close() error {
+	db.roles.Lock()
+	defer db.roles.Unlock()
+	db.endTenure()
+	db.dropServer()
+	db.stopMaintenance()
+	if db.restart != nil {
+		db.restart.Stop()
+	}
+	return db.log.Close()
+}
+
+// End returns the position of the stopped database in dir.
+func End(dir string) (protocol.Position, error) { return mirror.End(dir) }
+
+// Position implements failover.Database. LSNs count the records of the replicated log, not those of the server.
+func (db *DB) Position(ctx context.Context) (protocol.Position, error) {
+	if changed := db.changed.Load(); changed != "" {
+		return protocol.Position{}, errors.New(changed)
+	}
+	return db.log.Position(ctx)
+}
+
+// Fence implements failover.Database.
+func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
+	if t := db.tenure.Load(); t != nil && t.Epoch < epoch {
+		t.end(errDeposed)
+	}
+	return db.log.Fence(ctx, epoch)
+}
+
+// Promote implements failover.Database. It returns when clients can connect. They wait until the standbys follow
+// and the server has started, which Condition reports.
+func (db *DB) Promote(ctx context.Context, p failover.Promotion) error {
+	db.roles.Lock()
+	defer db.roles.Unlock()
+	if t := db.tenure.Load(); t != nil && t.Epoch == p.Epoch {
+		return nil
+	}
+	db.endTenure()
+	at, err := db.Position(ctx)
+	if err != nil {
+		return err
+	}
+	if s := db.server; s != nil && (s.epoch != at.Timeline || s.alive.Err() != nil) {
+		db.dropServer()
+	}
+	if db.restartHost(0) {
+		return errors.New("the process restarts, because its server has old data")
+	}
+	l, err := new(net.ListenConfig).Listen(ctx, "tcp", db.cfg.Addr)
+	if err != nil {
+		return fmt.Errorf("open the port for SQL clients: %w", err)
+	}
+	if err := db.log.Promote(ctx, p); err != nil {
+		return errors.Join(err, l.Close())
+	}
+	notePrimary(db.cfg.Dir, p.Epoch)
+	if db.server != nil {
+		db.server.epoch = p.Epoch
+	}
+	t := db.newTenure(p)
+	db.tenure.Store(t)
+	go t.run(l)
+	return nil
+}
+
+// Demote implements failover.Database. It closes the gate, and ends the server once another node is primary.
+func (db *DB) Demote(ctx context.Context, d failover.Demotion) error {
+	db.roles.Lock()
+	defer db.roles.Unlock()
+	db.endTenure()
+	d.Address = d.Primary.String()
+	err := db.log.Demote(ctx, d)
+	if d.Primary != protocol.NoNode && d.Primary != db.cfg.NodeID {
+		db.dropServer()
+	}
+	if d.Established {
+		db.restartHost(restartDelay)
+	} else {
+		db.restartHost(restartLimit)
+	}
+	return err
+}
+
+// endTenure closes the gate and waits for the tenure. The caller holds roles.
+func (db *DB) endTenure() {
+	if t := db.tenure.Load(); t != nil {
+		t.end(errDeposed)
+		<-t.done
+		db.tenure.Store(nil)
+	}
+}
+
+// restartHost reports whether this process has a server that was given up, and restarts it then after a delay. The
+// caller holds roles.
+func (db *DB) restartHost(delay time.Duration) bool {
+	if !db.hosted || db.server != nil {
+		return false
+	}
+	if db.restart != nil {
+		db.restart.Stop()
+	}
+	db.restart = time.AfterFunc(delay, db.cfg.Host.Restart)
+	return true
+}
+
+// StopWrites implements failover.WriteStopper. It holds new transactions, and waits up to a second for open ones.
+func (db *DB) StopWrites(ctx context.Context) error {
+	if t := db.tenure.Load(); t != nil {
+		resume := t.gate.Hold()
+		if earlier := db.resume.Swap(&resume); earlier != nil {
+			(*earlier)()
+		}
+		t.gate.AwaitIdle(ctx, drainTimeout)
+	}
+	return db.log.StopWrites(ctx)
+}
+
+// ResumeWrites implements failover.WriteStopper.
+func (db *DB) ResumeWrites() {
+	db.log.ResumeWrites()
+	if resume := db.resume.Swap(nil); resume != nil {
+		(*resume)()
+	}
+}
+
+// WriteInFlight implements failover.WriteWatcher.
+func (db *DB) WriteInFlight() time.Time { return db.log.WriteInFlight() }
+
+// Contents implements failover.Identifier.
+func (db *DB) Contents() failover.Contents { return db.log.Contents() }
+
+// Discard implements failover.Discarder. It renames Config.Dir.
+func (db *DB) Discard(ctx context.Context) error {
+	db.roles.Lock()
+	defer db.roles.Unlock()
+	if db.tenure.Load() != nil {
+		return errors.New("a primary keeps its data")
+	}
+	db.dropServer()
+	db.stopMaintenance()
+	defer db.startMaintenance()
+	defer db.inspect()
+	return db.log.Discard(ctx)
+}

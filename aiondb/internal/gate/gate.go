@@ -1,0 +1,188 @@
+// Package gate is the proxy between SQL clients and the server of a primary. It holds each answer until the
+// cluster may give it. It reads the start of a session and the message boundaries of answers, and never SQL.
+package gate
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// MaxConnections limits the connections of clients. The server has a lower limit of its own.
+	MaxConnections = 4096
+	// EpochParameter is the parameter that tells a client the epoch of its session.
+	EpochParameter = "aiondb_ha_epoch"
+
+	// acceptPause is the wait after a failed accept, for instance because no file descriptors are left.
+	acceptPause = 50 * time.Millisecond
+)
+
+// Config is what a Gate needs.
+type Config struct {
+	Epoch protocol.Epoch
+	// TLS may be nil. RequireTLS refuses clients that do not use it.
+	TLS        *tls.Config
+	RequireTLS bool
+	// ReservedUser is the prefix of the roles that clients may not use.
+	ReservedUser string
+	// Dial connects to the server on behalf of a client.
+	Dial func(ctx context.Context, client net.Addr) (net.Conn, error)
+	// Confirm returns nil when everything that the server has answered so far may reach clients.
+	Confirm func() error
+	Logger  hclog.Logger
+}
+
+// Gate serves the clients of one epoch.
+type Gate struct {
+	cfg              Config
+	partialRollbacks atomic.Int64
+
+	mu       sync.Mutex
+	sessions map[*session]struct{}
+	readOnly bool
+	holds    int
+	released chan struct{} // closed when holds becomes 0
+	busy     int           // sessions that are in a statement or a transaction
+	idle     chan struct{} // closed when busy becomes 0; nil if nobody waits for that
+}
+
+// New returns a Gate that does not serve yet.
+func New(cfg Config) *Gate { return &Gate{cfg: cfg, sessions: map[*session]struct{}{}} }
+
+// Serve serves clients until ctx ends. Then it closes l and all sessions.
+func (g *Gate) Serve(ctx context.Context, l net.Listener) {
+	var sessions sync.WaitGroup
+	defer sessions.Wait()
+	defer l.Close()
+	defer context.AfterFunc(ctx, func() { l.Close() })()
+	for ctx.Err() == nil {
+		conn, err := l.Accept()
+		if err != nil {
+			select {
+			case <-ctx.Done():
+			case <-time.After(acceptPause):
+				g.cfg.Logger.Warn("cannot accept a client", "error", err)
+			}
+			continue
+		}
+		if s := g.admit(ctx, conn); s != nil {
+			sessions.Go(s.serve)
+		} else {
+			conn.Close()
+		}
+	}
+}
+
+func (g *Gate) admit(ctx context.Context, conn net.Conn) *session {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if len(g.sessions) >= MaxConnections {
+		return nil
+	}
+	s := &session{gate: g, client: conn, readOnly: g.readOnly}
+	s.ctx, s.cancel = context.WithCancel(ctx)
+	g.sessions[s] = struct{}{}
+	return s
+}
+
+func (g *Gate) forget(s *session) {
+	g.rest(s)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	delete(g.sessions, s)
+}
+
+// SetReadOnly sets whether the transactions of sessions are read-only by default. It ends the other sessions.
+func (g *Gate) SetReadOnly(on bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.readOnly = on
+	for s := range g.sessions {
+		if s.readOnly != on {
+			s.cancel()
+		}
+	}
+}
+
+// PartialRollbacks returns how often a client has rolled back to a savepoint.
+func (g *Gate) PartialRollbacks() int64 { return g.partialRollbacks.Load() }
+
+// Hold delays new transactions until release is called. Open ones continue.
+func (g *Gate) Hold() (release func()) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.holds++; g.holds == 1 {
+		g.released = make(chan struct{})
+	}
+	return sync.OnceFunc(func() {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.holds--; g.holds == 0 {
+			close(g.released)
+		}
+	})
+}
+
+// AwaitIdle reports whether all sessions were between transactions within a time limit. A session that pipelines
+// may count as idle too early, so no promise about data may rest on the result.
+func (g *Gate) AwaitIdle(ctx context.Context, limit time.Duration) bool {
+	g.mu.Lock()
+	if g.busy > 0 && g.idle == nil {
+		g.idle = make(chan struct{})
+	}
+	idle := g.idle
+	g.mu.Unlock()
+	if idle == nil {
+		return true
+	}
+	select {
+	case <-idle:
+		return true
+	case <-ctx.Done():
+	case <-time.After(limit):
+	}
+	return false
+}
+
+// work waits until a session may send to the server. It returns false if the session ends first.
+func (g *Gate) work(s *session) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for !s.busy && g.holds > 0 && s.ctx.Err() == nil {
+		released := g.released
+		g.mu.Unlock()
+		select {
+		case <-released:
+		case <-s.ctx.Done():
+		}
+		g.mu.Lock()
+	}
+	if !s.busy && s.ctx.Err() == nil {
+		s.busy = true
+		g.busy++
+	}
+	return s.busy
+}
+
+// rest records that a session is between transactions, and reports whether it was busy.
+func (g *Gate) rest(s *session) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if !s.busy {
+		return false
+	}
+	s.busy = false
+	if g.busy--; g.busy == 0 && g.idle != nil {
+		close(g.idle)
+		g.idle = nil
+	}
+	return true
+}

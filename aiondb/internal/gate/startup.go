@@ -1,0 +1,144 @@
+package gate
+
+import (
+	"cmp"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+const (
+	// maxStartupBytes limits each message until the client has logged in.
+	maxStartupBytes = 10000
+
+	codeCancel = 80877102
+	codeTLS    = 80877103
+	codeGSS    = 80877104
+
+	stateRefused  = "28000" // SQLSTATE
+	stateShutdown = "57P01"
+)
+
+// readMessage reads exactly one small message, whose length follows a prefix of some bytes. It reads nothing beyond
+// it, so plain text cannot slip into a TLS session.
+func readMessage(from io.Reader, prefix int) ([]byte, error) {
+	message := make([]byte, prefix+4)
+	if _, err := io.ReadFull(from, message); err != nil {
+		return nil, err
+	}
+	n := binary.BigEndian.Uint32(message[prefix:])
+	if n < 4 || n > maxStartupBytes {
+		return nil, fmt.Errorf("a message of %d bytes, want 4 to %d", n, maxStartupBytes)
+	}
+	message = append(message, make([]byte, n-4)...)
+	_, err := io.ReadFull(from, message[prefix+4:])
+	return message, err
+}
+
+func send(to io.Writer, message pgproto3.Message) error {
+	b, err := message.Encode(nil)
+	if err == nil {
+		_, err = to.Write(b)
+	}
+	return err
+}
+
+// refuse sends the error that ends a session, and returns it.
+func (s *session) refuse(state, reason string) error {
+	return errors.Join(errors.New(reason), send(s.client,
+		&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: state, Message: reason}))
+}
+
+// negotiate settles the encryption, and returns the first message for the server.
+func (s *session) negotiate() (first []byte, cancels bool, err error) {
+	for encrypted := false; err == nil; {
+		if first, err = readMessage(s.client, 0); err != nil || len(first) < 8 {
+			return nil, false, cmp.Or(err, io.ErrUnexpectedEOF)
+		}
+		switch code := binary.BigEndian.Uint32(first[4:]); {
+		case code == codeCancel:
+			return first, true, nil
+		case code == codeTLS && s.gate.cfg.TLS != nil && !encrypted:
+			_, err = s.client.Write([]byte{'S'})
+			s.client, encrypted = tls.Server(s.client, s.gate.cfg.TLS), true
+		case code == codeTLS || code == codeGSS:
+			_, err = s.client.Write([]byte{'N'})
+		default:
+			return first, false, s.checkStartup(first, encrypted)
+		}
+	}
+	return nil, false, err
+}
+
+func (s *session) checkStartup(message []byte, encrypted bool) error {
+	var startup pgproto3.StartupMessage
+	err := startup.Decode(message[4:])
+	replication := strings.ToLower(startup.Parameters["replication"])
+	switch {
+	case err != nil:
+		return s.refuse(stateRefused, "not a startup message of protocol version 3")
+	case s.gate.cfg.RequireTLS && !encrypted:
+		return s.refuse(stateRefused, "this server requires TLS: connect with sslmode=require")
+	case strings.HasPrefix(strings.ToLower(startup.Parameters["user"]), s.gate.cfg.ReservedUser):
+		return s.refuse(stateRefused, "this role is reserved for aiondb-ha")
+	case !slices.Contains([]string{"", "0", "false", "no", "off"}, replication):
+		return s.refuse(stateRefused, "AionDB's own replication is off: add a node with `aiondb-ha node add`")
+	}
+	return nil
+}
+
+// logIn passes the authentication through, until the server is ready for the first query.
+func (s *session) logIn() error {
+	for {
+		message, err := readMessage(s.server, 1)
+		if err != nil {
+			return err
+		}
+		if message[0] == 'Z' {
+			return s.welcome(message)
+		}
+		if _, err := s.client.Write(message); err != nil {
+			return err
+		}
+		if !asksForPassword(message) {
+			continue
+		}
+		if message, err = readMessage(s.client, 1); err != nil {
+			return err
+		}
+		if _, err := s.server.Write(message); err != nil {
+			return err
+		}
+	}
+}
+
+func asksForPassword(message []byte) bool {
+	if message[0] != 'R' || len(message) < headerBytes+4 {
+		return false
+	}
+	kind := binary.BigEndian.Uint32(message[headerBytes:])
+	return kind != pgproto3.AuthTypeOk && kind != pgproto3.AuthTypeSASLFinal
+}
+
+// welcome prepares a session that has logged in, and passes its first ReadyForQuery on.
+func (s *session) welcome(ready []byte) (err error) {
+	if s.readOnly {
+		err = send(s.server, &pgproto3.Query{String: "SET default_transaction_read_only = on"})
+		for answer := []byte{0}; err == nil && answer[0] != 'Z'; {
+			answer, err = readMessage(s.server, 1)
+		}
+	}
+	if err == nil {
+		err = send(s.client, &pgproto3.ParameterStatus{Name: EpochParameter, Value: fmt.Sprint(uint64(s.gate.cfg.Epoch))})
+	}
+	if err == nil {
+		_, err = s.client.Write(ready)
+	}
+	return err
+}

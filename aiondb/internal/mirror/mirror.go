@@ -1,0 +1,175 @@
+// Package mirror keeps the files of an AionDB server on every node.
+//
+//	server ──► its own segments ──► Tail ──► rounds ──► replicated log ──► Mirror ──► files/
+//	   ▲                                                                                │
+//	   └───────────────────────────── Stage: hard links ◄───────────────────────────────┘
+//
+// A Mirror holds only committed rounds, and no server ever writes to its files. They have the server's format,
+// but the mirror decides where segments begin. Appends are not synced: the replicated log keeps every round
+// until the manifest covers it.
+package mirror
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+
+	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
+	"github.com/aiondb/aiondb-ha/internal/replog"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Names in the directory of a node's database.
+const (
+	filesName    = "files"
+	copyName     = ".files-incoming" // being received
+	replacedName = ".files-replaced" // by a copy
+	snapshotName = ".snapshot-next"
+)
+
+// maxWorthBytes limits the replicated log that is kept to spare a late node the copy of a large database.
+const maxWorthBytes = 256 << 20
+
+// Mirror is the copy of the server's files on one node. It implements replog.Machine.
+type Mirror struct {
+	dir   string
+	files directory
+
+	saving sync.Mutex // held while the manifest changes; locked before mu
+	saved  state
+
+	mu         sync.Mutex // held while files are appended to, linked or removed
+	state      state
+	log        replog.Reader
+	generation int // counts the replacements of all files
+}
+
+// New returns the mirror in the directory of a replicated log, which loads it.
+func New(dir string) *Mirror {
+	return &Mirror{dir: dir, files: directory(filepath.Join(dir, filesName))}
+}
+
+// End returns the position of the stopped database in dir.
+func End(dir string) (protocol.Position, error) {
+	s, err := New(dir).files.manifest()
+	if errors.Is(err, fs.ErrNotExist) {
+		s, err = directory(filepath.Join(dir, replacedName)).manifest()
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return protocol.Position{}, err
+	}
+	return replog.End(dir, s.Lineage)
+}
+
+// Load implements replog.Machine. It refuses files that the manifest and the log do not explain.
+func (m *Mirror) Load(log replog.Reader) (protocol.Lineage, error) {
+	m.saving.Lock()
+	defer m.saving.Unlock()
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err := m.settleCopy(); err != nil {
+		return nil, err
+	}
+	s, err := m.files.manifest()
+	if errors.Is(err, fs.ErrNotExist) {
+		s = state{Format: manifestFormat}
+		if err = m.files.create(); err == nil {
+			err = m.files.check(s, s)
+		}
+		if err == nil {
+			err = m.files.save(s, state{})
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := m.settleSnapshot(s); err != nil {
+		return nil, err
+	}
+	if err := m.files.verify(s, log); err != nil {
+		return nil, err
+	}
+	m.state, m.saved, m.log = s.clone(), s, log
+	m.generation++
+	return slices.Clone(s.Lineage), m.files.trim(s)
+}
+
+// Check implements replog.Machine.
+func (*Mirror) Check(change []byte) error {
+	_, err := parsePart(change)
+	return err
+}
+
+// Apply implements replog.Machine.
+func (m *Mirror) Apply(records []replog.Record) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, r := range records {
+		if r.Position().LSN <= replog.Last(m.state.Lineage).LSN {
+			continue // applied before the disk was full
+		}
+		if err := m.state.apply(r, m.log, m.files.append); err != nil {
+			if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
+				return cmp.Or(m.files.trim(m.state), err)
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+// Save implements replog.Machine.
+func (m *Mirror) Save() (protocol.LSN, int64, error) {
+	m.saving.Lock()
+	defer m.saving.Unlock()
+	s := m.current()
+	if err := m.files.save(s, m.saved); err != nil {
+		return 0, 0, err
+	}
+	m.saved = s
+	return replog.Last(s.Lineage).LSN, min(s.Snapshot.Size/4, maxWorthBytes), nil
+}
+
+func (m *Mirror) current() state {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.state.clone()
+}
+
+// Inspect returns an error that wraps ErrChanged if files have appeared, vanished or changed their size.
+func (m *Mirror) Inspect() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.files.check(m.state, m.state)
+}
+
+// Summary describes the committed files.
+type Summary struct {
+	Login         Login
+	SnapshotBytes int64
+	// LogBytes is how much of each log a server reads at its start.
+	LogBytes [format.Logs]int64
+	// UnquietBytes is how much of the rows follows the last place at which a snapshot is possible.
+	UnquietBytes int64
+
+	rounds  uint64
+	storage bool
+	segment [format.Logs]int64
+}
+
+// Summary returns the present Summary.
+func (m *Mirror) Summary() Summary {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := &m.state
+	sum := Summary{Login: s.Login, SnapshotBytes: s.Snapshot.Size, rounds: s.Rounds, storage: s.Storage.Size > 0,
+		UnquietBytes: bytesOf(s.Logs[format.Rows][s.lastQuiet():])}
+	for l := range format.Logs {
+		sum.LogBytes[l], sum.segment[l] = bytesOf(s.Logs[l]), s.last(l).Size
+	}
+	return sum
+}

@@ -1,0 +1,166 @@
+package aiondb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/internal/term"
+)
+
+const (
+	// pidName is the file, in the data directory of a child process, with its process ID.
+	pidName = "aiondb.pid"
+	// maxLineBytes limits a line of the server's output in the log. Longer ones are divided.
+	maxLineBytes = 4 << 10
+	// startPoll is the time between two attempts to reach a server that starts.
+	startPoll = 2 * time.Millisecond
+)
+
+// process is a server at a private address.
+type process struct {
+	addr  string
+	alive context.Context // ends with the server; the cause says how
+	stop  func()          // ends the server, which has nothing to save
+}
+
+// privateAddr returns a free loopback address. Where it can, it avoids 127.0.0.1, whose ports outgoing connections
+// may take before the server listens.
+func privateAddr() (string, error) {
+	host := "127.0.0.1"
+	if manyLoopbacks {
+		host = "127.0.0.254"
+	}
+	l, err := net.Listen("tcp", host+":0")
+	if err != nil {
+		return "", fmt.Errorf("find a port for the server: %w", err)
+	}
+	return l.Addr().String(), l.Close()
+}
+
+// spawn starts a server as a child process, without its HTTP API, which would write around the gate.
+func spawn(bin string, env environment, dir string, login mirror.Login, log hclog.Logger) (*process, error) {
+	addr, err := privateAddr()
+	if err != nil {
+		return nil, err
+	}
+	out := &output{log: log}
+	cmd := exec.Command(bin, "--no-observability") //nolint:gosec // the operator names the program
+	cmd.Dir, cmd.Env, cmd.SysProcAttr = dir, env.forServer(dir, addr, login), childAttributes()
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, time.Second
+	alive, ended := context.WithCancelCause(context.Background())
+	started := make(chan error)
+	go func() {
+		runtime.LockOSThread() // see childAttributes
+		defer runtime.UnlockOSThread()
+		err := cmd.Start()
+		if started <- err; err == nil {
+			_ = cmd.Wait() // ProcessState has the result
+			err = fmt.Errorf("the server has ended (%v)%s", cmd.ProcessState, out.cause(cmd.ProcessState))
+		}
+		ended(err)
+	}()
+	if err := <-started; err != nil {
+		return nil, fmt.Errorf("start the server: %w", err)
+	}
+	pid := cmd.Process.Pid
+	_ = os.WriteFile(filepath.Join(dir, pidName), fmt.Appendln(nil, pid), 0o600) // only people and tools read it
+	return &process{addr: addr, alive: alive, stop: func() {
+		if alive.Err() == nil {
+			_ = syscall.Kill(-pid, syscall.SIGKILL) // the whole group, in case the program is a script
+		}
+		<-alive.Done()
+	}}, nil
+}
+
+// await returns a connection when the server listens, which it does after its recovery.
+func (p *process) await(ctx context.Context) (net.Conn, error) {
+	tick := time.NewTicker(startPoll)
+	defer tick.Stop()
+	for {
+		if conn, err := new(net.Dialer).DialContext(ctx, "tcp", p.addr); err == nil {
+			return conn, nil
+		}
+		select {
+		case <-tick.C:
+		case <-p.alive.Done():
+			return nil, context.Cause(p.alive)
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// silent reports whether the server leaves a new connection without any reaction for some time. That needs none of
+// its workers, so a busy server is not silent.
+func (p *process) silent(limit time.Duration) bool {
+	conn, err := net.DialTimeout("tcp", p.addr, limit)
+	if err != nil {
+		return true
+	}
+	defer conn.Close()
+	request, _ := new(pgproto3.SSLRequest).Encode(nil) // cannot fail
+	_ = conn.SetDeadline(time.Now().Add(limit))
+	_, _ = conn.Write(request) // the read reports an error
+	_, err = conn.Read(request)
+	return errors.Is(err, os.ErrDeadlineExceeded)
+}
+
+// output logs the lines of a server, and remembers its last error.
+type output struct {
+	log             hclog.Logger
+	line            []byte
+	last, lastError string
+}
+
+// Write implements io.Writer.
+func (o *output) Write(text []byte) (int, error) {
+	for _, b := range text {
+		if b != '\n' {
+			o.line = append(o.line, b)
+		}
+		if b == '\n' || len(o.line) >= maxLineBytes {
+			o.flush()
+		}
+	}
+	return len(text), nil
+}
+
+// flush logs a line, which usually has the form "TIME LEVEL text".
+func (o *output) flush() {
+	line := strings.TrimSpace(term.Safe(string(o.line)))
+	if o.line = o.line[:0]; line == "" {
+		return
+	}
+	_, rest, _ := strings.Cut(line, " ")
+	word, text, _ := strings.Cut(strings.TrimSpace(rest), " ")
+	level := hclog.LevelFromString(word)
+	if level == hclog.NoLevel || level == hclog.Off {
+		level, text = hclog.Warn, line
+	}
+	if o.last = text; level == hclog.Error {
+		o.lastError = text
+	}
+	o.log.Log(level, text)
+}
+
+// cause returns the end of a sentence about a server that has ended.
+func (o *output) cause(state *os.ProcessState) string {
+	if o.flush(); state == nil || !state.Exited() || o.last == "" {
+		return ""
+	}
+	return ": " + cmp.Or(o.lastError, o.last)
+}

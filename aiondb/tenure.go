@@ -1,0 +1,152 @@
+package aiondb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/aiondb/internal/gate"
+	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fencing"
+)
+
+// errDeposed ends a tenure whose server has no fault.
+var errDeposed = errors.New("this node is no longer primary")
+
+// tenure is the work of a primary in one epoch. It owns DB.server until done is closed.
+type tenure struct {
+	db *DB
+	failover.Promotion
+	ctx    context.Context
+	end    context.CancelCauseFunc
+	done   chan struct{}
+	gate   *gate.Gate
+	rounds rounds
+	server *server
+
+	serving atomic.Bool               // the gate is open; server is set
+	asked   atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
+}
+
+func (db *DB) newTenure(p failover.Promotion) *tenure {
+	t := &tenure{db: db, Promotion: p, done: make(chan struct{})}
+	t.ctx, t.end = context.WithCancelCause(context.Background())
+	t.gate = gate.New(gate.Config{
+		Epoch: p.Epoch, TLS: db.tls, RequireTLS: db.requireTLS, ReservedUser: rolePrefix, Confirm: t.confirm,
+		Dial: func(ctx context.Context, client net.Addr) (net.Conn, error) {
+			return t.server.control.dialFor(ctx, client)
+		},
+		Logger: db.logger,
+	})
+	shipping := mirror.Shipping{Append: t.append, QuietBytes: db.checkpointBytes, MaxLogBytes: db.cfg.maxLogBytes,
+		AwaitCommits: func() error { return t.server.control.awaitCommits(t.ctx) }}
+	t.rounds.run = func() error {
+		err := t.server.tail.Ship(shipping)
+		if err != nil {
+			t.fail(fmt.Errorf("mirror the server's log: %w", err))
+		}
+		return err
+	}
+	return t
+}
+
+// run serves the clients of l. They wait in its backlog until the server is ready.
+func (t *tenure) run(l net.Listener) {
+	defer close(t.done)
+	var watchers sync.WaitGroup
+	began := time.Now()
+	if err := t.start(&watchers); err != nil {
+		t.fail(err)
+		l.Close()
+	} else {
+		t.db.logger.Info("accepting SQL clients", "address", l.Addr(), "epoch", t.Epoch,
+			"after", time.Since(began).Round(time.Millisecond))
+		t.db.startFailure.Store("")
+		t.gate.SetReadOnly(t.db.room() == full)
+		t.serving.Store(true)
+		watchers.Go(t.probe)
+		watchers.Go(t.watch)
+		watchers.Go(t.makeQuiet)
+		t.gate.Serve(t.ctx, l)
+	}
+	cause := context.Cause(t.ctx)
+	failed := !errors.Is(cause, errDeposed)
+	if failed {
+		t.db.logger.Error("the primary has failed", "epoch", t.Epoch, "error", cause)
+		if !t.serving.Load() {
+			t.db.startFailure.Store(cause.Error())
+		}
+		t.Failed(cause)
+	}
+	watchers.Wait()
+	if failed {
+		t.db.dropServer()
+	}
+}
+
+// fail ends the tenure. An error that follows the end of the epoch is its consequence.
+func (t *tenure) fail(err error) {
+	if errors.Is(t.Guard.Check(t.Epoch), fencing.ErrNotPrimary) {
+		err = errDeposed
+	}
+	t.end(err)
+}
+
+// start returns when the server works, and a quorum has all that it has written.
+func (t *tenure) start(watchers *sync.WaitGroup) error {
+	db := t.db
+	if _, err := db.log.Current(t.ctx, func() error { return nil }); err != nil {
+		return err
+	}
+	if db.mirror.Summary().Login.User == "" {
+		if err := mirror.SetLogin(newLogin(), t.append); err != nil {
+			return err
+		}
+	}
+	if db.server == nil {
+		s, err := db.launch(t.ctx)
+		if err != nil {
+			return err
+		}
+		db.server, s.epoch = s, t.Epoch
+	}
+	t.server = db.server
+	watchers.Go(func() {
+		select {
+		case <-t.server.alive.Done():
+			t.end(context.Cause(t.server.alive))
+		case <-t.ctx.Done():
+		}
+	})
+	err := db.prepare(t.ctx, t.server)
+	if strings.HasPrefix(stateOf(err), "28") { // somebody has altered the node's role: the next server creates another
+		return errors.Join(err, mirror.SetLogin(newLogin(), t.append))
+	}
+	if err != nil {
+		return err
+	}
+	return t.rounds.await()
+}
+
+func (t *tenure) append(change []byte) error {
+	if t.ctx.Err() != nil {
+		return context.Cause(t.ctx)
+	}
+	_, _, err := t.db.log.Append(t.ctx, change)
+	return err
+}
+
+// confirm is the rule of the gate: an answer leaves after a round that began after it arrived, and then only
+// with a lease.
+func (t *tenure) confirm() error {
+	if err := t.rounds.await(); err != nil {
+		return err
+	}
+	return t.Guard.Wait(t.ctx, t.Epoch)
+}

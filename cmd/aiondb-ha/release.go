@@ -1,0 +1,99 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/aiondb/aiondb-ha/aiondb"
+	"github.com/aiondb/aiondb-ha/internal/daemon"
+	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/statedir"
+	"github.com/aiondb/aiondb-ha/internal/term"
+	"github.com/aiondb/aiondb-ha/logstore"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func (a *app) releaseCommand() *cobra.Command {
+	return a.data(&cobra.Command{
+		Use: "release DIR", Short: "turn a cluster's AionDB database into a plain one",
+		Long: "Stop the standbys first, so that none takes over, and then the primary. Run the command there. DIR is the\n" +
+			"data directory of the node, or that of a linked server. Afterwards it is a data directory for a lone\n" +
+			"AionDB server.\n" +
+			"\n" +
+			"Nothing is deleted. The node keeps its files, and does not start again. Do not start the other nodes\n" +
+			"either: they would continue with their copies.",
+		Example: "aiondb-ha release /var/lib/aiondb\naiondb-ha release /var/lib/aiondb-ha --to /var/lib/aiondb",
+	}, setupRelease)
+}
+
+func setupRelease(fs *pflag.FlagSet) runner {
+	to := fs.String("to", "", "write the plain database to `DIR` instead")
+	force := fs.Bool("force", false, "release a node that may lack acknowledged writes")
+	return func(a *app, in *input) error {
+		dir, err := aiondb.Owner(in.args[0])
+		if err != nil {
+			return err
+		}
+		dir = cmp.Or(dir, filepath.Join(in.args[0], engines.AionDB.Dir))
+		if err := daemon.CheckOwner(dir); err != nil {
+			return err
+		}
+		if !*force {
+			if err := checkClusterStopped(filepath.Dir(dir)); err != nil {
+				return err
+			}
+		}
+		r, err := aiondb.Release(dir, cmp.Or(*to, in.args[0]), *force)
+		switch {
+		case errors.Is(err, aiondb.ErrNotLastPrimary):
+			return fmt.Errorf("%w: run the command on the primary of that epoch, or accept missing writes with --force", err)
+		case err != nil:
+			return err
+		case in.json:
+			return a.object(r)
+		}
+		fmt.Fprintf(a.stdout, "%s is a plain AionDB directory, with the data up to %s\n", term.Safe(r.To),
+			describePosition(&r.Position))
+		if r.Before != "" {
+			fmt.Fprintf(a.stdout, "the files from before the adoption are in %s\n", term.Safe(r.Before))
+		}
+		if r.Role != "" {
+			fmt.Fprintf(a.stdout, "the cluster's role is no longer needed: DROP ROLE %s\n", term.Safe(r.Role))
+		}
+		_, err = fmt.Fprintln(a.stdout, "do not start the other nodes again")
+		return err
+	}
+}
+
+// checkClusterStopped fails if the node in a data directory runs, or one of its peers, which could take writes.
+func checkClusterStopped(dataDir string) error {
+	states, _ := os.ReadDir(filepath.Join(dataDir, "ha")) // without a state there is nobody to ask
+	for _, state := range states {
+		if _, err := protocol.ParseNodeID(strings.TrimPrefix(state.Name(), "node-")); err != nil {
+			continue
+		}
+		s, err := statedir.OpenSurvivor(filepath.Join(dataDir, "ha", state.Name()),
+			func() (*protocol.Position, error) { return nil, nil }, statedir.Peers{})
+		if errors.Is(err, logstore.ErrInUse) {
+			return fmt.Errorf("%w: stop the standbys, and then this node", err)
+		}
+		if err != nil {
+			return fmt.Errorf("find out whether other nodes run: %w: if none does, repeat with --force", err)
+		}
+		if err := s.Close(); err != nil {
+			return err
+		}
+		if running := s.Others.Running; len(running) > 0 {
+			return fmt.Errorf("nodes %s still run, and may have newer data: stop them, the primary last, and release "+
+				"that one", s.Others.List(running))
+		}
+	}
+	return nil
+}

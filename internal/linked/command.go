@@ -1,0 +1,106 @@
+package linked
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/aiondb"
+	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
+)
+
+// Variables of the server.
+const (
+	dataDirEnv = "AIONDB_STORAGE_DATA_DIR"
+	listenEnv  = "AIONDB_PGWIRE_LISTEN_ADDR"
+
+	defaultDataDir = "./data/aiondb"
+	defaultListen  = "127.0.0.1:5432"
+	noHTTP         = "--no-observability"
+)
+
+// valueFlags maps the server's flags with a value to the variables that mean the same; "" if the value does not
+// matter here.
+var valueFlags = map[string]string{
+	"--data-dir":           dataDirEnv,
+	"--listen-addr":        listenEnv,
+	"--storage-backend":    "AIONDB_STORAGE_BACKEND",
+	"--bootstrap-user":     "AIONDB_BOOTSTRAP_USER",
+	"--bootstrap-password": "AIONDB_BOOTSTRAP_PASSWORD",
+	"--observability-bind": "",
+	"--observability-port": "",
+	"--input":              "",
+	"--output":             "",
+}
+
+// command is a command line of the server, with its flags turned into variables. Flags would override what the
+// node sets later.
+type command struct {
+	tool    string // doctor, upgrade, dump, restore, or help; "" for the server
+	environ []string
+	fault   error // an argument that a cluster cannot use
+}
+
+func parseCommand(args, environ []string) command {
+	c := command{environ: slices.Clone(environ)}
+	for i := 0; i < len(args); i++ {
+		switch name, hasValue := valueFlags[args[i]]; {
+		case i == 0 && slices.Contains([]string{"doctor", "upgrade", "dump", "restore"}, args[i]):
+			c.tool = args[i]
+		case slices.Contains([]string{"--help", "-h", "--version", "-V"}, args[i]):
+			c.tool = "help"
+		case hasValue && i+1 < len(args):
+			if i++; name != "" {
+				c.set(name, args[i])
+			}
+		case args[i] == "--allow-unencrypted-storage":
+			c.set("AIONDB_ALLOW_UNENCRYPTED_STORAGE", "true")
+		case args[i] == "--ephemeral":
+			c.set("AIONDB_IN_MEMORY", "true")
+			c.fault = errors.New("--ephemeral: a cluster needs a server that writes a log: leave the flag out")
+		case args[i] != noHTTP && c.fault == nil:
+			c.fault = fmt.Errorf("the argument %q is unknown or lacks its value: see --help", args[i])
+		}
+	}
+	return c
+}
+
+func (c *command) get(name string) string { return engines.Getenv(c.environ, name) }
+
+func (c *command) set(name, value string) {
+	c.environ = append(slices.DeleteFunc(c.environ, func(e string) bool { return strings.HasPrefix(e, name+"=") }),
+		name+"="+value)
+}
+
+func (c *command) dataDir() string { return cmp.Or(c.get(dataDirEnv), defaultDataDir) }
+
+// enabled reports whether HA is on. As for AionDB, it is off by default.
+func (c *command) enabled() (bool, error) {
+	const name = settings.EnvPrefix + "ENABLED"
+	on, ok := textinput.Bool(cmp.Or(c.get(name), "false"))
+	if !ok {
+		return false, fmt.Errorf("%s: %q is neither true nor false", name, c.get(name))
+	}
+	return on, nil
+}
+
+// checkAlone refuses to write to the directory of a cluster without that cluster. Tools that only read get a warning.
+func (c *command) checkAlone(stderr io.Writer) error {
+	dir := c.dataDir()
+	owner, err := aiondb.Owner(dir)
+	if c.tool == "help" || owner == "" && err == nil {
+		return nil
+	}
+	err = cmp.Or(err, fmt.Errorf("%s belongs to a cluster, whose data is in %s: to use it without HA, stop all nodes "+
+		"and run `aiondb-ha release %[1]s` on the last primary", dir, owner))
+	if c.tool == "doctor" || c.tool == "upgrade" {
+		fmt.Fprintln(stderr, "aiondb-ha: warning:", err)
+		return nil
+	}
+	return err
+}
