@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -36,7 +37,7 @@ func (n *Node) condition() *api.Condition {
 	if n.reporter != nil {
 		c = n.reporter.Condition()
 	}
-	fault := c.Fault
+	fault := cmp.Or(c.Fault, n.diskFault())
 	if c.Copy != nil {
 		fault = strings.Join(append(some(fault), describeCopy(*c.Copy)), "; ")
 	}

@@ -352,6 +352,9 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		DatabaseAddr:   n.config.DatabaseAddr,
 		Identity:       p.files.Identity,
 		SaveIdentity:   p.files.SaveIdentity,
+		Memo:           p.files.Memo,
+		SaveMemo:       p.files.SaveMemo,
+		Port:           p.mux,
 		Log:            p.files.Log,
 		Snapshots:      p.files.Snapshots,
 		ProbeDisk:      p.files.Probe.Write,
@@ -393,6 +396,9 @@ func (n *Node) start(ctx context.Context) error {
 		n.config.Logger.Warn(differs)
 	}
 	members := n.core.Consensus.Addresses()
+	if core.Relocated(n.config.Nodes, members) { // clones must not find their originals
+		members = nil
+	}
 	n.addresses.learn(members)
 	for _, addr := range members {
 		n.gossip.AddPeer(addr)

@@ -65,36 +65,20 @@ func (n *Node) EndMaintenance(ctx context.Context, id protocol.NodeID) error {
 // although the node is further behind than Config.MaxFailoverLag. The caller accepts the
 // loss of the writes that this node lacks.
 //
-// The permit holds for the next promotion only. A quorum commits it, and the journal of
-// every node records it. It does not depose a running primary, and does not replace the
-// votes of a quorum.
+// The permit holds for the next promotion only, for five minutes, and while the node has all that it
+// has now. A quorum commits it, and the journal of every node records it. It does not replace the
+// votes of a quorum. The error is a *fsm.RefusedError while there is a primary, or if the node does
+// not answer or has another database.
 func (n *Node) PermitFailover(ctx context.Context, id protocol.NodeID, reason string) error {
-	if err := n.known(id); err != nil {
-		return err
-	}
-	var last protocol.Epoch
-	var rules fsm.Rules
-	if _, err := n.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
-		rules = s.Rules()
-		if h := s.History(); len(h) > 0 {
-			last = h[len(h)-1].Epoch
-		}
-	}); err != nil {
-		return err
-	}
-	for _, no := range []struct {
-		reason string
-		nodes  []fsm.NodeMark
-	}{
-		{"a witness, which has no data", rules.Witnesses},
-		{"in maintenance: end that first", rules.Maintenance},
-	} {
-		if slices.ContainsFunc(no.nodes, func(m fsm.NodeMark) bool { return m.NodeID == id }) {
-			return &fsm.RefusedError{Reason: fmt.Sprintf("node %d is %s", id, no.reason)}
-		}
-	}
-	c, err := fsm.PermitCommand(fsm.Permit{NodeID: id, After: last, Mark: n.mark(ctx, reason)})
-	return n.core.CommitRule(ctx, c, err)
+	return n.core.Custodian.Permit(ctx, id, n.mark(ctx, reason))
+}
+
+// DiscardData orders a node to give up data that is not the cluster's, so that it can copy the primary's: another
+// database, a fork, or what a recovery has left out. It returns when a quorum has stored the order, which holds only
+// for the data that the node has now. The error is a *fsm.RefusedError if the node has no such data, or its database
+// is no failover.Discarder.
+func (n *Node) DiscardData(ctx context.Context, id protocol.NodeID, reason string) error {
+	return n.core.Custodian.Discard(ctx, id, n.mark(ctx, reason))
 }
 
 // mark returns the origin of a rule that is set with ctx.

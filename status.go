@@ -69,6 +69,7 @@ func (n *Node) Status() Status {
 		Condition:     n.condition(),
 		Credentials:   n.config.withAPICertificate(n.credentials.Status()),
 	}
+	s.ClusterID, s.DatabaseID = n.core.Custodian.Identities()
 	if n.describer != nil {
 		s.Database = n.describer.Describe()
 	}
@@ -279,7 +280,8 @@ func (n *Node) Rules() Rules {
 		Witnesses:   nodeMarks(stored.Witnesses),
 	}
 	if p := stored.Permit; p != nil {
-		rules.Permit = &api.Permit{NodeID: p.NodeID, After: p.After, Mark: api.Mark(p.Mark)}
+		rules.Permit = &api.Permit{NodeID: p.NodeID, After: p.After, Mark: api.Mark(p.Mark),
+			Position: p.Position, Expires: p.Expires}
 	}
 	if set := stored.WriteSet; set != nil {
 		rules.WriteSet = &api.WriteSet{Nodes: set.Nodes, Complete: set.Complete, Mark: api.Mark(set.Mark)}

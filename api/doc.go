@@ -9,6 +9,7 @@
 //	PUT    /v1/snapshot                     likewise as the body: Restored
 //	POST   /v1/members                      AddMember: add a node to the cluster; answers with MemberChanged
 //	POST   /v1/members/remove               RemoveMember: remove a node for good; answers with MemberChanged
+//	POST   /v1/discard                      Discard: let a node give up data that is not the cluster's
 //	POST   /v1/replace                      Replace: accept the new state directory of a node that has lost its own
 //	GET    /v1/kv?prefix=&limit=&all=       Entries
 //	GET    /v1/kv?key=A&key=B               Entries, without keys that do not exist

@@ -291,6 +291,9 @@ type NodeMark struct {
 type Permit struct {
 	NodeID protocol.NodeID `json:"node_id"`
 	After  protocol.Epoch  `json:"after"` // the epoch that the promotion must directly follow
+	// Position is that of the node when the permit was given. Only writes after it may be lost.
+	Position protocol.Position `json:"position,omitzero"`
+	Expires  time.Time         `json:"expires,omitzero"` // zero: only the next promotion ends it
 	Mark
 }
 

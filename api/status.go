@@ -30,6 +30,10 @@ type Status struct {
 
 	Condition *Condition `json:"condition,omitempty"` // of this node's database; absent on a witness
 
+	// ClusterID and DatabaseID are the identities of the cluster and its database; absent until they are known.
+	ClusterID  string `json:"cluster_id,omitempty"`
+	DatabaseID string `json:"database_id,omitempty"`
+
 	Quorum Quorum `json:"quorum"`
 
 	Timing   ClusterTiming `json:"timing"`   // timeouts of the cluster

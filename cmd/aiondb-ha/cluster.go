@@ -65,8 +65,8 @@ func (a *app) clusterCommands() []*cobra.Command {
 			Long: "Use this if the cluster reports that it has no primary because failover is paused, or because\n" +
 				"every node is further behind than max_failover_lag. Writes that the node does not have are lost.\n" +
 				"\n" +
-				"The permission is valid for the next promotion only, and is recorded with the reason. It does not\n" +
-				"replace a working primary: use switchover for that.",
+				"The node must run. The permit covers what it lacks now, holds for the next promotion only, and lapses\n" +
+				"after five minutes. It is refused beside a working primary: use switchover for that.",
 			Example: "aiondb-ha failover --to 2 --reason 'node 1 burnt down'",
 		}, setupFailover),
 		a.groupLike("timing", "show or change the timeouts of the cluster: set, reset", func(use string) *cobra.Command {
@@ -115,6 +115,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 					"the loss of one more node would stop all writes needs --yes. So does one that drops shards.",
 				Example: "aiondb-ha node remove 3",
 			}, setupNodeRemove),
+			a.remote(discardCommand(), simple(runNodeDiscard)),
 			a.remote(&cobra.Command{
 				Use: "replace ID", Short: "make a node that has lost its state directory a voter again",
 				Long: "Start the node with an empty directory first. It does not take part in the cluster until this command. " +
@@ -403,7 +404,11 @@ func setupFailover(fs *pflag.FlagSet) runner {
 		}
 		sentence := fmt.Sprintf("node %d may take over: see aiondb-ha status and aiondb-ha events", *to)
 		return a.rule(in, sentence,
-			func(c *api.Client) (api.Rules, error) { return c.PermitFailover(a.ctx, protocol.NodeID(*to), *reason) })
+			func(c *api.Client) (api.Rules, error) {
+				rules, err := c.PermitFailover(a.ctx, protocol.NodeID(*to), *reason)
+				announceLoss(a, in, rules.Permit)
+				return rules, err
+			})
 	}
 }
 

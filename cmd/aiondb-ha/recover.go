@@ -96,6 +96,9 @@ func setupRecover(fs *pflag.FlagSet) runner {
 			removed = fmt.Sprintf("nodes %s are removed: empty their directories, and add them with new IDs\n",
 				protocol.ListNodes(receipt.GivenUp))
 		}
+		if n := len(receipt.Shards); n > 0 {
+			removed += fmt.Sprintf("%d shards have no node any more: assign them again; recovery.json lists them\n", n)
+		}
 		_, err = fmt.Fprintf(a.stdout, "node %s is a cluster of its own: start it\n"+
 			"missing may be: replicated state after term %d, index %d, and data after %s\n%sthe directory as it was: %s\n",
 			receipt.Node, receipt.Raft.Term, receipt.Raft.Index, describePosition(receipt.Position), removed,
@@ -107,7 +110,11 @@ func setupRecover(fs *pflag.FlagSet) runner {
 func showSurvivor(a *app, s *statedir.Survivor) error {
 	tab := term.NewTable()
 	row := func(name, format string, args ...any) { tab.Row(a.style().Dim(name), fmt.Sprintf(format, args...)) }
-	row("node", "%s of the voters %s", s.Node, protocol.ListNodes(s.Voters))
+	if slices.Contains(s.Voters, s.Node) {
+		row("node", "%s of the voters %s", s.Node, protocol.ListNodes(s.Voters))
+	} else {
+		row("node", "%s, a replica; the voters are %s", s.Node, protocol.ListNodes(s.Voters))
+	}
 	row("database", "%s", describePosition(s.Position))
 	row("raft", "log up to term %d, index %d; current term %d", s.LogTerm, s.Index, s.Term)
 	row("epoch", "%d", s.Epoch)
@@ -126,6 +133,12 @@ func showSurvivor(a *app, s *statedir.Survivor) error {
 		if len(others.ids) > 0 {
 			row(others.name, others.format, s.Others.List(others.ids))
 		}
+	}
+	if len(s.Shards) > 0 {
+		row("shards", "%d of the other nodes lose their assignment; --json lists them", len(s.Shards))
+	}
+	if s.Objection != "" {
+		row("refused", "%s", term.Safe(s.Objection))
 	}
 	if s.Others.Silent != "" {
 		row("unclear", "whether the running nodes have their state: %s", term.Safe(s.Others.Silent))

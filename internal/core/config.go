@@ -28,6 +28,9 @@ type Config struct {
 
 	Identity     Identity // of the state directory, as last saved; NewIdentity() for a new one
 	SaveIdentity func(Identity) error
+	Memo         Memo // as last saved; zero if there is none
+	SaveMemo     func(Memo) error
+	Port         Port
 
 	Log       logstore.Store
 	Snapshots raft.SnapshotStore

@@ -29,6 +29,13 @@ func newHealth(local protocol.NodeID, timeout time.Duration, maxLag uint64, prog
 	return &Health{monitor: health.New(local, timeout), maxLag: maxLag, progress: progress, removed: removed}
 }
 
+// forget drops all that was observed of a node.
+func (h *Health) forget(id protocol.NodeID) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.monitor.Forget(id)
+}
+
 // setTimeout changes how long a node counts as reachable.
 func (h *Health) setTimeout(timeout time.Duration) {
 	h.mu.Lock()

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -17,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -37,6 +39,10 @@ type Identity struct {
 	// Dismissed is the change that gave this directory up. It is stored, because the nodes that know of it may be
 	// down at the next start. Nil: this node has heard of none.
 	Dismissed *seat `json:"dismissed,omitempty"`
+	// Cluster is the identity of the cluster; see ClusterID.
+	Cluster string `json:"cluster,omitempty"`
+	// Recovery is the last one that the cluster of this directory has come from.
+	Recovery custody.Recovery `json:"recovery,omitzero"`
 }
 
 // NewIdentity returns the identity of a new state directory.
@@ -59,11 +65,13 @@ var (
 	ErrRemoved  = errors.New("this node was removed from the cluster")
 )
 
-// dismissalInterval is how often a node asks the others whether it is still a member.
-const dismissalInterval = time.Second
+// dismissalInterval is how often a node asks the others whether it is still a member, and how far they are.
+const dismissalInterval = 500 * time.Millisecond
 
 // membership is whether this node takes part in Raft and in ballots.
 type membership struct {
+	saving chan struct{} // semaphore: one write of the identity at a time
+
 	mu       sync.Mutex
 	identity Identity
 	waiting  string                           // why it does not; "": it does
@@ -90,11 +98,14 @@ type introduction struct {
 	// Commands has the later commands that this node knows; see command.Later.
 	Commands []string `json:"commands,omitempty"`
 	Priority int      `json:"priority,omitempty"` // see Config.Priority
+	// Custody is nil in older versions.
+	Custody *report `json:"custody,omitempty"`
 }
 
 func (n *Node) introduction() introduction {
 	own := introduction{Nodes: n.cfg.Nodes, Address: n.cfg.Address, Seats: map[protocol.NodeID]seat{},
 		Traces: n.traces(), Commands: command.Later(), Priority: n.cfg.Priority}
+	own.Custody = n.Custodian.report(n.member.own())
 	_, own.Witness = n.cfg.Database.(failover.Witness)
 	n.FSM.Read(func(s *fsm.State) {
 		for _, c := range s.MemberChanges() {
@@ -128,11 +139,34 @@ func (n *Node) Waiting() string {
 
 // save stores the identity, durably before anything relies on it.
 func (n *Node) save(identity Identity) error {
+	return n.amend(func(i *Identity) { *i = identity })
+}
+
+// amend is save for a change of the current identity.
+func (n *Node) amend(change func(*Identity)) error {
+	n.member.saving <- struct{}{}
+	defer func() { <-n.member.saving }()
+	identity := n.member.own()
+	change(&identity)
 	if err := n.cfg.SaveIdentity(identity); err != nil {
 		return fmt.Errorf("store the identity of this node: %w", err)
 	}
+	n.Custodian.identified(identity)
 	n.member.is(identity)
 	return nil
+}
+
+func (m *membership) own() Identity {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.identity
+}
+
+// last returns the last introduction of another node, zero if there was none.
+func (m *membership) last(id protocol.NodeID) introduction {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.met[id]
 }
 
 func (m *membership) is(identity Identity) {
@@ -146,18 +180,29 @@ func (m *membership) is(identity Identity) {
 //
 // A node without state must not: it would grant any vote and any ballot, and a majority of
 // such nodes would begin a new cluster, whose empty state replaces that of the others.
-func (n *Node) settleIdentity(used bool) (joins bool, err error) {
+func (n *Node) settleIdentity(ctx context.Context, stores consensus.Stores, used bool) (joins bool, err error) {
 	identity := n.cfg.Identity
 	switch {
 	case used && identity.Joined: // nothing to write: the disk may be full
+		n.Custodian.identified(identity)
 		n.member.is(identity)
 		return true, nil
 	case used:
+		if s, err := (Remains{Identity: identity, Stores: stores}).replay(); err == nil { // the file may be lost
+			identity.Cluster, identity.Recovery = s.Cluster, s.side.Recovery
+		}
 		identity.Joined = true
 	case identity.Joined: // Raft's state was lost, and the promises with it
 		identity = NewIdentity()
-	case len(n.cfg.Nodes) == 1:
-		identity.Founders = map[protocol.NodeID]string{n.cfg.Local: identity.ID}
+	}
+	if !used && len(n.cfg.Nodes) == 1 && identity.ClusterID() == "" {
+		alone, err := n.Custodian.alone(ctx)
+		if err != nil {
+			return false, err
+		}
+		if alone {
+			identity.Founders = map[protocol.NodeID]string{n.cfg.Local: identity.ID}
+		}
 	}
 	if err := n.save(identity); err != nil {
 		return false, err
@@ -176,7 +221,7 @@ func (n *Node) join() {
 		accepted := seat{}
 		for _, other := range others {
 			if s := other.Seats[n.cfg.Local]; s.Identity == own.ID && s.Revision > accepted.Revision {
-				accepted = s
+				accepted, own.Cluster, own.Recovery = s, other.ClusterID(), other.Recovery
 			}
 		}
 		var err error
@@ -237,7 +282,10 @@ func (n *Node) checkDirectory(stores consensus.Stores) error {
 	if dismissed != nil {
 		n.rememberDismissal()
 	}
-	return errors.Join(dismissed, n.checkTraces(stores, others))
+	if err := n.Custodian.checkCluster(); err != nil {
+		return err
+	}
+	return errors.Join(dismissed, cmp.Or(n.Custodian.checkStart(others), n.checkTraces(stores, others)))
 }
 
 // hear notes which directories other nodes know as members. It returns the identity of this one, and the latest
@@ -253,7 +301,13 @@ func (n *Node) hear(others map[protocol.NodeID]introduction) (own Identity, now 
 		latest(n.member.heard, map[protocol.NodeID]seat{n.cfg.Local: *own.Dismissed})
 	}
 	for _, other := range others {
+		if own.side().Supersedes(other.side()) {
+			continue
+		}
 		latest(n.member.heard, other.Seats)
+		if other.side().Supersedes(own.side()) { // whatever its revisions are, and even if it has never known this node
+			n.member.heard[n.cfg.Local] = seat{Revision: max(n.member.heard[n.cfg.Local].Revision, own.Since+1)}
+		}
 	}
 	return own, n.member.heard[n.cfg.Local]
 }
@@ -301,21 +355,34 @@ func (n *Node) watchDismissal() {
 		if n.Waiting() != "" {
 			continue
 		}
-		if err := n.dismissed(n.introduce(joinTimeout)); err != nil {
-			n.cfg.Logger.Error("this node leaves the cluster", "reason", err)
-			n.member.wait(err.Error())
-			n.Driver.Leave(err)
-			n.Consensus.Leave()
+		others := n.introduce(joinTimeout)
+		if err := n.dismissed(others); err != nil {
+			n.leave(err)
 			n.rememberDismissal()
 			return
 		}
+		if err := n.Custodian.checkClone(others); err != nil {
+			n.leave(err)
+			return
+		}
 	}
+}
+
+// leave ends the part that this node takes in the cluster, for as long as it runs.
+func (n *Node) leave(reason error) {
+	n.cfg.Logger.Error("this node leaves the cluster", "reason", reason)
+	n.member.wait(reason.Error())
+	n.Driver.Leave(reason)
+	n.Consensus.Leave()
 }
 
 // takeSeat makes this node take part in the cluster, which has accepted its directory. It counts
 // as joined when Raft has stored something. From then on it would need a new identity if that
 // was lost.
 func (n *Node) takeSeat(identity Identity) error {
+	if err := n.save(identity); err != nil { // from now on, no other cluster reaches this node
+		return err
+	}
 	if err := n.Consensus.Join(raft.Configuration{}); err != nil {
 		return err
 	}
@@ -333,7 +400,12 @@ func (n *Node) takeSeat(identity Identity) error {
 // introduce asks all other nodes for their identity, and returns the answers
 // that come within timeout.
 func (n *Node) introduce(timeout time.Duration) map[protocol.NodeID]introduction {
-	ctx, cancel := context.WithTimeout(n.life, timeout)
+	return n.introduceWithin(n.life, timeout)
+}
+
+// introduceWithin is introduce, and also ends with ctx.
+func (n *Node) introduceWithin(ctx context.Context, timeout time.Duration) map[protocol.NodeID]introduction {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var mu sync.Mutex
 	var calls sync.WaitGroup
@@ -389,6 +461,10 @@ func admission(local protocol.NodeID, own introduction, others map[protocol.Node
 			return nil, "no node of the cluster answers"
 		}
 		return nil, fmt.Sprintf("it is new: run `aiondb-ha node add %s` on a node of the cluster", own.Address)
+	}
+	if len(own.Nodes) == 1 { // settleIdentity has not begun a cluster
+		return nil, fmt.Sprintf("a running cluster counts on node %s, and the state directory of this node is empty. "+
+			"If the directory is lost, run `aiondb-ha node replace %s` on another node", local, local)
 	}
 	founders = map[protocol.NodeID]string{local: own.ID}
 	var missing []string

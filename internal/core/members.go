@@ -257,7 +257,8 @@ func (n *Node) freeID() protocol.NodeID {
 
 // introduceTo asks one node for its identity.
 func (n *Node) introduceTo(ctx context.Context, id protocol.NodeID) (introduction, error) {
-	return askIdentity(ctx, n.cfg.Peers, id)
+	other, err := askIdentity(ctx, n.cfg.Peers, id)
+	return other, n.Custodian.admit(id, other, err)
 }
 
 func askIdentity(ctx context.Context, peers failover.Peers, id protocol.NodeID) (other introduction, err error) {
@@ -429,10 +430,10 @@ func (n *Node) noteRemoved() {
 	n.gone.Store(&gone)
 }
 
-// removed reports whether a node was removed from the cluster.
+// removed reports whether a node was removed from the cluster, or runs as a node of another one.
 func (n *Node) removed(id protocol.NodeID) bool {
 	gone := n.gone.Load()
-	return gone != nil && slices.Contains(*gone, id)
+	return gone != nil && slices.Contains(*gone, id) || n.Custodian.stranger(id)
 }
 
 // PendingChanges describes the changes of members that are not carried out yet.

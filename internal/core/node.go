@@ -31,6 +31,7 @@ type Node struct {
 	Health    *Health
 	Consensus *consensus.Consensus
 	Driver    *failover.Driver
+	Custodian *Custodian
 
 	cfg   Config
 	lease failover.Lease // as the driver has it
@@ -70,6 +71,7 @@ func Construct(cfg Config) *Parts {
 
 		adoptions: make(chan adoption),
 	}
+	n.Custodian, n.member.saving = newCustodian(n), make(chan struct{}, 1)
 	now := cfg.timesFor(cfg.Identity.Timing)
 	n.times.Store(now)
 	n.life, n.end = context.WithCancel(context.Background())
@@ -81,6 +83,7 @@ func Construct(cfg Config) *Parts {
 		Guard:         n.Guard,
 		Removed:       n.removed,
 		Applied:       n.FSM.Applied,
+		Committed:     n.Custodian.committed,
 		WriteInFlight: n.disk.writeInFlight,
 		StallLimit:    now.Stall,
 		WriteTime:     n.disk.writeTime,
@@ -91,7 +94,8 @@ func Construct(cfg Config) *Parts {
 		Raft:           n.Consensus,
 		Lease:          transport,
 		Peers:          cfg.Peers,
-		Cluster:        cluster{n.FSM},
+		Cluster:        permitted{cluster{n.FSM}, n.Custodian},
+		Inspector:      n.Custodian,
 		Database:       cfg.Database,
 		Floor:          cfg.Floor,
 		Guard:          n.Guard,
@@ -167,7 +171,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("read the Raft state: %w", err)
 	}
-	joins, err := n.settleIdentity(used)
+	joins, err := n.settleIdentity(ctx, stores, used)
 	if err != nil {
 		return err
 	}
@@ -176,6 +180,7 @@ func (n *Node) startRaft(ctx context.Context) error {
 			return err
 		}
 	}
+	n.Custodian.started()
 	if !joins {
 		n.member.wait("it has just started")
 		return n.Consensus.Start(conf, raft.Configuration{}, n.FSM, stores)
@@ -213,6 +218,7 @@ func (n *Node) startUpkeep(context.Context) error {
 	n.tasks.Go(n.spreadTiming)
 	n.tasks.Go(n.changeMembers)
 	n.tasks.Go(n.watchDismissal)
+	n.tasks.Go(n.Custodian.keep)
 	n.tasks.Go(n.followPriorities)
 	n.tasks.Go(n.adjustWriteSet)
 	return nil
@@ -266,7 +272,8 @@ func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protoc
 	if is {
 		return n.serveForward(ctx, from, request), nil
 	}
-	return n.Driver.HandleMessage(ctx, from, m)
+	reply, err := n.Driver.HandleMessage(ctx, from, m)
+	return n.Custodian.withoutForeign(reply), err
 }
 
 // ErrFloorLost is returned for a node that has state but no floor.

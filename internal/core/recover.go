@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -29,7 +31,8 @@ type Remains struct {
 	Local        protocol.NodeID
 	Identity     Identity
 	SaveIdentity func(Identity) error
-	Stores       consensus.Stores // Epoch is the highest one that the floor and the database have
+	Stores       consensus.Stores  // Epoch is the highest one that the floor and the database have
+	Position     protocol.Position // of the database; zero if unknown
 }
 
 // Survey is what remains have.
@@ -42,13 +45,33 @@ type Survey struct {
 	LogTerm uint64            `json:"log_term"`
 	Epoch   protocol.Epoch    `json:"epoch"` // of the last primary that the log has
 	Voters  []protocol.NodeID `json:"voters"`
+	Cluster string            `json:"cluster,omitempty"` // its identity
+	// Shards are assigned to other nodes, and lose their assignment with them.
+	Shards []fsm.Shard `json:"shards,omitempty"`
 
+	side    custody.Side
 	state   *fsm.State
 	servers []raft.Server
 }
 
 // Survey reads the remains and changes nothing.
-func (r Remains) Survey() (s Survey, err error) {
+func (r Remains) Survey() (Survey, error) {
+	s, err := r.replay()
+	switch {
+	case err != nil:
+		return s, err
+	case !slices.ContainsFunc(s.servers, func(m raft.Server) bool { return m.ID == consensus.ServerID(r.Local) }):
+		return s, fmt.Errorf("node %s is no member of the cluster, whose voters are %s", r.Local,
+			protocol.ListNodes(s.Voters))
+	case slices.ContainsFunc(s.state.Rules().Witnesses, func(m fsm.NodeMark) bool { return m.NodeID == r.Local }):
+		return s, fmt.Errorf("node %s is a witness, and has no data", r.Local)
+	}
+	s.Shards = slices.DeleteFunc(s.state.Shards(), func(shard fsm.Shard) bool { return shard.NodeID == r.Local })
+	return s, nil
+}
+
+// replay applies the whole log, committed or not.
+func (r Remains) replay() (s Survey, err error) {
 	s.Node = r.Local
 	if s.Term, s.Index, err = r.Stores.Progress(); err != nil {
 		return s, err
@@ -97,11 +120,10 @@ func (r Remains) Survey() (s Survey, err error) {
 		}
 	}
 	slices.Sort(s.Voters)
-	if !slices.Contains(s.Voters, r.Local) {
-		return s, fmt.Errorf("node %s has no vote in the cluster, whose voters are %s", r.Local, protocol.ListNodes(s.Voters))
-	}
-	if slices.ContainsFunc(s.state.Rules().Witnesses, func(m fsm.NodeMark) bool { return m.NodeID == r.Local }) {
-		return s, fmt.Errorf("node %s is a witness, and has no data", r.Local)
+	committed, _ := readFact[string](s.state, clusterKey)
+	s.Cluster, s.side = cmp.Or(r.Identity.ClusterID(), committed), r.Identity.side()
+	if recovery, _ := readFact[custody.Recovery](s.state, recoveryKey); recovery.Index > s.side.Recovery.Index {
+		s.side.Recovery = recovery
 	}
 	return s, nil
 }
@@ -162,7 +184,8 @@ func (s Survey) Empty(ctx context.Context, peers failover.Peers, running []proto
 	}
 	for _, id := range running {
 		other, answered := answers[id]
-		if answered && other.ID != "" && !other.Joined && other.Founders == nil && !accepted[other.ID] {
+		if answered && other.ID != "" && !other.Joined && other.Founders == nil && !accepted[other.ID] ||
+			custody.Strangers(s.Cluster, other.ClusterID()) {
 			empty = append(empty, id)
 		}
 	}
@@ -188,11 +211,17 @@ func (r Remains) Recover(s Survey, mark fsm.Mark) error {
 		removed[m.NodeID] = true
 	}
 	delete(removed, r.Local)
-	permit, err := fsm.PermitCommand(fsm.Permit{NodeID: r.Local, After: s.Epoch, Mark: mark})
+	permit, err := fsm.PermitCommand(fsm.Permit{NodeID: r.Local, After: s.Epoch, Position: r.Position, Mark: mark})
 	if err != nil {
 		return err
 	}
-	commands := []command.Command{permit, fsm.EndMaintenanceCommand(r.Local), fsm.NoWriteSetCommand()}
+	recovery := custody.Recovery{Node: r.Local, At: mark.At, Epoch: protocol.Epoch(term), Index: index}.
+		After(s.side.Recovery)
+	recovered, err := factCommand(recoveryKey, recovery)
+	if err != nil {
+		return err
+	}
+	commands := []command.Command{permit, recovered, fsm.EndMaintenanceCommand(r.Local), fsm.NoWriteSetCommand()}
 	changes := []fsm.MemberChange{
 		{NodeID: r.Local, Identity: r.Identity.ID, Address: string(address), Removed: true, Mark: mark}}
 	for id := range removed {
@@ -218,5 +247,9 @@ func (r Remains) Recover(s Survey, mark fsm.Mark) error {
 		return err
 	}
 	voters := raft.Configuration{Servers: []raft.Server{{ID: consensus.ServerID(r.Local), Address: address}}}
-	return r.Stores.Replace(index, term, voters, state.WriteSnapshot)
+	if err := r.Stores.Replace(index, term, voters, state.WriteSnapshot); err != nil {
+		return err
+	}
+	identity.Recovery = recovery // last, because it makes other nodes stop. After a crash the node takes it from the state
+	return r.SaveIdentity(identity)
 }

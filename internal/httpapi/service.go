@@ -92,6 +92,8 @@ type Backend interface {
 	SetTiming(ctx context.Context, timing api.Timing, reason string) error
 	// ResetTiming changes it without a quorum.
 	ResetTiming(ctx context.Context, timing api.Timing, reason string) (api.TimingReset, error)
+	// DiscardData orders a node to give up data that is not the cluster's.
+	DiscardData(ctx context.Context, id protocol.NodeID, reason string) error
 	// PermitFailover lets one node become primary next although failover is paused
 	// or the node is too far behind.
 	PermitFailover(ctx context.Context, id protocol.NodeID, reason string) error
@@ -183,6 +185,7 @@ func newService(b Backend, auth *Auth, logger hclog.Logger) *service {
 		"PUT /v1/snapshot":         {ScopeAdmin, s.snapshotRestore},
 		"POST /v1/members":         {ScopeAdmin, s.memberAdd},
 		"POST /v1/members/remove":  {ScopeAdmin, s.memberRemove},
+		"POST /v1/discard":         {ScopeAdmin, s.discard},
 		"POST /v1/replace":         {ScopeAdmin, s.replace},
 		"GET /v1/shards":           {ScopeRead, s.shards},
 		"POST /v1/shards/assign":   {ScopeAdmin, s.shardAssign},

@@ -45,6 +45,44 @@ type defects struct {
 	lackingEligible      bool          // a node that may lack acknowledged writes becomes primary
 	confirmedEarly       bool          // a database confirms an epoch before the write quorum has it
 	freshAlone           bool          // a leader does not need a quorum to call a state current
+
+	clusterIgnored     bool // nodes do not compare the identities of their clusters
+	anyDatabaseFollows bool // a database is given its primary whatever it holds
+	positionsForgotten bool // no node remembers how far a database has come
+}
+
+// inspect takes the Inspector away where it would hide another defect, as a second line of defence.
+func (b *defects) inspect(driver *failover.DriverConfig) {
+	if b.strangersVote || b.confirmedEarly || b.lackingEligible {
+		driver.Inspector = nil
+	}
+	if b.anyDatabaseFollows {
+		driver.Inspector = following{driver.Inspector}
+	}
+}
+
+// following lets every database follow.
+type following struct{ failover.Inspector }
+
+func (following) Follow(context.Context, failover.Demotion) error { return nil }
+
+// introduction hides fields of a node's introduction from its receiver.
+func (b *defects) introduction(m protocol.Message) protocol.Message {
+	reply, is := m.(protocol.ForwardReply)
+	if !is {
+		return m
+	}
+	hide := func(field string) {
+		reply.Payload = bytes.ReplaceAll(reply.Payload, []byte(`"`+field+`":`), []byte(`"hidden":`))
+	}
+	if b.clusterIgnored && bytes.Contains(reply.Payload, []byte(`"cluster":`)) { // founders need them before
+		hide("cluster")
+		hide("founders")
+	}
+	if b.positionsForgotten {
+		hide("marks")
+	}
+	return reply
 }
 
 // order breaks the order in which the parts of a node start.

@@ -32,6 +32,9 @@ type cluster struct {
 	maxLag   uint64
 	favorite protocol.NodeID
 
+	identified bool       // the databases have identities
+	onAck      func(mark) // is told every acknowledged write; may be nil
+
 	snapshots bool
 	transfer  time.Duration // see Options; 0: random
 
@@ -136,7 +139,12 @@ func (c *cluster) members() (all []*host) {
 }
 
 // running returns the process that runs on a host, nil if there is none.
-func (c *cluster) running(id protocol.NodeID) *process { return c.procs[id-1].Load() }
+func (c *cluster) running(id protocol.NodeID) *process {
+	if id == protocol.NoNode || id > protocol.NodeID(len(c.procs)) {
+		return nil
+	}
+	return c.procs[id-1].Load()
+}
 
 func (c *cluster) enter(p *process) {
 	c.procs[p.id-1].Store(p)
@@ -195,6 +203,9 @@ func (c *cluster) calm() bool { return c.faults.Load() == 0 && !c.net.isRough() 
 func (c *cluster) quorumIsWell() bool {
 	members := c.members()
 	n, quorum := len(members), len(members)/2+1
+	if c.ledger.newestEpoch() == 0 { // the first primary needs the answers of all
+		quorum = n
+	}
 	reach := make([]uint, n)
 	for i, m := range members {
 		if p := c.running(m.id); p == nil || p.paused() || !m.disk.fine() || m.ailment.Load() != 0 {

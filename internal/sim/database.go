@@ -453,6 +453,9 @@ func (db *database) write(what uint64) error {
 		return err
 	}
 	db.p.c.ledger.acknowledged(db.p, p.Epoch, &mine)
+	if tell := db.p.c.onAck; tell != nil {
+		tell(mark{p.Epoch, mine.end(), mine.sum(mine.end())})
+	}
 	p.Acknowledging()
 	return nil
 }

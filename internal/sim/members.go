@@ -96,6 +96,7 @@ type contents struct {
 	floor    *memfs.FS
 	wal      wal
 	identity core.Identity
+	memo     core.Memo
 
 	promised promise
 	epoch    protocol.Epoch
@@ -108,8 +109,9 @@ func (c *cluster) swap(id protocol.NodeID, next contents) (before contents) {
 	defer m.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before = contents{m.logs, m.snap, m.floor, m.wal, m.identity, l.promised[id], l.floors[id]}
+	before = contents{m.logs, m.snap, m.floor, m.wal, m.identity, m.memo, l.promised[id], l.floors[id]}
 	m.logs, m.snap, m.floor, m.wal, m.identity = next.logs, next.snap, next.floor, next.wal, next.identity
+	m.memo = next.memo
 	l.promised[id], l.floors[id] = next.promised, next.epoch
 	return before
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"math/rand/v2"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -26,6 +27,8 @@ type network struct {
 	rng   *rand.Rand
 	cut   map[[2]protocol.NodeID]int // number of faults that cut each direction
 	rough map[roughness]int
+
+	distance atomic.Int64 // added to the delay of every message, ns
 }
 
 func newNetwork(seed uint64) *network {
@@ -77,7 +80,7 @@ type outcome struct {
 func (n *network) outcome(from, to protocol.NodeID) outcome {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	f := outcome{delay: time.Duration(50+n.rng.IntN(300)) * time.Microsecond}
+	f := outcome{delay: time.Duration(50+n.rng.IntN(300))*time.Microsecond + time.Duration(n.distance.Load())}
 	if n.cut[[2]protocol.NodeID{from, to}] > 0 {
 		f.lost = true // silently, like a pulled cable
 		return f
@@ -129,6 +132,10 @@ func callUntil[A any](ended <-chan struct{}, from *process, to protocol.NodeID, 
 		}
 		if there == nil || there.isDead() {
 			fail(out, errUnreachable)
+			return
+		}
+		if err := there.port.accept(&from.port); err != nil && !c.broken.clusterIgnored {
+			fail(out, err)
 			return
 		}
 		if out.twice {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -35,6 +36,8 @@ type host struct {
 	id    protocol.NodeID
 	disk  *disk
 	clock *bootClock
+	// elsewhere is its address if it is a clone.
+	elsewhere string
 
 	member   atomic.Bool  // it belongs to the cluster
 	removed  atomic.Bool  // it was removed for good
@@ -46,6 +49,7 @@ type host struct {
 	snap     *snapshot
 	floor    *memfs.FS
 	identity core.Identity
+	memo     core.Memo
 
 	mu  sync.Mutex
 	wal wal // guarded by mu
@@ -81,6 +85,7 @@ type process struct {
 	floor       *fencing.Floor
 	db          *database
 	wire        *wire
+	port        port
 	lastAllowed time.Time // when the guard last allowed an answer; for mutants
 
 	mu      sync.Mutex
@@ -148,6 +153,10 @@ func (c *cluster) start(m *host) error {
 		}
 	}
 	var data failover.Database = p.db
+	if c.identified {
+		data = identified{p.db}
+	}
+	p.port.twin = func(at string) bool { return at == string(address(p.id)) && c.running(p.id) != nil }
 	if p.id == c.witness {
 		data = failover.Witness{}
 	}
@@ -165,12 +174,14 @@ func (c *cluster) start(m *host) error {
 		priority = 1
 	}
 	parts := core.Construct(core.Config{
-		Local: p.id, Nodes: addresses, Address: string(address(p.id)), Others: p.others, DatabaseAddr: "db-" + p.id.String(),
+		Local: p.id, Nodes: addresses, Address: cmp.Or(m.elsewhere, string(address(p.id))),
+		Others: p.others, DatabaseAddr: "db-" + p.id.String(),
 		Log: p.store, Snapshots: p.snaps, Floor: p.floor, Identity: identity, SaveIdentity: p.saveIdentity,
 		ProbeDisk: func() error { m.disk.sync(p); return p.pass() },
 		CheckRoom: p.pass,
-		DiskUse:   use,
-		Wire:      p.wire, Peers: peers{p}, Database: data,
+		Memo:      m.memo, SaveMemo: p.saveMemo, Port: &p.port,
+		DiskUse: use,
+		Wire:    p.wire, Peers: peers{p}, Database: data,
 		Clock: m.clock.now, Settings: c.settingsFor(time.Duration(m.timeout.Load())),
 		Derive:         func(s core.Settings) core.Timing { return c.timing(s, p.permille) },
 		MaxFailoverLag: c.maxLag, Priority: priority,
@@ -179,6 +190,7 @@ func (c *cluster) start(m *host) error {
 	parts.Driver.Lease = driftingLease{Lease: brokenLease{parts.Driver.Lease, p}, p: p, permille: p.permille}
 	parts.Driver.Raft = watchedRaft{parts.Driver.Raft, p}
 	parts.Driver.Cluster = gatedCluster{parts.Driver.Cluster, p}
+	c.broken.inspect(&parts.Driver)
 	if p.Node, err = parts.Connect(); err != nil {
 		return err
 	}
@@ -319,6 +331,9 @@ func (p *process) answer(ctx context.Context, from protocol.NodeID, m protocol.M
 	}
 	if request, is := m.(protocol.ForwardRequest); is && request.Kind == protocol.ForwardIntroduce && p.id == p.c.older {
 		reply = withoutCommands(reply)
+	}
+	if request, is := m.(protocol.ForwardRequest); is && request.Kind == protocol.ForwardIntroduce {
+		reply = p.c.broken.introduction(reply)
 	}
 	if a, is := reply.(protocol.BallotAnswer); is && (a.Refusal == protocol.BallotGranted ||
 		a.Refusal == protocol.BallotBetter) {

@@ -18,40 +18,51 @@ import (
 // recover makes a node that is down a cluster of its own.
 func (s *testCluster) recover(id protocol.NodeID) core.Survey {
 	s.t.Helper()
-	m := s.machine(id)
+	survey, err := s.recoverHost(id, func(core.Survey) error { return nil })
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return survey
+}
+
+// recoverHost does that unless check returns an error.
+func (c *cluster) recoverHost(id protocol.NodeID, check func(core.Survey) error) (survey core.Survey, err error) {
+	m := c.machine(id)
 	kept := raft.NewInmemSnapshotStore()
 	if m.snap != nil {
 		meta := m.snap.meta
 		sink, err := kept.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
 		if err != nil {
-			s.t.Fatal(err)
+			return survey, err
 		}
 		_, _ = sink.Write(m.snap.data)
 	}
-	remains := core.Remains{Local: id, Identity: m.identity,
+	remains := core.Remains{Local: id, Identity: m.identity, Position: m.wal.position(m.wal.end()),
 		SaveIdentity: func(i core.Identity) error { m.identity = i; return nil },
-		Stores:       consensus.Stores{Log: m.logs, Stable: m.logs, Snapshots: kept, Epoch: s.ledger.newestEpoch()}}
-	survey, err := remains.Survey()
+		Stores:       consensus.Stores{Log: m.logs, Stable: m.logs, Snapshots: kept, Epoch: c.ledger.newestEpoch()}}
+	if survey, err = remains.Survey(); err == nil {
+		err = check(survey)
+	}
 	if err == nil {
-		err = remains.Recover(survey, fsm.Mark{Reason: "the others are gone"})
+		err = remains.Recover(survey, fsm.Mark{At: time.Now(), Reason: "the others are gone"})
 	}
 	if err != nil {
-		s.t.Fatal(err)
+		return survey, err
 	}
 	list, err := kept.List()
 	if err != nil {
-		s.t.Fatal(err)
+		return survey, err
 	}
 	meta, data, err := kept.Open(list[0].ID)
 	if err != nil {
-		s.t.Fatal(err)
+		return survey, err
 	}
 	raw, err := io.ReadAll(data)
 	if err != nil {
-		s.t.Fatal(err)
+		return survey, err
 	}
 	m.snap = &snapshot{*meta, raw}
-	return survey
+	return survey, nil
 }
 
 // Two of three nodes are given up, but run again later and are a majority of the old cluster. They stop

@@ -35,6 +35,8 @@ type Survivor struct {
 	LastWrite time.Time          `json:"last_write"` // to Raft's log; zero: unknown
 	Position  *protocol.Position `json:"position"`   // where the database's log ends; nil: unknown
 	Others    Others             `json:"others"`
+	// Objection is why the nodes that run rule a recovery out.
+	Objection string `json:"objection,omitempty"`
 
 	remains core.Remains
 	files   *Files
@@ -55,7 +57,8 @@ type Receipt struct {
 	// Acknowledged writes may be missing after these places, without an upper limit. A later term or
 	// timeline is after an earlier one, whatever the index or LSN.
 	Raft     RaftPosition       `json:"missing_after_raft"`
-	Position *protocol.Position `json:"missing_after_position"` // in the database; nil: ask the database
+	Position *protocol.Position `json:"missing_after_position"`      // in the database; nil: ask the database
+	Shards   []fsm.Shard        `json:"unassigned_shards,omitempty"` // those of the other nodes
 }
 
 // OpenSurvivor reads the state directory ha/node-N of a stopped node. It locks the directory until
@@ -78,6 +81,9 @@ func OpenSurvivor(dir string, position func() (*protocol.Position, error), peers
 	}
 	if s.Others, err = askOthers(s.Survey, peers); err != nil {
 		return nil, errors.Join(fmt.Errorf("ask the other nodes: %w", err), s.Close())
+	}
+	if err := askEveryone(s.Survey, peers); err != nil {
+		s.Objection = err.Error()
 	}
 	return s, nil
 }
@@ -104,6 +110,9 @@ func (s *Survivor) read(id protocol.NodeID, position func() (*protocol.Position,
 	}
 	s.remains = core.Remains{Local: id, Identity: identity, SaveIdentity: s.files.SaveIdentity,
 		Stores: consensus.Stores{Log: s.files.Log, Stable: s.files.Log, Snapshots: snapshots, Epoch: epoch}}
+	if s.Position != nil {
+		s.remains.Position = *s.Position
+	}
 	if s.Survey, err = s.remains.Survey(); err != nil {
 		return err
 	}
@@ -125,6 +134,9 @@ func (s *Survivor) Recover(reason string, lost []protocol.NodeID) (Receipt, erro
 	if err := s.Others.check(s.Voters, lost); err != nil {
 		return Receipt{}, err
 	}
+	if s.Objection != "" {
+		return Receipt{}, errors.New(s.Objection)
+	}
 	receipt := filepath.Join(s.Dir, receiptName)
 	if _, err := os.Stat(receipt); err == nil && len(s.Voters) == 1 {
 		return Receipt{}, fmt.Errorf("node %s is a cluster of its own already: start it. What may be missing is in %s",
@@ -132,7 +144,7 @@ func (s *Survivor) Recover(reason string, lost []protocol.NodeID) (Receipt, erro
 	}
 	now := time.Now().UTC()
 	r := Receipt{At: now, Node: s.Node, Backup: s.Dir + ".before-recovery-" + now.Format("20060102T150405Z"),
-		Raft: RaftPosition{s.LogTerm, s.Index}, Position: s.Position}
+		Raft: RaftPosition{s.LogTerm, s.Index}, Position: s.Position, Shards: s.Shards}
 	for _, id := range s.Voters {
 		if id != s.Node {
 			r.GivenUp = append(r.GivenUp, id)

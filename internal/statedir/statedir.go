@@ -47,6 +47,7 @@ type Files struct {
 	Probe     *Probe
 	Room      *Room
 	Identity  core.Identity // as it was when the directory was opened
+	Memo      core.Memo     // likewise
 
 	dir string
 }
@@ -89,6 +90,9 @@ func (f *Files) openRest(ctx context.Context, c Config) (err error) {
 		return fmt.Errorf("remove incomplete snapshots: %w", err)
 	}
 	if f.Identity, err = loadIdentity(c.Dir); err != nil {
+		return err
+	}
+	if f.Memo, err = loadMemo(c.Dir); err != nil {
 		return err
 	}
 	f.Snapshots, err = openSnapshots(c.Dir, c.Logger.Named("raft"))

@@ -1,0 +1,290 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// allEpochs is above every epoch.
+const allEpochs protocol.Epoch = math.MaxUint64
+
+// Memo is what a state directory remembers of how far its node has come. With it, a node notices by itself that
+// its database or Raft's log has gone back.
+type Memo struct {
+	Directory string `json:"identity"` // Identity.ID; the memo of another directory is ignored
+	custody.Mark
+	Committed uint64         `json:"committed,omitempty"` // an index of Raft's log that is committed
+	Rewind    protocol.Epoch `json:"rewind,omitempty"`    // see custody.Copy
+	// Original is the address at which the node ran when this directory, its clone, was started.
+	Original string `json:"clone_of,omitempty"`
+}
+
+// report is the part of an introduction that custodians exchange.
+type report struct {
+	Copy      *custody.Copy                    `json:"copy,omitempty"`   // nil: the database does not answer
+	Unread    *custody.Copy                    `json:"unread,omitempty"` // what is known of it then
+	Marks     map[protocol.NodeID]custody.Mark `json:"marks,omitempty"`
+	Committed uint64                           `json:"committed,omitempty"`
+	Trouble   string                           `json:"trouble,omitempty"`  // see Custodian.Trouble
+	Discards  bool                             `json:"discards,omitempty"` // the database is a failover.Discarder
+
+	// For `aiondb-ha recover`; see custody.View.
+	Members map[protocol.NodeID]string `json:"members,omitempty"` // their HA addresses
+	Voters  []protocol.NodeID          `json:"voters,omitempty"`
+	Index   uint64                     `json:"index,omitempty"`
+	Leader  protocol.NodeID            `json:"leader,omitempty"`
+}
+
+// Custodian gathers the facts for package custody, and acts on its decisions. It is safe for concurrent use.
+type Custodian struct {
+	node *Node
+
+	mu        sync.Mutex // never held during a call of another part
+	memo      Memo
+	copy      custody.Copy // of this node, as last read
+	unread    error        // why copy has no current position
+	reads     uint64       // of the position that have ended
+	marks     map[protocol.NodeID]custody.Mark
+	strangers map[protocol.NodeID]string // the clusters of the nodes that belong to another one
+	trouble   string
+	followed  bool // the database was given a primary since the start
+	candidacy candidacy
+	movedFrom string // the address of the last start, until another node has answered
+
+	saved Memo // owned by the start, and then by keep
+}
+
+func newCustodian(n *Node) *Custodian {
+	return &Custodian{node: n, unread: failover.ErrStarting, marks: map[protocol.NodeID]custody.Mark{},
+		strangers: map[protocol.NodeID]string{}}
+}
+
+func (c *Custodian) locked(f func()) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	f()
+}
+
+// facts returns what is known about the epochs below a given one, and this node's copy at the same moment.
+// unread is why the position of that copy is not current.
+func (c *Custodian) facts(below protocol.Epoch) (f custody.Facts, own custody.Copy, unread error) {
+	confirmed := map[protocol.NodeID]protocol.Position{}
+	c.locked(func() {
+		for id, mark := range c.marks {
+			confirmed[id] = mark.Position
+		}
+		confirmed[c.node.cfg.Local], own, unread = c.memo.Position, c.copy, c.unread
+	})
+	c.node.FSM.Read(func(s *fsm.State) { f = committedFacts(s, below, time.Now()) })
+	f.Confirmed = confirmed
+	return f, own, unread
+}
+
+// Position implements failover.Inspector. It notes the position as confirmed if the data is the cluster's.
+func (c *Custodian) Position(ctx context.Context) (protocol.Position, error) {
+	var reads uint64
+	c.locked(func() { reads = c.reads })
+	position, err := c.node.cfg.Database.Position(ctx)
+	now, kept := custody.Copy{Position: position}, position
+	if db, is := c.node.cfg.Database.(failover.Identifier); is {
+		contents := db.Contents()
+		now.Identifies, now.Database, now.Refusal = true, contents.ID, contents.Foreign
+		if contents.Kept != nil && contents.Kept.Compare(position) < 0 {
+			kept = *contents.Kept
+		}
+	}
+	var advanced bool
+	c.locked(func() {
+		if reads != c.reads && (err != nil || c.unread == nil && position.Compare(c.copy.Position) < 0) {
+			return // another read has overtaken this one
+		}
+		if err != nil {
+			now.Position = protocol.Position{}
+		} else if position.Timeline >= c.memo.Rewind {
+			c.memo.Rewind = 0
+		}
+		now.Fetched, now.Rewind = c.copy.Fetched || err == nil && now.Empty(), c.memo.Rewind
+		c.copy, c.unread, c.reads = now, err, c.reads+1
+		advanced = err == nil && kept.Compare(c.memo.Position) > 0
+	})
+	if advanced {
+		if f, _, _ := c.facts(allEpochs); f.Owns(now) {
+			c.confirm(kept)
+		}
+	}
+	return position, err
+}
+
+// confirm raises the position that this node must have.
+func (c *Custodian) confirm(p protocol.Position) {
+	c.locked(func() { c.memo.Position = custody.Later(c.memo.Position, p) })
+}
+
+// committed returns an index of Raft's log that is committed. A log that ends before it has lost entries, or
+// could not win an election anyway.
+func (c *Custodian) committed() uint64 {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.memo.Committed
+}
+
+// report returns this node's part of its introduction.
+func (c *Custodian) report(own Identity) *report {
+	n, r := c.node, &report{}
+	_, r.Discards = n.cfg.Database.(failover.Discarder)
+	if n.Consensus.Raft() != nil {
+		r.Members, r.Voters = n.Consensus.Addresses(), n.Consensus.Voters()
+		r.Index = n.Consensus.Raft().LastIndex()
+		r.Leader, _ = n.Consensus.Leader()
+	}
+	applied := n.FSM.Applied()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	r.Marks, r.Committed, r.Trouble = maps.Clone(c.marks), max(c.memo.Committed, applied), c.trouble
+	if own.Joined {
+		r.Marks[n.cfg.Local] = c.memo.Mark
+	}
+	if c.unread == nil {
+		r.Copy = new(c.copy)
+	} else {
+		r.Unread = new(c.copy)
+	}
+	return r
+}
+
+// learn takes over what another node of this cluster remembers.
+func (c *Custodian) learn(id protocol.NodeID, other introduction) {
+	own := c.node.member.own()
+	if other.Custody == nil || !own.Joined || !own.fellow(other.Identity) || c.node.removed(id) {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id, mark := range other.Custody.Marks {
+		c.marks[id] = c.marks[id].Merge(mark)
+	}
+	if mark := c.marks[c.node.cfg.Local]; mark.Since == c.memo.Since {
+		c.memo.Position = custody.Later(c.memo.Position, mark.Position)
+	}
+	c.memo.Committed = max(c.memo.Committed, other.Custody.Committed)
+}
+
+// judge notes what is wrong with this node's copy. A state that lags lacks the forks that explain a position.
+func (c *Custodian) judge() {
+	n := c.node
+	leader, term := n.Consensus.Leader()
+	var applied uint64
+	n.FSM.Read(func(s *fsm.State) { _, applied = s.Applied() })
+	f, own, unread := c.facts(allEpochs)
+	var err error
+	switch last := n.Consensus.Raft().LastIndex(); {
+	case leader == protocol.NoNode && last < c.committed():
+		err = fmt.Errorf("node %s lacks committed entries of Raft's log, and cannot lead: it has %d of %d. Start the "+
+			"other nodes; if they are lost, see `aiondb-ha help recover`", n.cfg.Local, last, c.committed())
+	case applied != term && leader != protocol.NoNode:
+		return
+	case applied != term:
+	case unread != nil:
+		err = f.Excluded(n.cfg.Local, own)
+	default:
+		err = cmp.Or(f.Excluded(n.cfg.Local, own), f.Lacks(n.cfg.Local, own))
+	}
+	var before, now string
+	c.locked(func() {
+		if uint64(c.candidacy.epoch) == term {
+			err = cmp.Or(err, c.candidacy.refusal)
+		}
+		if err != nil {
+			now = err.Error()
+		}
+		before, c.trouble = c.trouble, now
+	})
+	if before == "" && now != "" {
+		n.cfg.Logger.Warn(now)
+	}
+}
+
+// Trouble returns why a node cannot serve or become primary with the disk that it has, "" if nothing is known.
+func (c *Custodian) Trouble(id protocol.NodeID) string {
+	if c.node.Driver.Status().Primary == id {
+		return "" // the last judgement may be older than the promotion
+	}
+	own, other := c.node.member.own(), c.node.member.last(id)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case id == c.node.cfg.Local:
+		return c.trouble
+	case c.strangers[id] != "":
+		return fmt.Sprintf("node %s belongs to another cluster, %s, and this node to %s: start the wrong one with its "+
+			"right disk, or with an empty one for `aiondb-ha node replace`", id, c.strangers[id], own.ClusterID())
+	case other.Custody != nil:
+		return other.Custody.Trouble
+	}
+	return ""
+}
+
+// Troubles returns the troubles of all members that run.
+func (c *Custodian) Troubles() (all []string) {
+	reachable := c.node.Health.Reachable()
+	for _, id := range slices.Sorted(maps.Keys(c.node.Consensus.Addresses())) {
+		if text := c.Trouble(id); text != "" && (slices.Contains(reachable, id) || c.stranger(id)) {
+			all = append(all, text)
+		}
+	}
+	return all
+}
+
+// keep does what is due after each round of introductions.
+func (c *Custodian) keep() {
+	n := c.node
+	for n.life.Err() == nil {
+		select {
+		case <-n.life.Done(): // the last position is stored too
+		case <-time.After(dismissalInterval):
+			if n.Waiting() != "" {
+				break
+			}
+			c.judge()
+			if err := cmp.Or(c.settleCluster(), c.commitDatabase(), c.discard()); err != nil {
+				n.cfg.Logger.Debug("the upkeep of identities has to wait", "error", err)
+			}
+		}
+		if err := c.save(func(*Memo) {}); err != nil {
+			n.cfg.Logger.Debug("cannot store how far this node has come", "error", err)
+		}
+	}
+}
+
+// save stores the memo with a change, if it differs from the stored one. The change counts once it is durable.
+func (c *Custodian) save(change func(*Memo)) error {
+	applied := c.node.FSM.Applied()
+	var memo Memo
+	c.locked(func() {
+		c.memo.Committed = max(c.memo.Committed, applied)
+		memo = c.memo
+		if mark := c.marks[c.node.cfg.Local]; mark.Since == memo.Since { // this directory is the node by now
+			memo.Starts = max(memo.Starts, mark.Starts)
+		}
+	})
+	if change(&memo); memo == c.saved {
+		return nil
+	}
+	if err := c.node.cfg.SaveMemo(memo); err != nil {
+		return err
+	}
+	c.saved = memo
+	c.locked(func() { c.memo.Starts, c.memo.Address = memo.Starts, memo.Address })
+	return nil
+}

@@ -1,0 +1,85 @@
+package core
+
+import (
+	"context"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// discardOrder is an operator's order to give up exactly the data that a node had at that time.
+type discardOrder struct {
+	Database string            `json:"database"`
+	Position protocol.Position `json:"position"`
+	Expires  time.Time         `json:"expires"`
+	fsm.Mark
+}
+
+// Discard orders a node to give up data that is not the cluster's. ha.Node.DiscardData has the whole contract.
+func (c *Custodian) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	var f custody.Facts
+	if _, err := c.node.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
+		f = committedFacts(s, allEpochs, time.Now())
+	}); err != nil {
+		return err
+	}
+	if _, member := c.node.Consensus.Suffrage(id); !member {
+		return refuse("there is no node %s: `aiondb-ha nodes` lists them", id)
+	}
+	held, err := c.ask(ctx, id)
+	if held.Unread != nil {
+		held.Copy, err = held.Unread, nil
+	}
+	switch {
+	case err != nil:
+		return err
+	case len(mark.Reason) > fsm.MaxReasonLen:
+		return refuse("the reason has %d bytes, at most %d are possible: shorten it", len(mark.Reason), fsm.MaxReasonLen)
+	case !c.dispensable(ctx, f, id, *held.Copy):
+		return refuse("node %s has no data that conflicts with the cluster's, so nothing is discarded", id)
+	case !held.Discards:
+		return refuse("the database of node %s cannot discard its data: stop the node, move the files of the database "+
+			"away, and start it again", id)
+	}
+	write, err := factCommand(numberedKey(discardPrefix, id),
+		discardOrder{held.Copy.Database, held.Copy.Position, time.Now().UTC().Add(PermitLifetime), mark})
+	return c.node.CommitRule(ctx, write, err)
+}
+
+// dispensable reports whether an order may discard the copy of a node.
+func (c *Custodian) dispensable(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) bool {
+	_, copies := c.census(ctx)
+	_, copies[c.node.cfg.Local], _ = c.facts(allEpochs)
+	return f.Dispensable(id, held, copies)
+}
+
+// discard carries out an order for this node, and removes it.
+func (c *Custodian) discard() error {
+	n, key := c.node, numberedKey(discardPrefix, c.node.cfg.Local)
+	var order discardOrder
+	var there bool
+	read := func(s *fsm.State) { order, there = readFact[discardOrder](s, key) }
+	if n.FSM.Read(read); !there {
+		return nil
+	}
+	if _, err := n.Read(n.life, fsm.Linearizable, read); err != nil || !there { // the log may be replayed
+		return err
+	}
+	f, own, _ := c.facts(allEpochs)
+	if db, can := n.cfg.Database.(failover.Discarder); can && own.Database == order.Database &&
+		own.Position == order.Position && time.Now().Before(order.Expires) && c.dispensable(n.life, f, n.cfg.Local, own) {
+		n.cfg.Logger.Warn("discarding the data of this node on an operator's order", "database", own.Database,
+			"position", own.Position, "by", order.By, "reason", order.Reason)
+		if err := db.Discard(n.life); err != nil {
+			n.cfg.Logger.Error("cannot discard the data of this node; trying again", "error", err)
+			return err
+		}
+	}
+	return n.CommitRule(n.life, command.KvWrite{Key: []byte(key), Delete: true}, nil)
+}

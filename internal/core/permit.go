@@ -1,0 +1,108 @@
+package core
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// PermitLifetime is how long a permit waits for its promotion.
+const PermitLifetime = 5 * time.Minute
+
+// permitInForce returns the permit to succeed the primary of epoch last, nil if there is none or it has lapsed.
+func permitInForce(s *fsm.State, last protocol.Epoch, now time.Time) *fsm.Permit {
+	p := s.Rules().Permit
+	if p == nil || p.After != last || !p.Expires.IsZero() && now.After(p.Expires) {
+		return nil
+	}
+	return p
+}
+
+// PendingPermit returns the permit that the next promotion may use, nil if there is none.
+func (c *Custodian) PendingPermit() (p *fsm.Permit) {
+	c.node.FSM.Read(func(s *fsm.State) {
+		p = permitInForce(s, custody.Facts{History: s.History()}.LastEpoch(), time.Now())
+	})
+	return p
+}
+
+// Permit lets a node become primary with the data that it has now. ha.Node.PermitFailover has the whole contract.
+func (c *Custodian) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
+	n := c.node
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	var f custody.Facts
+	var rules fsm.Rules
+	var term uint64
+	if _, err := n.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
+		f, rules = committedFacts(s, allEpochs, time.Now()), s.Rules()
+		_, term = s.Applied()
+	}); err != nil {
+		return err
+	}
+	is := func(m fsm.NodeMark) bool { return m.NodeID == id }
+	switch {
+	case !slices.Contains(n.Consensus.Voters(), id):
+		return refuse("node %d is not a voter of this cluster", id)
+	case slices.ContainsFunc(rules.Witnesses, is):
+		return refuse("node %d is a witness, which has no data", id)
+	case slices.ContainsFunc(rules.Maintenance, is):
+		return refuse("node %d is in maintenance: end that first", id)
+	}
+	held, unknown := c.ask(ctx, id)
+	if err := f.Permissible(term, id, *held.Copy); err != nil {
+		return refuse("%s", err)
+	}
+	if unknown != nil {
+		return unknown
+	}
+	write, err := fsm.PermitCommand(fsm.Permit{NodeID: id, After: f.LastEpoch(), Mark: mark,
+		Position: held.Copy.Position, Expires: time.Now().UTC().Add(PermitLifetime)})
+	return n.CommitRule(ctx, write, err)
+}
+
+// ask returns the current report of any node. Its Copy is never nil. The error is a refusal.
+func (c *Custodian) ask(ctx context.Context, id protocol.NodeID) (report, error) {
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	held := report{Copy: &custody.Copy{}}
+	other, err := c.node.introduction(), error(nil)
+	if id != c.node.cfg.Local {
+		other, err = c.node.introduceTo(ctx, id)
+	}
+	switch {
+	case err != nil:
+		return held, refuse("node %s does not answer, so what it holds is unknown: start it first (%s)", id, err)
+	case other.Custody == nil: // an older version
+		held.Copy.Position = c.node.positions([]protocol.NodeID{id})[id]
+		return held, nil
+	case other.Custody.Copy == nil:
+		held.Discards, held.Unread = other.Custody.Discards, other.Custody.Unread
+		return held, refuse("the database of node %s does not say what it holds: see the log of that node, and try again", id)
+	}
+	return *other.Custody, nil
+}
+
+// permitted is the replicated state without a permit that has lapsed, or whose node has lost more since.
+type permitted struct {
+	cluster
+	custodian *Custodian
+}
+
+// Rules implements failover.Cluster.
+func (p permitted) Rules() machine.Rules {
+	rules := p.cluster.Rules()
+	if rules.Permit.Node == protocol.NoNode || rules.Permit.Lossless {
+		return rules
+	}
+	f, own, unread := p.custodian.facts(rules.Permit.After + 1)
+	if f.Permit == nil || f.Permit.Node == p.custodian.node.cfg.Local && (unread != nil || !f.Covered(own)) {
+		rules.Permit = machine.Permit{}
+	}
+	return rules
+}
