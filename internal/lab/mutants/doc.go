@@ -1,0 +1,10 @@
+// Package mutants lists the safety conditions of failover/consensus and internal/core, each with a test that
+// fails without it. `make mutants` removes them one at a time, in an overlay, and runs that test.
+//
+// A file in testdata begins with the directory of a package. Each paragraph after it is a condition:
+//
+//	what the condition ensures
+//	FUNCTION TEST [DIRECTORY of the test]
+//	- code that occurs once in the function
+//	+ its replacement; without this line, the code is an expression that becomes false
+package mutants
