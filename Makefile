@@ -31,7 +31,7 @@ build: ## build the aiondb-ha binary into bin/
 	CGO_ENABLED=0 $(GO) build -trimpath $(BUILDFLAGS) -ldflags "$(LDFLAGS)" -o $(BIN) ./cmd/aiondb-ha
 
 .PHONY: release
-release: ## build the files of a release into dist/: programs, Debian packages, checksums
+release: ## build the files of a release into dist/: programs, C library, Debian packages, checksums
 	@GO="$(GO)" VERSION="$(VERSION)" tools/release dist
 
 .PHONY: image
@@ -98,30 +98,71 @@ picture: build ## record the demo as docs/demo.svg for the README
 
 # Packages whose tests start clusters of real processes. They run alone, because other tests would
 # delay heartbeats.
-PROCESSES := /internal/e2e$$|/postgres$$
+PROCESSES := /internal/e2e$$|/postgres$$|/aiondb$$
 TEST_TIMEOUT := 30m
 # Packages whose tests use the clock of testing/synctest. The race detector may crash when two
 # goroutines of such a test read timers at once (golang/go issue 78156), so they get one processor.
 SYNCTEST := $(GO) list -f '{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}' work | \
 	awk '/testing\/synctest/ { print $$1 }'
 
+# REPORT runs go test, and remembers what each run has left out.
+RESULTS := $(CURDIR)/bin/test-results.jsonl
+REPORT  := GO="$(GO)" $(CURDIR)/bin/testreport $(RESULTS)
+
+bin/testreport: $(wildcard internal/lab/testreport/*.go)
+	$(GO) build -o $@ ./internal/lab/testreport
+
 .PHONY: test
-# Most tests have small heaps, and take a quarter longer with the usual GOGC.
-test: export GOGC = 400
-# make crash-images opens more, and make sim-day simulates more failovers.
-test: IMAGES = 20000
-# The race detector skips tests that use one goroutine or take long. They run afterwards.
-test: ## run all tests, those with concurrency under the race detector
+test: bin/testreport ## run the tests, those with concurrency under the race detector, and list what was left out
 	@command -v cc >/dev/null || { echo "the race detector needs a C compiler: install gcc or clang" >&2; exit 1; }
-	$(GO) test -race -timeout $(TEST_TIMEOUT) -cpu 1 $(TESTFLAGS) $$($(SYNCTEST))
-	$(GO) test -race -timeout $(TEST_TIMEOUT) $(TESTFLAGS) \
-		$$({ $(GO) list work; $(SYNCTEST); } | sort | uniq -u | grep -vE '$(PROCESSES)')
-	$(GO) test -race -timeout $(TEST_TIMEOUT) -p 1 $(TESTFLAGS) $$($(GO) list work | grep -E '$(PROCESSES)')
-	GOWORK=$(CURDIR)/oldest.work CRASH_IMAGES=$(IMAGES) $(GO) test -timeout 30m $(TESTFLAGS) $(MODULES:%=./%/...)
-	$(GO) test $(TESTFLAGS) ./failover/machine
-	$(GO) test -timeout 30m -v ./internal/sim $(TESTFLAGS) -sim.failovers=2000
-	@env -u GOGC $(MAKE) --no-print-directory test-c test-rust test-rust-demo # they measure memory
-	$(call nested,$(GO) test $(TESTFLAGS) ./...)
+	@rm -f $(RESULTS)
+	@command -v $(CARGO) >/dev/null || $(REPORT) skip "the Rust crates" "cargo is not installed"
+	@[ -n "$$AIONDB_BIN" ] || $(REPORT) skip "the engine aiondb" "AIONDB_BIN is not set: a stand-in replaced AionDB"
+	@failed=; for part in $(GO_PARTS) test-c test-rust test-rust-demo; do \
+		began=$$(date +%s); $(MAKE) -s $$part || failed="$$failed $$part"; \
+		echo "make $$part took $$(($$(date +%s) - began)) s"; \
+	done; $(REPORT) list; [ -z "$$failed" ] || { echo "FAILED: make$$failed"; exit 1; }
+
+GO_PARTS := test-clock test-race test-processes test-oldest test-models test-nested test-releases
+GOTEST    = $(REPORT) test -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
+
+.PHONY: $(GO_PARTS)
+$(GO_PARTS): bin/testreport
+# Most tests have small heaps, and take a quarter longer with the usual GOGC.
+$(GO_PARTS): export GOGC = 400
+
+test-clock:
+	$(GOTEST) -race -cpu 1 $$($(SYNCTEST))
+
+test-race:
+	$(GOTEST) -race $$({ $(GO) list work; $(SYNCTEST); } | sort | uniq -u | grep -vE '$(PROCESSES)|/lab/releases$$')
+
+test-processes:
+	$(GOTEST) -race -p 1 $$($(GO) list work | grep -E '$(PROCESSES)')
+
+# The race detector skips tests that use one goroutine or take long. The next two targets run them.
+# make crash-images opens more images, and make sim-day simulates more failovers.
+test-oldest: IMAGES = 20000
+test-oldest:
+	GOWORK=$(CURDIR)/oldest.work CRASH_IMAGES=$(IMAGES) $(GOTEST) $(MODULES:%=./%/...)
+
+test-models:
+	$(GOTEST) ./failover/machine
+	$(GOTEST) ./internal/sim -sim.failovers=2000
+
+test-nested:
+	@for m in $(NESTED); do (cd $$m && GOWORK=off $(GOTEST) ./...) || exit 1; done
+
+test-releases: ## install from a clone, and run the programs and the data of the releases
+	$(GOTEST) -count=1 ./internal/lab/releases
+
+.PHONY: check-results
+check-results: bin/testreport ## fail if the runs since make test left out more than .ci/skips allows, or a cited test
+	@$(REPORT) check .ci/skips $$(git ls-files '*.md')
+
+.PHONY: mutants
+mutants: ## remove each safety condition of failover/consensus and internal/core, and see its test fail
+	$(GO) test -count=1 -timeout 2h -v ./internal/lab/mutants $(TESTFLAGS) -mutate
 
 .PHONY: sim-day
 sim-day: ## simulate 24 hours of five nodes with mixed faults; takes about ten minutes
@@ -150,8 +191,12 @@ lint: ## check the format, and run golangci-lint, clippy and tsc on code newer t
 
 .PHONY: tidy
 tidy: ## fail if go.mod or go.sum is not tidy
-	@tools/tidy . $(MODULES)
-	$(call nested,$(GO) mod tidy -diff)
+	@for m in . $(MODULES) $(NESTED); do tools/local $(GO) -C $$m mod tidy -diff || \
+		{ echo "$$m is not tidy: run make pin"; exit 1; }; done
+
+.PHONY: pin
+pin: ## require the current commits of the stores, tidy all modules, and commit that
+	@tools/pin $(NESTED)
 
 MINUTES ?= 1
 PROFILE ?=
@@ -194,15 +239,13 @@ WRITERS ?= 4
 balancer-gap: ## kill 20 primaries behind HAProxy, and measure how long clients cannot write
 	AIONDB_E2E_BALANCER=20 $(GO) test -count=1 -v -run '^TestBalancer$$' ./internal/e2e $(TESTFLAGS)
 
-OLD     ?= $(shell git describe --tags --match 'v*' --abbrev=0 2>/dev/null)
+OLD     ?= 10eab9f
 
 .PHONY: upgrade-test
-upgrade-test: ## upgrade a cluster of the last release (OLD=commit) under load, and take it back
-	@test -n "$(OLD)" || { echo "there is no release yet: name a commit with OLD=..." >&2; exit 1; }
-	@dir=$$(mktemp -d) && trap 'git worktree remove --force $$dir/old; rm -rf $$dir' EXIT && \
-		git worktree add -q --detach $$dir/old $(OLD) && (cd $$dir/old && $(GO) build \
-			-ldflags "-X main.version=$(OLD)" -o ../aiondb-ha ./cmd/aiondb-ha) && \
-		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GO) test -count=1 -v -run '^TestUpgrade$$' ./internal/e2e $(TESTFLAGS)
+upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commit) under load, and take it back
+	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
+		$(GO) -C $$dir build -trimpath -ldflags "-X main.version=$(OLD)" ./cmd/aiondb-ha && \
+		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade$$' ./internal/e2e
 
 .PHONY: postgres-test
 postgres-test: ## kill, switch over and stop PostgreSQL primaries KILLS=200 times, beside WRITERS=4 clients
@@ -216,10 +259,10 @@ postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint;
 	AIONDB_E2E_POSTGRES_GB=$(GB) $(GO) test -count=1 -timeout 1h -v -run '^TestPostgresLongRecovery$$' ./internal/e2e
 
 .PHONY: slow-tests
-slow-tests: ## run the tests with real processes that take more than a few seconds each
+slow-tests: bin/testreport ## run the tests with real processes that take more than a few seconds each
 	@tests=$$(awk '/^func Test/ {sub(/\(.*/, "", $$2); name = $$2} /^\t+slow\(t\)/ {print name}' \
 			internal/e2e/*_test.go | paste -s -d '|' -); \
-		AIONDB_E2E_SLOW=1 $(GO) test -count=1 -timeout 30m -v -run "^($$tests)\$$" ./internal/e2e $(TESTFLAGS)
+		AIONDB_E2E_SLOW=1 $(GOTEST) -count=1 -run "^($$tests)\$$" ./internal/e2e
 
 FUZZTIME ?= 1m
 

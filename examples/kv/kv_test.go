@@ -85,7 +85,7 @@ func want(t *testing.T, got string, lines ...string) {
 func checkReadable(t *testing.T, path string, commands ...string) {
 	t.Helper()
 	if _, err := exec.LookPath("jq"); err != nil {
-		t.Log("jq is not installed")
+		t.Log("left out: jq is not installed")
 		return
 	}
 	out, err := command("jq", "-c", "[.index, .term, .command]", path).Output()

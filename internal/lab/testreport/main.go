@@ -1,0 +1,88 @@
+// Command testreport runs go test, and reports over several runs what was left out.
+//
+//	testreport RESULTS test ARGUMENT...     runs go test, and adds to the file RESULTS
+//	testreport RESULTS skip NAME REASON     records that something else was not tested
+//	testreport RESULTS list                 lists what was left out
+//	testreport RESULTS check ALLOWED DOC... also fails for a reason that no line of the file ALLOWED matches,
+//	                                        and for a test that a DOC cites and that has not passed
+//
+// A test that omits a part, or uses a stand-in, logs "left out: " and the reason.
+package main
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+)
+
+func main() {
+	if err := run(os.Args[1:]); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
+}
+
+var errUsage = errors.New("usage: testreport RESULTS test|skip|list|check ARGUMENT")
+
+func run(args []string) error {
+	if len(args) < 2 {
+		return errUsage
+	}
+	file, err := os.OpenFile(args[0], os.O_RDWR|os.O_CREATE|os.O_APPEND, 0o600)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	switch verb, rest := args[1], args[2:]; {
+	case verb == "test":
+		return goTest(rest, json.NewEncoder(file))
+	case verb == "skip" && len(rest) == 2:
+		return json.NewEncoder(file).Encode(result{Test: rest[0], Action: "skip", Reasons: rest[1:]})
+	case verb == "list", verb == "check" && len(rest) > 0:
+		all, err := load(file)
+		if err != nil {
+			return err
+		}
+		all.list(os.Stdout)
+		if verb == "list" {
+			return nil
+		}
+		return check(all, rest)
+	}
+	return errUsage
+}
+
+func goTest(args []string, to *json.Encoder) error {
+	//nolint:gosec // the developer's own command line
+	cmd := exec.Command(cmp.Or(os.Getenv("GO"), "go"), append([]string{"test", "-json"}, args...)...)
+	cmd.Stderr = os.Stderr
+	events, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return err
+	}
+	err = follow(events, os.Stdout, to)
+	events.Close() // after an error, go test must not wait for a reader
+	return errors.Join(err, cmd.Wait())
+}
+
+func check(all results, files []string) error {
+	var texts []string
+	for _, file := range files {
+		text, err := os.ReadFile(file)
+		if err != nil {
+			return err
+		}
+		texts = append(texts, string(text))
+	}
+	faults := []error{all.checkReasons(files[0], texts[0])}
+	for i := 1; i < len(files); i++ {
+		faults = append(faults, all.checkCited(files[i], texts[i]))
+	}
+	return errors.Join(faults...)
+}

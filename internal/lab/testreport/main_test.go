@@ -1,0 +1,56 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+const sample = `package sample
+import ("os"; "testing")
+func TestPasses(t *testing.T)  { t.Log("quiet") }
+func TestFails(t *testing.T)   { t.Error("loud") }
+func TestSkips(t *testing.T)   { t.Log("first"); t.Skip("no tool") }
+func TestPartly(t *testing.T)  { t.Log("left out: the real server") }
+func TestLater(t *testing.T)   { if testing.Short() { t.Skip("short") } }
+func TestCrashes(t *testing.T) { t.Log("last words"); os.Exit(3) }
+`
+
+func TestTwoRunsOfGoTest(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "sample_test.go")
+	if err := os.WriteFile(file, []byte(sample), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	var shown, recorded bytes.Buffer
+	for _, flag := range []string{"-run=Later", "-short"} {
+		events, _ := exec.Command("go", "test", "-vet=off", "-json", flag, file).Output()
+		if err := follow(bytes.NewReader(events), &shown, json.NewEncoder(&recorded)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	all, err := load(&recorded)
+	if err != nil {
+		t.Fatal(err)
+	}
+	all.list(&shown)
+	for text, want := range map[string]bool{"loud": true, "last words": true, "no tool": true, "the real server": true,
+		"3 passed": true, "quiet": false, "short": false} {
+		if strings.Contains(shown.String(), text) != want {
+			t.Errorf("%q is shown: want %v\n%s", text, want, &shown)
+		}
+	}
+	for allowed, ok := range map[string]bool{"Skips: no\n# why\nreal": true, "no tool\n\n": false, "real": false} {
+		if err := all.checkReasons("list", allowed); (err == nil) != ok {
+			t.Errorf("allowed %q: %v", allowed, err)
+		}
+	}
+	for document, ok := range map[string]bool{"`TestLater`": true, "`sample.TestSkips`": false, "`TestGone`": false} {
+		if err := all.checkCited("doc", document); (err == nil) != ok {
+			t.Errorf("document %s: %v", document, err)
+		}
+	}
+}

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// result is the end of a test, or of a package that has failed.
+type result struct {
+	Package, Test string
+	Action        string   // pass, fail or skip
+	Elapsed       float64  // seconds
+	Reasons       []string `json:",omitempty"` // for the skip, or for what was left out
+}
+
+// results has one result for each test: a failure in any run, otherwise a pass in any.
+type results []result
+
+func load(from io.Reader) (results, error) {
+	rank := map[string]int{"skip": 1, "pass": 2, "fail": 3}
+	byName := map[string]result{}
+	for in := json.NewDecoder(from); in.More(); {
+		var r result
+		if err := in.Decode(&r); err != nil {
+			return nil, fmt.Errorf("read the results: %w", err)
+		}
+		if name := r.Package + " " + r.Test; rank[r.Action] >= rank[byName[name].Action] {
+			byName[name] = r
+		}
+	}
+	return slices.SortedFunc(maps.Values(byName), func(a, b result) int { return strings.Compare(a.Test, b.Test) }), nil
+}
+
+func (all results) list(out io.Writer) {
+	const maxNames = 3
+	counts, tests := map[string]int{}, map[string][]string{}
+	for _, r := range all {
+		if counts[r.Action]++; r.Action == "fail" {
+			fmt.Fprintln(out, "FAILED:", r.Package, r.Test)
+		}
+		for _, reason := range r.Reasons {
+			tests[reason] = append(tests[reason], r.Test)
+		}
+	}
+	fmt.Fprintf(out, "\n%d passed, %d failed, %d skipped\n\nLeft out:\n", counts["pass"], counts["fail"], counts["skip"])
+	for _, reason := range slices.Sorted(maps.Keys(tests)) {
+		names := tests[reason]
+		if more := len(names) - maxNames; more > 0 {
+			names = append(names[:maxNames], fmt.Sprintf("and %d more", more))
+		}
+		fmt.Fprintf(out, "  %s\n      %s\n", reason, strings.Join(names, ", "))
+	}
+}
+
+// checkReasons reports the reasons that no regular expression in allowed matches. # begins a comment line.
+func (all results) checkReasons(file, allowed string) error {
+	var patterns []*regexp.Regexp
+	for line := range strings.Lines(allowed) {
+		if line = strings.TrimSpace(line); line != "" && line[0] != '#' {
+			pattern, err := regexp.Compile(line)
+			if err != nil {
+				return fmt.Errorf("%s: %w", file, err)
+			}
+			patterns = append(patterns, pattern)
+		}
+	}
+	var faults []error
+	for _, r := range all {
+		for _, reason := range r.Reasons {
+			line := r.Test + ": " + reason
+			if !slices.ContainsFunc(patterns, func(p *regexp.Regexp) bool { return p.MatchString(line) }) {
+				faults = append(faults, fmt.Errorf("%s does not allow %q: let the test run, or add a reason", file, line))
+			}
+		}
+	}
+	return errors.Join(faults...)
+}
+
+var cited = regexp.MustCompile("`(?:[\\w/]+\\.)?(Test[A-Z]\\w*)`")
+
+// checkCited reports the tests that a document names in backquotes and that have not passed.
+func (all results) checkCited(file, document string) error {
+	var faults []error
+	for _, m := range cited.FindAllStringSubmatch(document, -1) {
+		ended := func(action string) bool {
+			return slices.ContainsFunc(all, func(r result) bool { return r.Test == m[1] && r.Action == action })
+		}
+		if !ended("pass") || ended("skip") { // two packages may use one name
+			faults = append(faults, fmt.Errorf("%s cites %s, which has not passed: run it, or name its make target", file, m[1]))
+		}
+	}
+	return errors.Join(faults...)
+}
