@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"reflect"
 	"unicode/utf16"
 )
 
@@ -39,8 +40,8 @@ func compacted(text []byte) []byte {
 	return out.Bytes()
 }
 
-// decodeResavedState decodes a state file in any encoding and indentation. It returns nil
-// unless that is the only change.
+// decodeResavedState decodes a state file in any encoding, indentation and order of fields. It
+// returns nil unless that is the only change.
 func decodeResavedState(text []byte) *stableState {
 	if order := utf16Order(text); order != nil {
 		units := make([]uint16, len(text)/2)
@@ -54,11 +55,12 @@ func decodeResavedState(text []byte) *stableState {
 	}
 	// The checksum covers our own indentation, so compare with what we would write.
 	text = compacted(text)
-	var f stateFields
+	var f, written stateFields
 	if text == nil || eachField(text, f.set) != nil {
 		return nil
 	}
-	if st, err := f.state(true); err == nil && bytes.Equal(compacted(encodeState(st)), text) {
+	st, err := f.state(true)
+	if err == nil && eachField(compacted(encodeState(st)), written.set) == nil && reflect.DeepEqual(f, written) {
 		return st
 	}
 	return nil

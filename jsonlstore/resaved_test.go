@@ -2,6 +2,7 @@ package jsonlstore
 
 import (
 	"bytes"
+	"encoding/json"
 	"os"
 	"path/filepath"
 	"strings"
@@ -9,6 +10,23 @@ import (
 
 	"github.com/hashicorp/raft"
 )
+
+func FuzzResavedState(f *testing.F) {
+	good := encodeState(&stableState{commit: 3, values: map[string][]byte{"key": []byte("a b")}})
+	var fields map[string]any
+	_ = json.Unmarshal(good, &fields)
+	sorted, _ := json.MarshalIndent(fields, "", "\t")
+	if decodeResavedState(sorted) == nil {
+		f.Fatalf("rejected: %s", sorted)
+	}
+	f.Add(sorted)
+	f.Add(bytes.Replace(sorted, []byte("a b"), []byte("ab"), 1))
+	f.Fuzz(func(t *testing.T, text []byte) {
+		if st := decodeResavedState(text); st != nil && !st.foreign && !bytes.Equal(encodeState(st), good) {
+			t.Fatalf("%q is read as another state", text)
+		}
+	})
+}
 
 // The offsets in the index files no longer fit sealed parts with a byte order mark and CRLF.
 func TestResavedParts(t *testing.T) {

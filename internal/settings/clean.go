@@ -50,6 +50,8 @@ func (s *sources) cleanPath(o Option, text string) (string, error) {
 		return "", errors.New("the path is not UTF-8: save the settings in that encoding")
 	case strings.ContainsFunc(text, unicode.IsControl):
 		return "", errors.New(`the path has a line break or another control character: in quotes, write \ as \\`)
+	case strings.ContainsAny(text, "\u00a0\u202f\u200b\ufeff"):
+		return "", errors.New("the path has a no-break or zero-width space, as text from a web page does: type it again")
 	}
 	return textinput.Path(text, s.home)
 }

@@ -31,13 +31,15 @@ var (
 	// quotedInput matches the parts of the parsers' errors that repeat a value, which may be a secret.
 	quotedInput = regexp.MustCompile(`(?s)(invalid literal|unknown anchor).*`)
 	outerBlanks = regexp.MustCompile(`(?m)^[\t\p{Zs}\p{Cf}]+|[\t\p{Zs}\p{Cf}\x1a]+$`)
+	// afterKey matches the front of a line up to a no-break space after its key or dash.
+	afterKey = regexp.MustCompile(`(?m)^( *(?:["\w-]+:|-))\p{Zs}+`)
 )
 
 // parseFile reads a config file: JSON, which may have comments and trailing commas, or YAML.
 // The content decides, not the name of the file.
 func parseFile(raw []byte) ([]member, error) {
 	text := []byte(string(bytes.Runes(textinput.Decode(raw)))) // a comment may be in any encoding
-	text = outerBlanks.ReplaceAllFunc(text, plainBlanks)
+	text = afterKey.ReplaceAll(outerBlanks.ReplaceAllFunc(text, plainBlanks), []byte("$1 "))
 	if bytes.Count(text, []byte("["))+bytes.Count(text, []byte("{")) > maxBrackets {
 		return nil, fmt.Errorf("it has more than %d brackets: name a file with settings", maxBrackets)
 	}
@@ -115,6 +117,10 @@ func yamlMembers(text []byte) (members []member, err error) {
 			return members, nil
 		} else if err != nil {
 			cause := quotedInput.ReplaceAllString(strings.TrimPrefix(err.Error(), "yaml: "), "$1")
+			if first, _, _ := bytes.Cut(text, []byte("\n")); !strings.HasPrefix(cause, "line ") &&
+				yaml.Unmarshal(first, new(yaml.Node)) != nil {
+				cause = "line 1: " + cause // the parser does not name that one
+			}
 			return nil, fmt.Errorf("%s: fix the YAML: each line is `name: value`, and a value may need quotes", cause)
 		}
 		switch root := document.Content[0]; {

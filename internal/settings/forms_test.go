@@ -68,7 +68,8 @@ func TestOrdinaryFormsOfSettings(t *testing.T) {
 			value := resave.Pick(r, s[1:]...)
 			typed := resave.Quote(r, value) + resave.Pick(r, "", " # why")
 			environ = append(environ, Option{Name: s[0]}.Env()+"="+typed+resave.Pick(r, "", "\r"))
-			json, yaml = append(json, fmt.Sprintf("%q: %q", key, value)), append(yaml, key+": "+typed)
+			json = append(json, fmt.Sprintf("%q: %q", key, value))
+			yaml = append(yaml, key+resave.Pick(r, ": ", ":\u00a0")+typed)
 		}
 		if got, err := read(environ...); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("%q:\n%+v, %v", environ, got, err)
@@ -93,6 +94,7 @@ func TestAmbiguousSettingsNameFileLineAndCause(t *testing.T) {
 		"port: 1\nPORT: 2":                            "set twice, also in line 1",
 		"port: 1\nelection_timeout: 30":               "has no unit",
 		"port: 1\nelection_timeout_ms: 1.500":         "thousands",
+		"port: 1\nlease_file: a\u00a0b":               "no-break",
 		"port: 1\nlease_file: true":                   "is not a path",
 		"port: 1\nlease_file: [a, b]":                 "one path",
 		"port: 1\nlease_file: $RUN/lease":             "$RUN is not expanded",

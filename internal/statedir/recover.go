@@ -97,6 +97,7 @@ func (s *Survivor) read(id protocol.NodeID, position func() (*protocol.Position,
 	if err != nil {
 		return err
 	}
+	restoreSnapshotForms(s.Dir, hclog.NewNullLogger())
 	snapshots, err := raft.NewFileSnapshotStoreWithLogger(s.Dir, snapshotsKept, hclog.NewNullLogger())
 	if err != nil {
 		return err
