@@ -20,7 +20,8 @@ const DefaultRequestTimeout = core.DefaultRequestTimeout
 // a voter with data is refused and not committed.
 //
 // The error is a *fsm.RefusedError if the command was committed and refused. Keys under
-// fsm.ReservedPrefix are always refused. After ErrNoQuorum or ErrNotLeader nothing was done.
+// fsm.ReservedPrefix are refused, except in command.DeleteSetting.
+// After ErrNoQuorum or ErrNotLeader nothing was done.
 // After ErrOutcomeUnknown the command may have been committed, or may be committed later; an
 // error can be both ErrNoQuorum and ErrOutcomeUnknown.
 func (n *Node) Propose(ctx context.Context, c command.Command) (fsm.Result, error) {

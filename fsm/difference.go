@@ -10,7 +10,7 @@ import (
 
 // Difference yields the commands that give s the contents of other. What belongs to the cluster
 // itself stays as it is: its nodes and the keys under ReservedPrefix. So do settings that only s
-// has, because settings cannot be deleted, and shards of nodes that s does not have. The sequence can be
+// has, and shards of nodes that s does not have. The sequence can be
 // used once.
 func (s *State) Difference(other *State) iter.Seq[command.Command] {
 	return func(yield func(command.Command) bool) {

@@ -33,7 +33,7 @@ func (s *State) revisionOf(key string, v kvValue) uint64 {
 
 // indexFor returns Result.Index of the last applied command, c.
 func (s *State) indexFor(c command.Command) uint64 {
-	if w, is := c.(command.KvWrite); is && bytes.HasPrefix(w.Key, []byte(ReservedPrefix)) {
+	if w, is := c.(command.KvWrite); is && bytes.HasPrefix(w.Key, []byte(ReservedPrefix)) && !w.DeletesSetting() {
 		return s.index
 	}
 	return s.Revision()

@@ -213,10 +213,22 @@ func (s *State) updateConfig(c command.UpdateConfig) Result {
 	return Result{Changed: true}
 }
 
+func (s *State) deleteSetting(name string) Result {
+	value, there := s.settings.get(name)
+	if there {
+		s.settings.remove(name)
+		s.dataSize -= len(name) + len(value) + RecordOverhead
+	}
+	return Result{Changed: there}
+}
+
 func (s *State) kvWrite(c command.KvWrite) Result {
 	key := string(c.Key)
 	if strings.HasPrefix(key, TimelinePrefix) {
 		return s.writeTimeline(key, c)
+	}
+	if c.DeletesSetting() {
+		return s.deleteSetting(string(c.Value))
 	}
 	if key == command.RevisionOffsetKey {
 		return s.raiseOffset(c)

@@ -132,6 +132,9 @@ func updatesOf(c Change) (updates []Update, known bool) {
 }
 
 func updateOf(w command.KvWrite) Update {
+	if w.DeletesSetting() {
+		return deleted(KindSetting, string(w.Value))
+	}
 	return Update{Kind: KindKey, Entry: Entry{Key: w.Key, Value: w.Value}, Deleted: w.Delete}
 }
 

@@ -84,6 +84,7 @@ type laterKey struct {
 }
 
 var laterKeys = []laterKey{
+	{"DeleteSetting", deleteSettingKey},
 	{RevisionOffsetKey, RevisionOffsetKey},
 	{"Custody", "ha/custody/"},
 }

@@ -19,7 +19,7 @@ import (
 // be called on any node. Keys under fsm.ReservedPrefix are refused. ha.Node.Propose has
 // the whole contract.
 func (n *Node) Propose(ctx context.Context, c command.Command) (fsm.Result, error) {
-	if kv, ok := c.(command.KvWrite); ok {
+	if kv, ok := c.(command.KvWrite); ok && !kv.DeletesSetting() {
 		if err := refuseReserved(kv); err != nil {
 			return fsm.Result{}, err
 		}
@@ -34,9 +34,12 @@ func (n *Node) Submit(ctx context.Context, write command.KvWrite,
 	if revision != nil {
 		return begin(func() (fsm.Result, error) { return n.ProposeIf(ctx, write, *revision) })
 	}
+	if err := refuseReserved(write); err != nil {
+		return func() (fsm.Result, error) { return fsm.Result{}, err }
+	}
 	again := func() (fsm.Result, error) { return n.Propose(ctx, write) }
 	data, err := command.Encode(write)
-	if leader, _ := n.Consensus.Leader(); leader != n.cfg.Local || err != nil || refuseReserved(write) != nil {
+	if leader, _ := n.Consensus.Leader(); leader != n.cfg.Local || err != nil {
 		return begin(again)
 	}
 	outcome := n.Consensus.Submit(ctx, data)
