@@ -87,6 +87,11 @@ test-rust-demo: ## run a short rust-demo; says so if Rust is not installed
 rust-limits: lib ## open and close 1,000 nodes in one process, and measure time, memory and threads
 	cd rust/aiondb-ha && AIONDB_HA_FULL=1 $(CARGO) test --release --test limits -- --nocapture
 
+.PHONY: test-dashboard
+test-dashboard: build ## kill the demo's primary in headless Chromium; needs Node.js 20 and chromium
+	@tools/npm-install
+	node --test internal/lab/browser/dashboard.test.cjs
+
 .PHONY: demo
 demo: build ## start three nodes, kill the primary, and show how another takes over
 	@$(BIN) demo

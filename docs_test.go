@@ -59,7 +59,7 @@ var (
 // Every link in the documents leads to a file and a heading that exist. The guides in the Debian package link only to
 // what the package has.
 func TestLinks(t *testing.T) {
-	guides := regexp.MustCompile(`docs/\w+\.md`).FindAllString(readFile(t, "tools/release"), -1)
+	guides := regexp.MustCompile(`docs/[\w-]+\.md`).FindAllString(readFile(t, "tools/release"), -1)
 	if len(guides) < 3 {
 		t.Errorf("tools/release packages only the guides %v", guides)
 	}

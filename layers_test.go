@@ -71,11 +71,13 @@ var belowRoot = []string{
 	"internal/httpapi/fakenode",
 	"internal/httpapi/metrics",
 	"internal/logonce",
+	"internal/overview",
 	"internal/pgwire",
 	"internal/replog",
 	"internal/sim",
 	"internal/statedir",
 	"internal/term",
+	"internal/textinput",
 	"internal/transport",
 	"jsonlstore/vfs",
 }

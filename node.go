@@ -21,6 +21,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
+	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -262,6 +263,7 @@ type Node struct {
 	warning   atomic.Pointer[string] // see SetWarning
 
 	addresses *addressBook
+	recorder  *overview.Recorder
 
 	credentials *credentials.Keeper
 	access      *httpapi.Access
@@ -381,6 +383,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 	if p.config.LeaseMirror != nil {
 		n.core.Guard.ShowTo(p.config.LeaseMirror)
 	}
+	n.recorder = n.newRecorder()
 	n.credentials.UseGossip(n.gossip)
 	n.auth = httpapi.NewAuth(n.access, log.Named("api"))
 	n.handler = httpapi.New(backend{n}, n.auth, log.Named("api"))
@@ -403,10 +406,11 @@ func (n *Node) start(ctx context.Context) error {
 	for _, addr := range members {
 		n.gossip.AddPeer(addr)
 	}
-	n.messenger.Serve(n.core.HandleMessage)
+	n.messenger.Serve(n.handleMessage)
 	if err := n.gossip.Start(); err != nil {
 		return err
 	}
+	n.tasks.Go(func() { n.recorder.Run(n.life) })
 	n.tasks.Go(func() { n.credentials.Run(n.life) })
 	return nil
 }

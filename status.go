@@ -326,7 +326,8 @@ func (b backend) Watch(filter fsm.Filter, after fsm.Cursor) (*fsm.Watcher, error
 
 // Failovers implements httpapi.Backend.
 func (b backend) Failovers(ctx context.Context) ([]failover.Failover, map[protocol.NodeID]error) {
-	return b.core.Failovers(ctx)
+	all, silent := b.core.Failovers(ctx)
+	return b.recorder.Failovers(all...), silent
 }
 
 // RemoveMember implements httpapi.Backend.

@@ -140,6 +140,12 @@ func (c *Client) SetSetting(ctx context.Context, name, value string) (a Result, 
 	return a, err
 }
 
+// DeleteSetting deletes a replicated setting. One that does not exist is no error.
+func (c *Client) DeleteSetting(ctx context.Context, name string) (a Result, err error) {
+	err = c.do(ctx, request{method: http.MethodDelete, path: "/v1/config/" + escape(name)}, &a)
+	return a, err
+}
+
 // Shards reads the shard assignments.
 func (c *Client) Shards(ctx context.Context, options ...ReadOption) (a Shards, err error) {
 	err = c.get(ctx, "/v1/shards", readQuery(options), &a)

@@ -22,6 +22,7 @@
 //	GET    /v1/config                       Settings
 //	GET    /v1/config/{name}                SettingValue
 //	PUT    /v1/config/{name}                the body is the value
+//	DELETE /v1/config/{name}
 //	GET    /v1/shards                       Shards
 //	POST   /v1/shards/assign                ShardAssignment
 //	POST   /v1/shards/transfer              ShardTransfer

@@ -61,6 +61,8 @@ type Error struct {
 	Leader  protocol.NodeID `json:"leader,omitempty"`
 	Primary protocol.NodeID `json:"primary,omitempty"`
 	Address string          `json:"address,omitempty"` // of the primary's database
+	// PrimaryAPI is the URL of the primary's API, for CodeNotPrimary from /v1/data.
+	PrimaryAPI string `json:"primary_api,omitempty"`
 	// Revision is the revision of the key, 0 if there is no such key, for CodeRevision. For
 	// CodeCompacted it is the first revision from which on the node has all updates.
 	Revision *uint64 `json:"revision,omitempty"`

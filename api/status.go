@@ -201,8 +201,8 @@ type Failover struct {
 	Epoch protocol.Epoch  `json:"epoch"`
 	Node  protocol.NodeID `json:"node"` // the new primary
 	At    time.Time       `json:"at"`
-	// Cause is silence, handover or election. It and the next two fields are missing if the new primary did not answer,
-	// or was started again since.
+	// Cause is silence, handover or election. It and the next two fields are missing if the new primary was lost
+	// before it had stored them or passed them on.
 	Cause string `json:"cause,omitempty"`
 	// TotalMS is the time from the last contact with the previous primary to the last of Steps.
 	TotalMS float64 `json:"total_ms,omitempty"`

@@ -145,6 +145,7 @@ func setupDemo(fs *pflag.FlagSet) runner {
 	nodes := fs.Int("nodes", localcluster.DefaultNodes,
 		fmt.Sprintf("number `N` of nodes, %d to %d", torture.MinNodes, localcluster.MaxNodes))
 	once := fs.Bool("once", false, "stop after the last step; implied by --json")
+	play := fs.Bool("play", false, "keep running after the last step, also without a terminal")
 	keep := fs.String("keep", "", "keep data and logs in `DIR`, which must be new or empty")
 	engine := engineFlag(fs)
 	profile := profileFlag(fs)
@@ -162,7 +163,8 @@ func setupDemo(fs *pflag.FlagSet) runner {
 				Engine: chosen},
 			Program: os.Args[0],
 			Version: version,
-			Play:    !*once && !in.json && term.IsTerminal(a.stdout),
+			Play:    !*once && !in.json && (*play || term.IsTerminal(a.stdout)),
+			Keys:    a.stdin,
 		}
 		cfg.Out = a.narration(in)
 		cfg.Style, cfg.Live = term.For(cfg.Out, a.getenv), term.IsTerminal(cfg.Out)

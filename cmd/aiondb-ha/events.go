@@ -83,12 +83,12 @@ func (a *app) failovers(in *input, c *api.Client) error {
 		fmt.Fprintf(a.stderr, "the journal of node %s is missing: %s\n", n.NodeID, term.Safe(n.Reason))
 	}
 	if len(all.Failovers) == 0 {
-		return errors.New("no failover yet: the journal of a node begins when the node starts")
+		return errors.New("no failover yet: no node has been primary")
 	}
 	style := a.style()
 	list := term.NewTable("EPOCH", "PRIMARY", "SINCE", "TOOK", "CAUSE").Right(0, 3)
 	for _, f := range all.Failovers {
-		took := "?" // the new primary did not answer, or was started again
+		took := "?" // the new primary was lost before it passed its steps on
 		if len(f.Steps) > 0 {
 			took = fmt.Sprintf("%.1f ms", f.TotalMS)
 		}

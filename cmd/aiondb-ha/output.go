@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/term"
 )
 
 // object prints a JSON document.
@@ -15,6 +16,14 @@ func (a *app) object(document any) error {
 	enc.SetEscapeHTML(false)
 	enc.SetIndent("", "  ")
 	return enc.Encode(document)
+}
+
+// shown returns a value for standard output. A terminal would obey its control characters.
+func (a *app) shown(value string) string {
+	if term.IsTerminal(a.stdout) {
+		return term.SafeLines(value)
+	}
+	return value
 }
 
 // noteStale prints a note on standard error that the data may be old.

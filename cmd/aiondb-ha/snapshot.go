@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/internal/term"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -25,19 +27,19 @@ import (
 func (a *app) snapshotCommand() *cobra.Command {
 	return a.group("snapshot", "back up the replicated state: save, inspect, restore",
 		a.remote(&cobra.Command{
-			Use: "save FILE", Short: "save the replicated state in a file",
+			Use: "save FILE|-", Short: "save the replicated state in a file",
 			Long: "Any node can be used while the cluster runs. FILE is a text file that ends with a checksum, and is\n" +
 				"replaced only by a complete one. It has the keys, the settings and the shards, not the data of the\n" +
 				"database. With --stale the node saves what it has, which needs no quorum.",
-			Example: "aiondb-ha snapshot save backup.txt",
+			Example: "aiondb-ha snapshot save backup.txt\naiondb-ha snapshot save - | gzip > backup.txt.gz",
 		}, withStale(runSnapshotSave)),
 		a.data(&cobra.Command{
-			Use: "inspect FILE", Short: "check a snapshot and show what it has",
+			Use: "inspect FILE|-", Short: "check a snapshot and show what it has",
 			Long:    "This needs no node. The exit status is 1 if the file is incomplete or damaged.",
 			Example: "aiondb-ha snapshot inspect backup.txt",
 		}, simple(runSnapshotInspect)),
 		a.remote(&cobra.Command{
-			Use: "restore FILE", Short: "give a running cluster the contents of a snapshot",
+			Use: "restore FILE|-", Short: "give a running cluster the contents of a snapshot",
 			Long: "The cluster may be new or another one: its nodes and its rules for failover stay as they are. Keys that\n" +
 				"the file does not have are deleted. Clients can read and write meanwhile, so stop those that write. If\n" +
 				"the command fails, repeat it. A restore that cannot be complete changes nothing, and says why.\n" +
@@ -59,15 +61,25 @@ type contents struct {
 	Bytes    int64          `json:"bytes"`
 }
 
-func readSnapshot(path string) (*fsm.State, contents, error) {
-	file, err := os.Open(path)
-	if err != nil {
-		return nil, contents{}, err
+// openInput opens a file, or standard input for "-".
+func (a *app) openInput(path string) (io.ReadCloser, error) {
+	if path == "-" {
+		return io.NopCloser(a.stdin), nil
 	}
-	defer file.Close()
-	state, err := fsm.ReadSnapshot(file)
+	return os.Open(a.path(path))
+}
+
+// readSnapshot checks a snapshot, however an editor has saved it.
+func (a *app) readSnapshot(path string) (contents, error) {
+	file, err := a.openInput(path)
 	if err != nil {
-		return nil, contents{}, fmt.Errorf("%s: %w", path, err)
+		return contents{}, err
+	}
+	defer func() { _ = file.Close() }()
+	counted := &io.LimitedReader{R: textinput.NewReader(file), N: math.MaxInt64}
+	state, err := fsm.ReadSnapshot(counted)
+	if err != nil {
+		return contents{}, fmt.Errorf("%s: %w", path, err)
 	}
 	c := contents{Nodes: len(state.Members()), Shards: len(state.Shards()), Settings: len(state.Settings())}
 	c.Index, c.Term = state.Applied()
@@ -78,10 +90,8 @@ func readSnapshot(path string) (*fsm.State, contents, error) {
 		c.Keys++
 	}
 	c.Keys -= c.Settings // without nodes, there are no commands for shards
-	if info, err := file.Stat(); err == nil {
-		c.Bytes = info.Size()
-	}
-	return state, c, nil
+	c.Bytes = math.MaxInt64 - counted.N
+	return c, nil
 }
 
 func (a *app) showContents(in *input, c contents) error {
@@ -95,8 +105,14 @@ func (a *app) showContents(in *input, c contents) error {
 }
 
 func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadOption) error {
-	path := in.args[0]
-	file, err := os.CreateTemp(filepath.Dir(path), filepath.Base(path)+".part-*") // mode 0600
+	path := a.path(in.args[0])
+	dir, toOutput := filepath.Dir(path), path == "-" || path == "/dev/stdout"
+	if info, err := os.Stat(path); toOutput {
+		dir = os.TempDir() // a pipe gets nothing before all is checked
+	} else if err == nil && !info.Mode().IsRegular() {
+		return misused("%s is not a regular file: name one, or - for standard output", term.Safe(path))
+	}
+	file, err := os.CreateTemp(dir, filepath.Base(path)+".part-*") // mode 0600
 	if err != nil {
 		return err
 	}
@@ -109,9 +125,12 @@ func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadO
 	if err := file.Close(); err != nil {
 		return err
 	}
-	_, c, err := readSnapshot(file.Name())
+	c, err := a.readSnapshot(file.Name())
 	if err != nil {
 		return err
+	}
+	if toOutput {
+		return a.printSnapshot(in, file.Name(), c)
 	}
 	if err := durable.Rename(file.Name(), path); err != nil {
 		return err
@@ -119,8 +138,24 @@ func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadO
 	return a.showContents(in, c)
 }
 
+// printSnapshot copies a snapshot to standard output, and describes it on standard error.
+func (a *app) printSnapshot(in *input, path string, c contents) error {
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	_ = os.Remove(path) // now, because a closed pipe ends the process
+	if _, err := io.Copy(a.stdout, file); err != nil {
+		return err
+	}
+	aside := *a
+	aside.stdout = a.stderr
+	return aside.showContents(in, c)
+}
+
 func runSnapshotInspect(a *app, in *input) error {
-	_, c, err := readSnapshot(in.args[0])
+	c, err := a.readSnapshot(in.args[0])
 	if err != nil {
 		return err
 	}
@@ -156,12 +191,12 @@ func checkBeginning(file *bufio.Reader) error {
 }
 
 func runSnapshotRestore(a *app, in *input, o api.RestoreOptions) error {
-	file, err := os.Open(in.args[0])
+	file, err := a.openInput(in.args[0])
 	if err != nil {
 		return err
 	}
-	defer file.Close()
-	snapshot := bufio.NewReader(file)
+	defer func() { _ = file.Close() }()
+	snapshot := bufio.NewReader(textinput.NewReader(file))
 	if err := checkBeginning(snapshot); err != nil {
 		return fmt.Errorf("%s: %w", term.Safe(in.args[0]), err)
 	}

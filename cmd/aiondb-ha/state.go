@@ -36,12 +36,12 @@ func (a *app) stateCommands() []*cobra.Command {
 		a.groupLike("kv", "read and write keys: get, put, del, list, watch", listKeys,
 			a.remote(&cobra.Command{
 				Use: "get KEY", Short: "print the value of a key",
-				Long: "The value is printed byte for byte, without a line break at the end. --json adds key, revision and\n" +
+				Long: "A pipe gets the value byte for byte, a terminal with escapes. --json adds key, revision and\n" +
 					"freshness. Reads need a quorum, except with --stale. If the key does not exist, the exit status is 1.",
 				Example: "aiondb-ha kv get greeting\naiondb-ha kv get greeting --stale --json",
 			}, withStale(runKVGet)),
 			a.remote(&cobra.Command{
-				Use: "put KEY VALUE|-", Short: "set a key",
+				Use: "put KEY VALUE|-", Aliases: []string{"set"}, Short: "set a key",
 				Long: fmt.Sprintf("With - the value is read from standard input, at most %d bytes. Keys under %s belong to the\n",
 					api.MaxValueLen, fsm.ReservedPrefix) +
 					"cluster itself. With --if-revision, a key that has another revision is not changed, and the exit\n" +
@@ -50,7 +50,7 @@ func (a *app) stateCommands() []*cobra.Command {
 					"aiondb-ha kv put lock me --if-revision 0",
 			}, withRevision(runKVPut)),
 			a.remote(&cobra.Command{
-				Use: "del KEY", Short: "delete a key",
+				Use: "del KEY", Aliases: []string{"delete", "rm"}, Short: "delete a key",
 				Long:    "With --if-revision, a key that has another revision is not deleted, and the exit status is 1.",
 				Example: "aiondb-ha kv del greeting\naiondb-ha kv del lock --if-revision 42",
 			}, withRevision(runKVDel)),
@@ -63,12 +63,14 @@ func (a *app) stateCommands() []*cobra.Command {
 				Example: "aiondb-ha kv watch app/\naiondb-ha kv watch app/ --from 42 --json",
 			}, setupKVWatch),
 		),
-		a.groupLike("config", "read and write replicated settings: get, set, list", listSettings,
+		a.groupLike("config", "read and write replicated settings: get, set, del, list", listSettings,
 			a.remote(&cobra.Command{Use: "get NAME", Short: "print a replicated setting"}, withStale(runConfigGet)),
 			a.remote(&cobra.Command{
 				Use: "set NAME VALUE", Short: "change a replicated setting",
 				Example: "aiondb-ha config set maintenance_window sunday",
 			}, simple(runConfigSet)),
+			a.remote(&cobra.Command{Use: "del NAME", Aliases: []string{"delete", "rm", "unset"},
+				Short: "delete a replicated setting"}, simple(runConfigDel)),
 			listSettings("list [PREFIX]"),
 		),
 		a.remote(&cobra.Command{Use: "shards", Short: "list the shards and the nodes that hold them"},
@@ -123,7 +125,7 @@ func runKVGet(a *app, in *input, c *api.Client, options ...api.ReadOption) error
 		return a.object(answer)
 	}
 	a.noteStale(answer.Freshness)
-	if _, err := a.stdout.Write(answer.Value); err != nil {
+	if _, err := io.WriteString(a.stdout, a.shown(string(answer.Value))); err != nil {
 		return err
 	}
 	if term.IsTerminal(a.stdout) {
@@ -281,13 +283,18 @@ func runConfigGet(a *app, in *input, c *api.Client, options ...api.ReadOption) e
 		return a.object(answer)
 	}
 	a.noteStale(answer.Freshness)
-	_, err = fmt.Fprintln(a.stdout, answer.Value)
+	_, err = fmt.Fprintln(a.stdout, a.shown(answer.Value))
 	return err
 }
 
 func runConfigSet(a *app, in *input) error {
 	return a.write(in, term.Safe(in.args[0])+" is set",
 		func(c *api.Client) (api.Result, error) { return c.SetSetting(a.ctx, in.args[0], in.args[1]) })
+}
+
+func runConfigDel(a *app, in *input) error {
+	return a.write(in, term.Safe(in.args[0])+" is deleted",
+		func(c *api.Client) (api.Result, error) { return c.DeleteSetting(a.ctx, in.args[0]) })
 }
 
 func runConfigList(a *app, in *input, c *api.Client, options ...api.ReadOption) error {

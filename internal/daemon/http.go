@@ -45,7 +45,7 @@ func (s *server) dataHandler() http.Handler {
 
 // serveHTTP starts to serve the API, and the database under /v1/data.
 func (s *server) serveHTTP() {
-	data, node := s.node.ProtectHandler(s.dataHandler()), s.node.Handler()
+	data, node := s.node.ProtectHandler(namePrimaryAPI(s.node.Nodes, s.dataHandler())), s.node.Handler()
 	// A ServeMux would clean the paths, and with them the keys.
 	s.http = httpapi.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if path := r.URL.EscapedPath(); path == "/v1/data" || strings.HasPrefix(path, "/v1/data/") {

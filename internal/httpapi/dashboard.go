@@ -2,7 +2,7 @@ package httpapi
 
 import (
 	"crypto/sha256"
-	_ "embed"
+	"embed"
 	"encoding/base64"
 	"net/http"
 	"strconv"
@@ -11,14 +11,21 @@ import (
 
 // The dashboard is a single page. It needs only this API and no other files or
 // hosts, so it works without access to the internet.
-var (
-	//go:embed dashboard/page.html
-	pageHTML string
-	//go:embed dashboard/style.css
-	pageCSS string
-	//go:embed dashboard/script.js
-	pageJS string
-)
+//
+//go:embed dashboard/*.html dashboard/*.css dashboard/*.js
+var pageFiles embed.FS
+
+// joined returns files of the dashboard as one text.
+func joined(names ...string) (text string) {
+	for _, name := range names {
+		part, _ := pageFiles.ReadFile("dashboard/" + name) // they are embedded
+		text += string(part)
+	}
+	return text
+}
+
+// Dashboard returns the handler of the page alone, for the demo.
+func Dashboard() http.Handler { return newPage() }
 
 // page is the document and its Content-Security-Policy.
 type page struct {
@@ -30,6 +37,8 @@ type page struct {
 // both, so that the browser runs no other script, whatever the keys and addresses
 // on the page contain.
 func newPage() page {
+	pageHTML, pageCSS := joined("page.html"), joined("style.css", "history.css")
+	pageJS := joined("dom.js", "timeline.js", "failovers.js", "demo.js", "script.js")
 	html := strings.NewReplacer("/*STYLE*/", pageCSS, "/*SCRIPT*/", pageJS).Replace(pageHTML)
 	return page{
 		html: html,
@@ -51,11 +60,23 @@ func hashSource(text string) string {
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }
 
-func (s *service) dashboard(w http.ResponseWriter, _ *http.Request) error {
+func (s *service) dashboard(w http.ResponseWriter, r *http.Request) error {
+	s.page.ServeHTTP(w, r)
+	return nil
+}
+
+// overview answers with everything on the dashboard.
+func (s *service) overview(w http.ResponseWriter, r *http.Request) error {
+	if _, err := parse(r); err != nil {
+		return err
+	}
+	return writeJSON(w, http.StatusOK, s.backend.Overview(r.Context()))
+}
+
+func (p page) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	h := w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")
-	h.Set("Content-Security-Policy", s.page.policy)
-	h.Set("Content-Length", strconv.Itoa(len(s.page.html)))
-	_, _ = w.Write([]byte(s.page.html))
-	return nil
+	h.Set("Content-Security-Policy", p.policy)
+	h.Set("Content-Length", strconv.Itoa(len(p.html)))
+	_, _ = w.Write([]byte(p.html))
 }

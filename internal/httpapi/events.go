@@ -15,6 +15,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/overview"
 )
 
 // events streams the journal: first the events after ?after= or after the
@@ -63,17 +64,7 @@ func (s *service) failovers(w http.ResponseWriter, r *http.Request) error {
 	ctx, cancel := q.context(r)
 	defer cancel()
 	all, silent := s.backend.Failovers(ctx)
-	answer := api.Failovers{Failovers: []api.Failover{}, Silent: []api.SilentNode{}} // in JSON empty lists, not null
-	for _, f := range all {
-		next := api.Failover{Epoch: f.Epoch, Node: f.Node, At: f.At, TotalMS: f.TotalMS}
-		for _, step := range f.Steps {
-			next.Steps = append(next.Steps, api.Event(step))
-		}
-		if len(f.Steps) > 0 {
-			next.Cause = f.Cause()
-		}
-		answer.Failovers = append(answer.Failovers, next)
-	}
+	answer := api.Failovers{Failovers: overview.Describe(all), Silent: []api.SilentNode{}} // an empty list, not null
 	for _, id := range slices.Sorted(maps.Keys(silent)) {
 		answer.Silent = append(answer.Silent, api.SilentNode{NodeID: id, Reason: silent[id].Error()})
 	}

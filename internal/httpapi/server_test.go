@@ -253,7 +253,7 @@ func TestErrorsAreJSON(t *testing.T) {
 	}{
 		{"GET", "/nothing", 404}, {"GET", "/v1", 404}, {"GET", "/v1/kv/", 400}, {"GET", "/v1/config/", 400},
 		{"POST", "/v1/status", 405}, {"POST", "/", 405},
-		{"PATCH", "/v1/kv/a", 405}, {"DELETE", "/v1/config/a", 405}, {"POST", "/health", 405}, {"PUT", "/v1/session", 405},
+		{"PATCH", "/v1/kv/a", 405}, {"POST", "/v1/config/a", 405}, {"POST", "/health", 405}, {"PUT", "/v1/session", 405},
 		{"POST", "/v1/events", 405},
 		{"GET", "/v1/kv/a?stale=perhaps", 400}, {"GET", "/v1/kv/a?x=1", 400}, {"GET", "/v1/kv?limit=0", 400},
 		{"GET", "/v1/kv?all=perhaps", 400}, {"GET", "/v1/events?after=x", 400},

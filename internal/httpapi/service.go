@@ -23,6 +23,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -105,6 +106,8 @@ type Backend interface {
 	Journal(after uint64) []failover.Record
 	// Failovers returns the failovers in the journals of all nodes, oldest first, and why nodes did not return theirs.
 	Failovers(ctx context.Context) (all []failover.Failover, silent map[protocol.NodeID]error)
+	// Overview returns everything on the dashboard.
+	Overview(ctx context.Context) overview.Overview
 	// Events returns new records until ctx ends or the node closes.
 	Events(ctx context.Context) <-chan failover.Record
 }
@@ -205,6 +208,7 @@ func newService(b Backend, auth *Auth, logger hclog.Logger) *service {
 		"POST /v1/watch":           {ScopeRead, s.watches},
 		"GET /v1/events":           {ScopeRead, s.events},
 		"GET /v1/failovers":        {ScopeRead, s.failovers},
+		"GET /v1/overview":         {ScopeRead, s.overview},
 		"GET /metrics":             {ScopeRead, s.metrics},
 		"GET /{$}":                 {ScopePublic, s.dashboard}, // the page itself contains no data
 		"GET /v1/session":          {ScopePublic, s.sessionGet},
@@ -256,7 +260,7 @@ func (s *service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if name, ok := strings.CutPrefix(path, configPath); ok {
-		s.bounded(s.named("name", name, methods{get: s.configGet, put: s.configPut})).ServeHTTP(w, r)
+		s.bounded(s.named("name", name, methods{get: s.configGet, put: s.configPut, del: s.configDelete})).ServeHTTP(w, r)
 		return
 	}
 	if _, pattern := s.mux.Handler(r); pattern == "" {

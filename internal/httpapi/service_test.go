@@ -292,7 +292,7 @@ func TestRefusedRequests(t *testing.T) {
 	}{
 		{"GET", "/v2/status", "", 404, api.CodeNotFound},
 		{"GET", "/v1/config/", "", 400, api.CodeBadRequest},
-		{"DELETE", "/v1/config/a", "", 405, api.CodeBadRequest},
+		{"POST", "/v1/config/a", "", 405, api.CodeBadRequest},
 		{"PUT", "/v1/config/" + strings.Repeat("k", api.MaxKeyLen+1), "v", 413, api.CodeTooLarge},
 		{"PUT", "/v1/config/%FF", "v", 400, api.CodeBadRequest},
 		{"POST", "/v1/status", "", 405, api.CodeBadRequest},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 )
 
 // snapshotTimeout limits the transfer of a snapshot. It replaces the limits of other requests.
@@ -40,7 +41,7 @@ func (s *service) snapshotRestore(w http.ResponseWriter, r *http.Request) error 
 	}
 	control, limit := http.NewResponseController(w), time.Now().Add(snapshotTimeout)
 	_, _ = control.SetReadDeadline(limit), control.SetWriteDeadline(limit)
-	state, err := fsm.ReadSnapshot(r.Body)
+	state, err := fsm.ReadSnapshot(textinput.NewReader(r.Body))
 	switch {
 	case errors.Is(err, fsm.ErrBadSnapshot), errors.Is(err, fsm.ErrSnapshotVersion):
 		return badRequest("%v", err)

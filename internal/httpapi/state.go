@@ -388,6 +388,14 @@ func (s *service) configPut(w http.ResponseWriter, r *http.Request, name string)
 	return s.propose(w, r, q, command.UpdateConfig{Key: name, Value: string(value)})
 }
 
+func (s *service) configDelete(w http.ResponseWriter, r *http.Request, name string) error {
+	q, err := parse(r)
+	if err != nil {
+		return err
+	}
+	return s.propose(w, r, q, command.DeleteSetting(name))
+}
+
 func (s *service) nodeAdd(w http.ResponseWriter, r *http.Request) error {
 	q, err := parse(r)
 	if err != nil {

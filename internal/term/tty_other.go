@@ -2,5 +2,13 @@
 
 package term
 
+import (
+	"context"
+	"io"
+)
+
+// ReadKeys reads nothing on this system.
+func ReadKeys(context.Context, io.Reader, func(byte)) {}
+
 // isTerminal always returns false, so there are no colours on this system.
 func isTerminal(uintptr) bool { return false }

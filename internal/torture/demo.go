@@ -53,6 +53,8 @@ type DemoConfig struct {
 	// Play keeps the cluster running afterwards, until the context ends, so that the user
 	// can try things.
 	Play bool
+	// Keys is the terminal whose keys then kill, freeze and revive nodes; it may be nil.
+	Keys io.Reader
 }
 
 // Validate reports all problems of the configuration at once.
@@ -169,8 +171,8 @@ func (d *demo) startNodes(context.Context) error {
 	if d.cfg.Cluster.Engine.Server != "" {
 		what = "nodes, each with its " + d.cfg.Cluster.Engine.Server + " server,"
 	}
-	d.Line("  %s  %s", d.Bold("aiondb-ha demo"),
-		d.Dim(fmt.Sprintf("%d %s on this machine: one becomes primary, %d follow it", n, what, n-1)))
+	d.wrapped("  "+d.Bold("aiondb-ha demo")+"  ",
+		d.Dim(fmt.Sprintf("%d %s on this machine: one primary, %d replicas", n, what, n-1)))
 	d.Line("")
 	if err := d.cluster.StartAll(); err != nil {
 		return err
@@ -180,7 +182,7 @@ func (d *demo) startNodes(context.Context) error {
 		table.Row(d.Bold(node.ID.String()), fmt.Sprint(d.cluster.PID(node.ID)), node.Addr, d.Cyan("http://"+node.APIAddr+"/"))
 	}
 	d.Table(table)
-	d.Line("  %s", d.Dim("data and logs in "+d.cluster.Dir()))
+	d.wrapped("  ", d.Dim("data and logs in "+d.cluster.Dir()))
 	d.Line("")
 	return nil
 }
@@ -207,7 +209,7 @@ func (d *demo) write(ctx context.Context) (err error) {
 		return err
 	}
 	acks := d.load.Acks()
-	d.heading("write", "%s writes acknowledged, each on the disks of %d of %d nodes first  %s",
+	d.heading("write", "%s acknowledged, each first on %d of %d disks  %s",
 		d.Bold(term.Count(len(acks))),
 		d.verdict.Nodes/2+1, d.verdict.Nodes, d.Dim("median "+term.Millis(localcluster.Latency(acks, 0.5))))
 	return nil
@@ -248,7 +250,7 @@ func (d *demo) killPrimary(ctx context.Context) error {
 		return fmt.Errorf("after node %d was killed: %w", old.NodeID, err)
 	}
 	d.printJournal(ctx, first.Node, wall)
-	d.detail(d.Bold("promoted"), "node %s is primary in epoch %d: %s without an acknowledged write",
+	d.detail(d.Bold("promoted"), "node %s is primary in epoch %d: writes paused for %s",
 		d.Green(first.Node.String()), first.Epoch, d.Bold(term.Millis(gap)))
 	return d.waitWrites(ctx, writesBetween)
 }
@@ -281,11 +283,11 @@ func (d *demo) rejoin(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.heading("rejoin", "node %s is back as a replica and has everything up to LSN %s, after %s",
+	d.heading("rejoin", "node %s is a replica again, up to LSN %s, after %s",
 		d.Green(d.killed.String()), term.Count(int(replica.Position.LSN)), d.Bold(term.Millis(took)))
 	after, err := jsonlstore.Stat(dir)
 	if cut := cutRecords(before.Terms, after.Terms); err == nil && cut > 0 {
-		d.detail("", "%s", d.Dim(fmt.Sprintf("%d record(s) at the end of its log were never acknowledged, and are cut off",
+		d.detail("", "%s", d.Dim(fmt.Sprintf("%d unacknowledged record(s) are cut off its log",
 			cut)))
 	}
 	return nil
@@ -318,7 +320,7 @@ func (d *demo) killReplica(ctx context.Context) error {
 	}
 	gap := localcluster.LongestGap(d.load.Acks(), localcluster.Interval{From: from - gapLead, To: d.load.Now()}).Length()
 	d.verdict.ReplicaKillGapMS = localcluster.Milliseconds(gap)
-	d.heading("kill -9", "node %s, a replica: writes continue, the longest gap between two is %s",
+	d.heading("kill -9", "node %s, a replica: writes go on, the longest gap is %s",
 		d.Red(victim.String()), d.Bold(term.Millis(gap)))
 	took, err := d.restart(ctx, victim)
 	if err != nil {
@@ -356,7 +358,7 @@ func (d *demo) handOver(ctx context.Context) error {
 		return fmt.Errorf("after the switchover from node %d: %w", old.NodeID, err)
 	}
 	d.faultOver()
-	d.heading("switchover", "node %s hands over to node %s, epoch %d: a pause of %s in the writes",
+	d.heading("switchover", "node %s hands over to node %s, epoch %d: a pause of %s",
 		old.NodeID, d.Green(first.Node.String()), first.Epoch, d.Bold(term.Millis(gap)))
 	return d.waitWrites(ctx, writesBetween)
 }
@@ -375,7 +377,8 @@ func (d *demo) prove(ctx context.Context) error {
 		}
 		bars, marks := chart(acks, events, acks[0].End, until, chartWidth)
 		d.Line("")
-		d.Line("      %s  %s", d.Green(bars), d.Dim("acknowledged writes"))
+		d.Line("      %s", d.Dim("acknowledged writes"))
+		d.Line("      %s", d.Green(bars))
 		d.Line("      %s", d.Dim(marks))
 	}
 	d.Line("")

@@ -3,8 +3,12 @@ package torture
 import (
 	"context"
 	"fmt"
+	"net"
+	"strings"
+	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/lab/playground"
 	"github.com/aiondb/aiondb-ha/internal/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -25,6 +29,20 @@ const (
 // restarts killed nodes, and ends with another proof.
 func (d *demo) play(ctx context.Context) error {
 	d.load.SetPace(playPace)
+	ctx, quit := context.WithCancel(ctx)
+	var controls sync.WaitGroup
+	defer controls.Wait()
+	defer quit()
+	page, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return fmt.Errorf("open a port for the dashboard: %w", err)
+	}
+	ground := playground.New(d.cluster, d.load, func(action playground.Action, id protocol.NodeID) {
+		d.news("%s node %s", d.Bold(string(action)), id)
+	})
+	controls.Go(func() { ground.Serve(ctx, page) })
+	controls.Go(func() { term.ReadKeys(ctx, d.cfg.Keys, d.keys(ctx, ground, quit)) })
+	d.printControls(page.Addr())
 	d.printSuggestions(ctx)
 	epoch := d.load.Epoch()
 	downSince := map[protocol.NodeID]time.Time{}
@@ -34,14 +52,14 @@ func (d *demo) play(ctx context.Context) error {
 		for _, n := range d.cluster.Nodes() {
 			since, known := downSince[n.ID]
 			switch {
-			case d.cluster.Running(n.ID) && known:
+			case d.cluster.Running(n.ID) || ground.Holds(n.ID):
 				delete(downSince, n.ID)
-			case !d.cluster.Running(n.ID) && !known:
+			case !known:
 				downSince[n.ID] = time.Now()
 				d.cluster.Excuse(n.ID)
 				d.news("node %s has ended; it is restarted in %.0f s", d.Red(n.ID.String()), restartAfter.Seconds())
-			case known && time.Since(since) >= restartAfter:
-				if err := d.cluster.Start(n.ID); err != nil {
+			case time.Since(since) >= restartAfter:
+				if err := d.cluster.Start(n.ID); err != nil && !d.cluster.Running(n.ID) { // a key may have revived it
 					return err
 				}
 				d.news("node %s restarts from its directory, pid %d", d.Green(n.ID.String()), d.cluster.PID(n.ID))
@@ -49,7 +67,7 @@ func (d *demo) play(ctx context.Context) error {
 		}
 		if now := d.load.Epoch(); now > epoch {
 			gap, first, _ := localcluster.Interruption(d.load.Acks(), epoch)
-			d.news("node %s is primary in epoch %d: %s without an acknowledged write",
+			d.news("node %s is primary in epoch %d: writes paused for %s",
 				d.Green(first.Node.String()), first.Epoch, d.Bold(term.Millis(gap)))
 			epoch = now
 		}
@@ -78,7 +96,7 @@ func (d *demo) proveAgain() error {
 
 // news writes an event with the time of day.
 func (d *demo) news(format string, args ...any) {
-	d.Line("  %s  %s", d.Dim(time.Now().Format("15:04:05")), fmt.Sprintf(format, args...))
+	d.wrapped(d.Dim(time.Now().Format("  15:04:05  ")), fmt.Sprintf(format, args...))
 }
 
 // printSuggestions lists commands to try.
@@ -91,9 +109,6 @@ func (d *demo) printSuggestions(ctx context.Context) {
 	}
 	replica := d.other(primary.NodeID)
 	pid, api := d.cluster.PID(primary.NodeID), d.cluster.Node(replica).APIAddr
-	d.Line("  %s  the cluster keeps running under a light load, until %s. Try:", d.Bold("your turn"), d.Bold("Ctrl-C"))
-	d.Line("")
-	table := term.NewTable()
 	database := [2]string{fmt.Sprintf("%s log tail -f %s", d.cfg.Program, d.cluster.Node(replica).WALDir()),
 		"the log of its database"}
 	if d.cfg.Cluster.Engine.Server != "" {
@@ -107,14 +122,13 @@ func (d *demo) printSuggestions(ctx context.Context) {
 	for _, s := range [][2]string{
 		database,
 		{fmt.Sprintf("kill -9 %d", pid), "kills the primary; it is restarted after a while"},
-		{fmt.Sprintf("kill -STOP %d", pid), "stops the primary; kill -CONT resumes it"},
-		{fmt.Sprintf("%s status --api http://%s", d.cfg.Program, api), "from any node"},
+		{fmt.Sprintf("%s status --api http://%s", d.cfg.Program, api), "the cluster, from any node"},
 		{fmt.Sprintf("%s switchover --to %d --api http://%s", d.cfg.Program, replica, api),
 			"a planned change of the primary"},
-		{"http://" + api + "/", "the dashboard"},
 	} {
-		table.Row("", d.Cyan(s[0]), d.Dim(s[1]))
+		d.wrapped("    ", d.Dim("# "+s[1]))
+		const indent, more = "    ", " \\"
+		d.Line(indent+"%s", d.Cyan(strings.Join(term.Wrap(s[0], screenWidth-len(indent+more)), more+"\n"+indent)))
 	}
-	d.Table(table)
 	d.Line("")
 }

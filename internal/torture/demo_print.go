@@ -16,20 +16,28 @@ const (
 	titleWidth = 11
 	// maxEvents limits the lines of a node's journal that are shown.
 	maxEvents = 9
-	// maxDetail limits the detail of such a line, in columns.
-	maxDetail = 60
+	// screenWidth is the width of the output, in columns. Only a long path exceeds it.
+	screenWidth = 80
 )
+
+// wrapped writes text after a prefix, and continues it below its own beginning.
+func (d *demo) wrapped(prefix, text string) {
+	for _, line := range term.Wrap(text, screenWidth-term.Width(prefix)) {
+		d.Line("%s%s", prefix, line)
+		prefix = pad("", term.Width(prefix))
+	}
+}
 
 // heading writes the first line of the next step: what was done, and the result.
 func (d *demo) heading(title, format string, args ...any) {
 	d.headings++
-	d.Line("  %s  %s  %s", d.Dim(fmt.Sprintf("%2d", d.headings)), pad(d.Bold(title), titleWidth),
+	d.wrapped(d.Dim(fmt.Sprintf("%4d  ", d.headings))+pad(d.Bold(title), titleWidth)+"  ",
 		fmt.Sprintf(format, args...))
 }
 
 // detail writes another line of the step.
 func (d *demo) detail(title, format string, args ...any) {
-	d.Line("      %s  %s", pad(title, titleWidth), fmt.Sprintf(format, args...))
+	d.wrapped("      "+pad(title, titleWidth)+"  ", fmt.Sprintf(format, args...))
 }
 
 // printProof writes the result of the comparison.
@@ -54,16 +62,16 @@ func (d *demo) printJournal(ctx context.Context, node protocol.NodeID, fault tim
 		if since < 0 || lines.Len() >= maxEvents {
 			continue
 		}
-		detail := []rune(term.Safe(e.Detail))
-		if len(detail) > maxDetail {
-			detail = append(detail[:maxDetail-1], '…')
-		}
-		lines.Row(fmt.Sprintf("+ %d ms", since.Milliseconds()), term.Safe(e.Event), string(detail))
+		lines.Row(fmt.Sprintf("+ %d ms", since.Milliseconds()), term.Safe(e.Event), term.Safe(e.Detail))
 	}
 	var b strings.Builder
 	_ = lines.Right(0).Write(&b, d.Style) // a Builder never fails
 	for line := range strings.Lines(b.String()) {
-		d.detail("", "%s", d.Dim(strings.TrimRight(line, "\n")))
+		text := []rune("      " + strings.TrimRight(line, "\n"))
+		if len(text) > screenWidth {
+			text = append(text[:screenWidth-1], '…')
+		}
+		d.Line("%s", d.Dim(string(text)))
 	}
 }
 

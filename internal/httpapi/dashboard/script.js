@@ -1,38 +1,14 @@
-"use strict";
 (() => {
-  const POLL_MS = 1000; // time between two requests for the state
+  const POLL_MS = 500; // time between two requests for the state
   const ANSWER_MS = 2500; // how long a request may take
   const STALE_MS = 3500; // age at which the page warns that the state is old
   const RETRY_MS = 2000; // time before the next attempt to reach the node
   const MAX_EVENTS = 200; // events on the page
   const MAX_SHOWN = 5000; // remembered event IDs, more than the journal of a node has
-  const MAX_RATES = 60; // points of the rate curve
-  const SVG = "http://www.w3.org/2000/svg";
 
-  const view = { allowed: false, admin: false, status: null, nodes: [], lastAnswer: 0, stream: false, busy: false };
+  const view = { allowed: false, admin: false, status: null, nodes: [], lastAnswer: 0, busy: false };
 
   // ---- helpers ----
-  const $ = (id) => document.getElementById(id);
-
-  // el creates an element. Data from the cluster is only ever inserted as text.
-  function el(name, attrs, ...children) {
-    const isSVG = name === "svg" || name === "rect";
-    const node = isSVG ? document.createElementNS(SVG, name) : document.createElement(name);
-    for (const [key, value] of Object.entries(attrs || {})) node.setAttribute(key, value);
-    node.append(...children);
-    return node;
-  }
-
-  function setText(node, text) {
-    if (node.textContent !== text) node.textContent = text;
-  }
-
-  // setAttr sets an attribute, or removes it if the value is null.
-  function setAttr(node, name, value) {
-    if (value === null) node.removeAttribute(name);
-    else node.setAttribute(name, value);
-  }
-
   // link returns the URL of a node's API, which is given as HOST:PORT or as a URL. It
   // returns null for other schemes, such as javascript:.
   function link(address) {
@@ -42,22 +18,6 @@
     } catch {
       return null;
     }
-  }
-
-  const number = (n) => Number(n || 0).toLocaleString("en-US");
-
-  function duration(ms) {
-    if (ms < 1) return "<1 ms";
-    if (ms < 1000) return `${Math.round(ms)} ms`;
-    if (ms < 60e3) return `${(ms / 1000).toFixed(ms < 10e3 ? 1 : 0)} s`;
-    if (ms < 3600e3) return `${Math.floor(ms / 60e3)} min`;
-    if (ms < 86400e3) return `${Math.floor(ms / 3600e3)} h ${Math.floor((ms % 3600e3) / 60e3)} min`;
-    return `${Math.floor(ms / 86400e3)} d`;
-  }
-
-  function clock(at, fractionalSecondDigits) {
-    const digits = { hour: "2-digit", minute: "2-digit", second: "2-digit", fractionalSecondDigits };
-    return new Date(at).toLocaleTimeString("en-GB", digits);
   }
 
   const reason = (e) => (e.name === "AbortError" ? "the node did not answer in time" : e.message);
@@ -168,12 +128,14 @@
     }
     refreshing = true;
     try {
-      const [status, nodes] = await Promise.all([ask("/v1/status"), ask("/v1/nodes")]);
-      view.status = status;
-      view.nodes = nodes.nodes;
+      const overview = await ask("/v1/overview");
+      view.status = overview.status;
+      view.nodes = overview.nodes;
       view.lastAnswer = Date.now();
-      renderStatus();
-      renderRate();
+      renderStatus(overview.verdict);
+      renderTimeline(overview);
+      renderFailovers(overview.failovers);
+      if (overview.demo) renderDemo(overview.demo, actInDemo);
       renderNodes();
     } catch {
       // renderConnection shows how old the state is.
@@ -191,13 +153,15 @@
     const age = Date.now() - view.lastAnswer;
     const fresh = view.lastAnswer > 0 && age < STALE_MS;
     let text = view.lastAnswer ? "reconnecting" : "connecting";
-    if (fresh) text = view.stream ? "live" : "polling";
+    if (fresh) text = "live";
     setText($("live-text"), text);
     setAttr($("live"), "data-state", text);
     const warning = $("stale");
     warning.hidden = fresh || !view.lastAnswer;
     if (warning.hidden) return;
     setAttr($("hero"), "data-tone", "warn");
+    setText($("headline"), `Node ${view.status.node_id} does not answer: the state is unknown`);
+    $("details").replaceChildren();
     const since = `${clock(view.lastAnswer)} (${duration(age)})`;
     warning.replaceChildren(`No answer from this node since ${since}. The page shows the last known state.`);
     for (const n of view.nodes) {
@@ -206,36 +170,19 @@
     }
   }
 
-  // headline returns how the cluster is: good, warn or bad, and in words.
-  function headline(s) {
-    const primary = view.nodes.find((n) => n.node_id === s.primary);
-    if (s.halted) return ["bad", "This node has stopped applying commands", s.halted];
-    if (s.quorum.voters > 0 && s.quorum.reachable < s.quorum.needed) {
-      const { reachable, voters, needed } = s.quorum;
-      const counts = `${reachable} of ${voters} voters reachable, ${needed} needed`;
-      return ["bad", "No quorum", `${counts}: writes are rejected, and reads may be stale`];
-    }
-    if (!s.primary) return ["warn", "No primary", "election in progress"];
-    if (primary && !primary.alive) return ["warn", `Node ${s.primary} is down, electing a new primary…`];
-    return [s.blocked || s.rules.pause ? "warn" : "good", `Node ${s.primary} is primary`];
+  async function actInDemo(action, node) {
+    await post(`/demo/${action}/${node}`, {}).catch((e) => toast(reason(e)));
+    refresh();
   }
 
-  function renderStatus() {
+  function renderStatus({ tone, title, next, reasons }) {
     const s = view.status;
-    const [tone, title, ...details] = headline(s);
-    if (s.rules.pause) details.push(["failover is paused", s.rules.pause.reason].filter(Boolean).join(": "));
-    for (const m of s.rules.maintenance) details.push(`node ${m.node_id} is in maintenance`);
-    if (s.blocked) details.push(s.blocked);
-    details.push(...s.warnings.filter((w) => !w.startsWith("failover is paused")));
-    if (tone === "good") {
-      if (s.primary_address) details.push(`database at ${s.primary_address}`);
-      if (s.leader !== s.node_id && s.last_contact_ms >= 0) {
-        details.push(`last contact with the leader ${duration(s.last_contact_ms)} ago`);
-      }
-    }
+    const fine = ["Every node answers, and none has a warning.", `The database is at ${s.primary_address}.`];
+    const details = tone === "good" ? [fine.slice(0, s.primary_address ? 2 : 1).join(" ")] : reasons;
     setAttr($("hero"), "data-tone", tone);
     setText($("headline"), title);
-    setText($("details"), details.join(" · ") || "\u00a0");
+    setChildren($("next"), next ? [next] : [], String, (text) => el("p", {}, ...withCode(text)));
+    setChildren($("details"), details, String, (text) => el("li", {}, ...withCode(text)));
     document.title = `${title} · aiondb-ha`;
     setText($("seen-by"), `as seen by node ${s.node_id}, ${s.version}, up ${duration(s.uptime_ms)}`);
     setText($("epoch"), number(s.epoch));
@@ -250,25 +197,6 @@
     [...squares.children].forEach((square, i) => setAttr(square, "data-up", i < q.reachable ? "" : null));
     setAttr(squares, "data-short", q.reachable < q.needed ? "" : null);
     setText($("quorum"), `${q.reachable} of ${q.voters}, ${q.needed} needed`);
-  }
-
-  const rates = []; // LSNs per second
-  let sample = null; // the last LSN, and when
-  function renderRate() {
-    const lsn = Math.max(0, ...view.nodes.map((n) => n.lsn));
-    const now = performance.now();
-    if (sample && now - sample.at < 300) return;
-    if (sample) rates.push(Math.max(0, ((lsn - sample.lsn) * 1000) / (now - sample.at)));
-    if (rates.length > MAX_RATES) rates.shift();
-    sample = { lsn, at: now };
-    if (!rates.length) return;
-    setText($("rate"), number(Math.round(rates[rates.length - 1])));
-    const peak = Math.max(1, ...rates);
-    const step = 120 / (MAX_RATES - 1);
-    const start = 120 - (rates.length - 1) * step;
-    const points = rates.map((r, i) => `${(start + i * step).toFixed(1)} ${(26 - (24 * r) / peak).toFixed(1)}`);
-    $("rate-line").setAttribute("d", `M${points.join("L")}`);
-    $("rate-area").setAttribute("d", `M${start.toFixed(1)} 28L${points.join("L")}L120 28Z`);
   }
 
   const cards = new Map(); // by node ID
@@ -371,14 +299,12 @@
   let source = null; // aborts the stream
   let lastEvent = ""; // its ID
   async function subscribe() {
-    if (source) return;
+    if (source || !$("journal").open) return;
     const own = (source = new AbortController());
     try {
       const headers = lastEvent ? { "Last-Event-ID": lastEvent } : {};
       const answer = await request("/v1/events", { headers, signal: own.signal });
       if (!answer.ok) throw new Error(`HTTP status ${answer.status}`);
-      view.stream = true;
-      renderConnection();
       const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
       let text = "";
       for (;;) {
@@ -414,7 +340,6 @@
     const old = source;
     source = null;
     old?.abort();
-    view.stream = false;
   }
 
   const TONES = {
@@ -430,12 +355,6 @@
     LeadershipLost: "warn",
   };
   const FIRST = new Set(["PrimaryLost", "SwitchoverStarted"]); // these begin a group of events
-
-  // words turns "ElectionWon" into "Election won".
-  function words(name) {
-    const text = name.replace(/([a-z0-9])([A-Z])/g, "$1 $2").toLowerCase();
-    return text.charAt(0).toUpperCase() + text.slice(1);
-  }
 
   function describe(event) {
     const text = event.detail || "";
@@ -472,6 +391,7 @@
     $("no-events").hidden = true;
   }
 
+  $("journal").addEventListener("toggle", () => ($("journal").open ? subscribe() : unsubscribe()));
   checkSession();
   setInterval(() => {
     if (!document.hidden) refresh();

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -232,6 +233,13 @@ func (n *Node) Failovers(context.Context) ([]failover.Failover, map[protocol.Nod
 	before := failover.Failover{Epoch: 6, Node: 3, At: time.Date(2026, 2, 1, 12, 0, 0, 0, time.UTC)}
 	return append([]failover.Failover{before}, failover.Failovers(1, n.Journal(0))...),
 		map[protocol.NodeID]error{3: errors.New("connection refused")}
+}
+
+// Overview implements httpapi.Backend.
+func (n *Node) Overview(ctx context.Context) overview.Overview {
+	all, _ := n.Failovers(ctx)
+	return overview.Overview{Verdict: overview.Judge(n.Status(), n.Nodes(), nil), Status: n.Status(), Nodes: n.Nodes(),
+		Lanes: overview.Lanes{}, Progress: overview.Progress{}, Failovers: overview.Describe(all)}
 }
 
 // Events implements httpapi.Backend.

@@ -1,0 +1,34 @@
+// The answer of /v1/overview, as far as the typed scripts use it. Package overview defines it.
+
+interface Overview {
+  now_ms: number;
+  status: { primary: number };
+  lanes: Record<string, Mark[]>;
+  progress: Record<string, number>;
+  failovers: Failover[];
+  demo?: Demo;
+}
+
+interface Mark {
+  at_ms: number;
+  state: string;
+  epoch?: number;
+}
+
+interface Failover {
+  epoch: number;
+  node: number;
+  at: string;
+  cause?: string;
+  total_ms?: number;
+  steps?: { event: string; node?: number; detail?: string; since_ms?: number; step_ms?: number }[];
+}
+
+/** Only the demo's own port adds this. */
+interface Demo {
+  acked: number;
+  checked: number;
+  lost: number;
+  nodes: Record<string, string>;
+  faults: { at_ms: number; node: number; action: string }[];
+}

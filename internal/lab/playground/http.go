@@ -1,0 +1,173 @@
+package playground
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/httpapi"
+	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/overview"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// askTimeout is how long a node may take for its overview. It waits a second for a frozen peer.
+	askTimeout = 1500 * time.Millisecond
+	// maxBodyBytes bounds the body of a request.
+	maxBodyBytes = 1 << 10
+)
+
+// demo is what the page gets in addition to a node's overview.
+type demo struct {
+	Acked   int                        `json:"acked"`
+	Checked int                        `json:"checked"`
+	Lost    int                        `json:"lost"`
+	Nodes   map[protocol.NodeID]string `json:"nodes"`
+	Faults  []fault                    `json:"faults"`
+}
+
+// Serve serves the dashboard on a listener of the loopback interface, and counts lost writes,
+// until ctx ends.
+func (p *Playground) Serve(ctx context.Context, l net.Listener) {
+	server := httpapi.NewServer(p.handler(), hclog.NewNullLogger())
+	var serving sync.WaitGroup
+	serving.Go(func() { _ = server.Serve(l) }) // it ends with Close
+	p.check(ctx)
+	_ = server.Close()
+	serving.Wait()
+}
+
+func (p *Playground) handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /{$}", httpapi.Dashboard())
+	for pattern, answer := range map[string]func(*http.Request) (any, error){
+		"GET /v1/session":            func(*http.Request) (any, error) { return api.Session{Scope: "admin"}, nil },
+		"GET /v1/overview":           p.getOverview,
+		"POST /v1/switchover":        p.postSwitchover,
+		"POST /demo/{action}/{node}": p.postAction,
+	} {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Content-Type", "application/json")
+			body, err := answer(r)
+			if err != nil {
+				w.WriteHeader(http.StatusConflict)
+				body = api.Error{Message: err.Error(), Code: api.CodeRefused}
+			}
+			_ = json.NewEncoder(w).Encode(body) // the browser has gone
+		})
+	}
+	// A page of another site must not kill nodes, not even under a name that leads to loopback.
+	sameOrigin := http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, maxBodyBytes))
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !api.Loopback((&url.URL{Host: r.Host}).Hostname()) {
+			http.Error(w, "open the demo at 127.0.0.1 or localhost", http.StatusForbidden)
+			return
+		}
+		sameOrigin.ServeHTTP(w, r)
+	})
+}
+
+func (p *Playground) postAction(r *http.Request) (any, error) {
+	id, err := strconv.ParseUint(r.PathValue("node"), 10, 64)
+	if err != nil {
+		return nil, errors.New("want the number of a node, or 0")
+	}
+	return struct{}{}, p.Act(r.Context(), Action(r.PathValue("action")), protocol.NodeID(id))
+}
+
+func (p *Playground) postSwitchover(r *http.Request) (any, error) {
+	var s api.Switchover
+	if err := json.NewDecoder(r.Body).Decode(&s); err != nil {
+		return nil, err
+	}
+	nodes := p.askable()
+	if len(nodes) == 0 {
+		return nil, errors.New("no node runs")
+	}
+	return struct{}{}, p.cluster.Switchover(r.Context(), nodes[0].ID, s.To)
+}
+
+func (p *Playground) getOverview(r *http.Request) (any, error) {
+	o, d := p.overview(r.Context()), demo{Nodes: map[protocol.NodeID]string{}}
+	d.Acked, d.Checked, d.Lost = p.Count()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	d.Faults = append([]fault{}, p.faults...)
+	for _, n := range p.cluster.Nodes() {
+		d.Nodes[n.ID] = p.state(n.ID)
+	}
+	return struct {
+		overview.Overview
+		Demo demo `json:"demo"`
+	}{o, d}, nil
+}
+
+// askable returns the nodes that run, first the one that answered last. A node that has just
+// been revived knows less.
+func (p *Playground) askable() (nodes []localcluster.Node) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, n := range p.cluster.Nodes() {
+		switch {
+		case p.state(n.ID) != running:
+		case n.ID == p.last.Status.NodeID:
+			nodes = slices.Insert(nodes, 0, n)
+		default:
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
+// overview returns the overview of any node. If none answers, it has no nodes and says so.
+func (p *Playground) overview(ctx context.Context) overview.Overview {
+	for _, n := range p.askable() {
+		if o, err := ask(context.WithoutCancel(ctx), n); err == nil { // an impatient page must not hide the next node
+			p.mu.Lock()
+			p.last = o
+			p.mu.Unlock()
+			return o
+		}
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	o := overview.Overview{NowMS: time.Now().UnixMilli(), Status: p.last.Status, Nodes: []api.NodeInfo{},
+		Lanes: overview.Lanes{}, Progress: overview.Progress{}, Failovers: append([]api.Failover{}, p.last.Failovers...),
+		Verdict: overview.Verdict{Tone: overview.Bad, Title: "No node answers", Next: "Revive them.", Reasons: []string{}}}
+	o.Status.Primary, o.Status.Quorum.Reachable = protocol.NoNode, 0
+	for id, lane := range p.last.Lanes {
+		o.Lanes[id] = append(slices.Clip(lane), overview.Mark{AtMS: p.last.NowMS, State: overview.Down})
+	}
+	return o
+}
+
+func ask(ctx context.Context, n localcluster.Node) (o overview.Overview, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.APIAddr+"/v1/overview", nil)
+	if err != nil {
+		return o, err
+	}
+	answer, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return o, err
+	}
+	defer func() { _ = answer.Body.Close() }()
+	if answer.StatusCode != http.StatusOK {
+		return o, fmt.Errorf("node %s: %s", n.ID, answer.Status)
+	}
+	err = json.NewDecoder(answer.Body).Decode(&o)
+	return o, err
+}

@@ -1,0 +1,93 @@
+package overview
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// askTimeout is how long a peer may take to return its record.
+	askTimeout = time.Second
+	// freshFor is how long the peers' answers are reused, however many people watch.
+	freshFor = 400 * time.Millisecond
+)
+
+// request asks for a record. It is the request for failovers with a time limit, which versions
+// without records never set. They answer with their failovers; a new kind of request would be
+// a malformed message to them.
+var request = protocol.ForwardRequest{Kind: protocol.ForwardFailovers, TimeoutUS: uint64(askTimeout / time.Microsecond)}
+
+// Answer returns the reply to a peer's request for the record, and false for any other message.
+func (r *Recorder) Answer(m protocol.Message) (protocol.Message, bool) {
+	if asked, is := m.(protocol.ForwardRequest); !is || asked.Kind != request.Kind || asked.TimeoutUS == 0 {
+		return nil, false
+	}
+	r.observe()
+	r.Failovers()
+	warnings := warningsOf(r.cfg.Status())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.history.Warnings = warnings
+	payload, err := json.Marshal(r.history.record)
+	return protocol.ForwardReply{Status: protocol.ForwardOK, Payload: payload}, err == nil
+}
+
+// exchange merges the records of all peers that are alive. Concurrent callers share one exchange.
+func (r *Recorder) exchange(ctx context.Context) {
+	r.mu.Lock()
+	running, lead := r.running, r.running == nil && time.Since(r.exchanged) >= freshFor
+	if lead {
+		r.running = make(chan struct{})
+	}
+	r.mu.Unlock()
+	if running != nil {
+		<-running
+	}
+	if !lead {
+		return
+	}
+	warnings := map[protocol.NodeID][]string{}
+	var calls sync.WaitGroup
+	for _, n := range r.observe() {
+		if n.NodeID == r.cfg.Local || !n.Alive {
+			continue
+		}
+		calls.Go(func() {
+			if answer, err := r.ask(ctx, n.NodeID); err == nil {
+				r.mu.Lock()
+				defer r.mu.Unlock()
+				r.history.merge(n.NodeID, answer)
+				warnings[n.NodeID] = answer.Warnings
+			}
+		})
+	}
+	calls.Wait()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	close(r.running)
+	r.running, r.exchanged, r.warnings = nil, time.Now(), warnings
+}
+
+func (r *Recorder) ask(ctx context.Context, peer protocol.NodeID) (answer record, err error) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	m, err := r.cfg.Peers.Call(ctx, peer, request)
+	reply, is := m.(protocol.ForwardReply)
+	switch {
+	case err != nil:
+	case !is || reply.Status != protocol.ForwardOK:
+		err = fmt.Errorf("node %s refuses the request", peer)
+	case bytes.HasPrefix(reply.Payload, []byte("{")):
+		err = json.Unmarshal(reply.Payload, &answer)
+	default:
+		answer.Warnings = []string{"an older version runs there, and only its own status has its warnings"}
+		err = json.Unmarshal(reply.Payload, &answer.Failovers)
+	}
+	return answer, err
+}

@@ -1,0 +1,155 @@
+package overview
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// view returns nodes from a letter each: Primary, replica, x for down, and F or f for a primary
+// or replica whose database fails.
+func view(letters string) (nodes []api.NodeInfo) {
+	for i, c := range letters {
+		nodes = append(nodes, api.NodeInfo{NodeID: protocol.NodeID(i + 1), Voter: true, Alive: c != 'x',
+			Primary: c == 'P' || c == 'F', Condition: &api.Condition{Serving: c != 'f' && c != 'F'}})
+	}
+	return nodes
+}
+
+func TestVerdicts(t *testing.T) {
+	type answers = map[protocol.NodeID][]string
+	quiet := answers{1: nil, 2: nil, 3: nil, 4: nil, 5: nil}
+	for _, c := range []struct {
+		nodes      string
+		warnings   answers
+		tone, says string
+	}{
+		{"Prr", quiet, Good, "Node 1 is primary"},
+		{"P", quiet, Good, "Node 1 is primary"},
+		{"Prx", quiet, Warn, "one more loss stops writes"},
+		{"Prf", quiet, Warn, "one more loss stops writes"},
+		{"Prrrx", quiet, Warn, "with warnings  [node 5 does not answer]"},
+		{"Prr", answers{1: nil, 2: nil}, Warn, "node 3 does not answer"},
+		{"Prr", answers{1: nil, 2: nil, 3: {"the role command failed"}}, Warn, "[node 3: the role command failed]"},
+		{"Prr", answers{1: {"paused"}, 2: {"paused"}, 3: {"paused"}}, Warn, "[paused]"},
+		{"rxx", quiet, Bad, "help recover"},
+		{"rrx", quiet, Bad, "No primary"},
+		{"Frr", quiet, Bad, "switchover"},
+	} {
+		n := len(c.nodes)
+		s := api.Status{Primary: protocol.NodeID(strings.IndexAny(c.nodes, "PF") + 1),
+			Quorum: api.Quorum{Voters: n, Needed: n/2 + 1, Reachable: n - strings.Count(c.nodes, "x")}}
+		v := Judge(s, view(c.nodes), c.warnings)
+		if v.Tone != c.tone || !strings.Contains(fmt.Sprint(v), c.says) || (v.Tone == Bad) != (v.Next != "") {
+			t.Errorf("%s: %v, want %s with %q", c.nodes, v, c.tone, c.says)
+		}
+	}
+}
+
+func TestNodesAgreeOnTheTimeline(t *testing.T) {
+	now := time.Unix(1000, 0)
+	nodes := []*history{newHistory(1, now), newHistory(2, now), newHistory(3, now)}
+	// pass lets each node see its view for some seconds; "" does not run. Nodes that see each other talk.
+	pass := func(epoch protocol.Epoch, views ...string) {
+		for range 10 {
+			for i, h := range nodes {
+				if now = now.Add(observeEvery); views[i] != "" {
+					h.observe(now, view(views[i]), epoch)
+				}
+			}
+			for i, h := range nodes {
+				for j, c := range views[i] {
+					if j != i && c != 'x' {
+						h.merge(nodes[j].local, nodes[j].record)
+					}
+				}
+			}
+		}
+	}
+	pass(1, "Prr", "Prr", "Prr")
+	pass(2, "", "xPr", "xPr") // node 1 is killed
+	nodes[0] = newHistory(1, now)
+	pass(2, "rPr", "rPr", "rPr")
+	pass(2, "rPx", "rPx", "xxr") // node 3 is cut off
+	pass(2, "rPr", "rPr", "rPr")
+	pass(3, "rxP", "", "rxP") // node 2 is frozen
+	pass(3, "rrP", "rrP", "rrP")
+	states := map[protocol.NodeID][]State{}
+	for id, lane := range nodes[0].lanes() {
+		for _, m := range lane {
+			states[id] = append(states[id], m.State)
+		}
+	}
+	const want = "map[1:[primary down replica] 2:[replica primary down replica] 3:[replica waiting replica primary]]"
+	if fmt.Sprint(states) != want {
+		t.Errorf("got  %v\nwant %s", states, want)
+	}
+	for _, h := range nodes[1:] {
+		if !reflect.DeepEqual(h.lanes(), nodes[0].lanes()) {
+			t.Errorf("node %d shows %v, node 1 %v", h.local, h.lanes(), nodes[0].lanes())
+		}
+	}
+}
+
+func TestTimelineIsBoundedAndHasOnePrimary(t *testing.T) {
+	r, now := rand.New(rand.NewPCG(1, 0)), time.Unix(1000, 0)
+	h := newHistory(1, now)
+	for epoch := range protocol.Epoch(2000) {
+		now = now.Add(time.Second)
+		h.observe(now, view([]string{"Prr", "rPr", "rxP"}[r.IntN(3)]), epoch+1)
+	}
+	if len(h.Progress) > int(Window.Seconds())+1 || len(h.Lanes[1]) > maxMarks {
+		t.Errorf("%d samples, %d marks", len(h.Progress), len(h.Lanes[1]))
+	}
+	for i := range h.Lanes[2] {
+		h.Lanes[2][i].AtMS -= 1500 // its clock is late
+	}
+	lanes := h.lanes()
+	for at := now.Add(-Window).UnixMilli(); at < now.UnixMilli(); at += 250 {
+		primaries := 0
+		for _, lane := range lanes {
+			if past := before(lane, at); len(past) > 0 && past[len(past)-1].State == Primary {
+				primaries++
+			}
+		}
+		if primaries > 1 {
+			t.Fatalf("%d primaries at %d", primaries, at)
+		}
+	}
+}
+
+// olderPeer answers as a version without records does.
+type olderPeer struct{}
+
+func (olderPeer) Call(context.Context, protocol.NodeID, protocol.Message) (protocol.Message, error) {
+	payload, err := json.Marshal([]failover.Failover{{Epoch: 4, Node: 2, TotalMS: 9, Steps: []failover.Record{{}}}})
+	return protocol.ForwardReply{Payload: payload}, err
+}
+
+func TestFailoversOfAnOlderPeerSurviveARestart(t *testing.T) {
+	cfg := Config{Local: 1, Dir: t.TempDir(), Peers: olderPeer{}, Logger: hclog.NewNullLogger(),
+		Status: func() api.Status { return api.Status{} }, Nodes: func() []api.NodeInfo { return view("rP") },
+		Epoch: func() protocol.Epoch { return 4 }, Journal: func(uint64) []failover.Record { return nil }}
+	r := New(cfg)
+	r.Overview(t.Context())
+	if _, answered := r.Answer(protocol.ForwardRequest{Kind: protocol.ForwardFailovers}); answered {
+		t.Error("an older peer gets a record, which it cannot read")
+	}
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	r.Run(ended)
+	if all := New(cfg).Failovers(failover.Failover{Epoch: 4, Node: 2}); len(all) != 1 || all[0].TotalMS != 9 {
+		t.Errorf("after a restart: %+v", all)
+	}
+}

@@ -1,0 +1,148 @@
+package overview
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// fileName is the file with the failovers, in the state directory.
+	fileName = "failovers.json"
+	// observeEvery is the resolution of the timeline.
+	observeEvery = 100 * time.Millisecond
+	// After a change, a node asks its peers so often and so far apart. A quiet cluster that
+	// nobody watches sends nothing.
+	exchangesPerChange = 6
+	exchangeEvery      = 500 * time.Millisecond
+)
+
+// Config connects a Recorder to its node.
+type Config struct {
+	Local   protocol.NodeID
+	Dir     string // the state directory
+	Status  func() api.Status
+	Nodes   func() []api.NodeInfo
+	Epoch   func() protocol.Epoch // of the primary
+	Journal func(after uint64) []failover.Record
+	Peers   failover.Peers
+	Logger  hclog.Logger
+}
+
+// Recorder keeps the history of a running node. It is safe for concurrent use.
+type Recorder struct {
+	cfg   Config
+	saved []failover.Failover // used only by Run
+
+	mu        sync.Mutex
+	history   *history
+	journaled uint64                       // the last record of the journal that history has
+	due       int                          // exchanges that the last change still needs
+	warnings  map[protocol.NodeID][]string // of the peers that answered last time
+	exchanged time.Time                    // when the last exchange ended
+	running   chan struct{}                // closed at the end of the current exchange; nil: none
+}
+
+// New returns a recorder with the failovers that the directory has. A damaged file does not
+// keep a node from starting: its peers have the same.
+func New(cfg Config) *Recorder {
+	r := &Recorder{cfg: cfg, history: newHistory(cfg.Local, time.Now()), warnings: map[protocol.NodeID][]string{}}
+	if err := durable.ReadJSON(filepath.Join(cfg.Dir, fileName), &r.saved); err == nil {
+		r.history.addFailovers(r.saved)
+	} else if !errors.Is(err, fs.ErrNotExist) {
+		cfg.Logger.Warn("cannot read the list of failovers, and takes that of the other nodes", "error", err)
+	}
+	return r
+}
+
+// Run records until ctx ends.
+func (r *Recorder) Run(ctx context.Context) {
+	var observing sync.WaitGroup
+	defer observing.Wait()
+	observing.Go(func() { every(ctx, observeEvery, func() { r.observe() }) }) // it must not wait for disk or peers
+	every(ctx, exchangeEvery, func() {
+		r.mu.Lock()
+		due := r.due > 0
+		r.due = max(r.due-1, 0)
+		r.mu.Unlock()
+		if due {
+			r.exchange(ctx)
+		}
+		r.save()
+	})
+	r.save()
+}
+
+func every(ctx context.Context, interval time.Duration, do func()) {
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-tick.C:
+			do()
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// observe adds the node's present view to the history, and returns it.
+func (r *Recorder) observe() []api.NodeInfo {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	epoch, nodes := r.cfg.Epoch(), r.cfg.Nodes()
+	if epoch == r.cfg.Epoch() && r.history.observe(time.Now(), nodes, epoch) {
+		r.due = exchangesPerChange
+	}
+	return nodes
+}
+
+// Failovers returns the latest failovers of the cluster, oldest first, after it has added more.
+func (r *Recorder) Failovers(more ...failover.Failover) []failover.Failover {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if news := r.cfg.Journal(r.journaled); len(news) > 0 {
+		r.journaled = news[len(news)-1].Seq
+		more = slices.Concat(more, failover.Failovers(r.cfg.Local, r.cfg.Journal(0)))
+	}
+	r.history.addFailovers(more)
+	return r.history.Failovers
+}
+
+// save stores the failovers if they have changed.
+func (r *Recorder) save() {
+	all := r.Failovers()
+	if slices.EqualFunc(all, r.saved, func(a, b failover.Failover) bool {
+		return a.Epoch == b.Epoch && a.At.Equal(b.At) && len(a.Steps) == len(b.Steps)
+	}) {
+		return
+	}
+	r.saved = all
+	if err := durable.ReplaceJSON(filepath.Join(r.cfg.Dir, fileName), all); err != nil {
+		r.cfg.Logger.Warn("cannot store the list of failovers; the next one tries again", "error", err)
+	}
+}
+
+// Overview asks the peers for their records, and returns the result.
+func (r *Recorder) Overview(ctx context.Context) Overview {
+	r.exchange(context.WithoutCancel(ctx)) // other callers share the answers
+	o := Overview{Nodes: r.observe(), Status: r.cfg.Status(), Failovers: Describe(r.Failovers())}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.warnings[r.cfg.Local] = warningsOf(o.Status)
+	o.NowMS, o.Verdict = time.Now().UnixMilli(), Judge(o.Status, o.Nodes, r.warnings)
+	o.Lanes, o.Progress = r.history.lanes(), maps.Clone(r.history.Progress)
+	return o
+}

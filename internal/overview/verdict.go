@@ -1,0 +1,113 @@
+package overview
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// The tones of a verdict.
+const (
+	Good = "good" // every node answers, and none has a warning
+	Warn = "warn" // writes work, and something needs attention
+	Bad  = "bad"  // writes do not work, or this node cannot tell
+)
+
+// Verdict is how the cluster is, in words.
+type Verdict struct {
+	Tone    string   `json:"tone"`
+	Title   string   `json:"title"`
+	Next    string   `json:"next"` // what to do; set if the tone is Bad
+	Reasons []string `json:"reasons"`
+}
+
+// Judge returns the verdict of one node. warnings has those of every node that has answered.
+func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) Verdict {
+	v := Verdict{Tone: Bad, Reasons: reasons(nodes, warnings)}
+	if v.Title, v.Next = outage(s, nodes); v.Title != "" {
+		return v
+	}
+	v.Tone, v.Title = Good, fmt.Sprintf("Node %s is primary", s.Primary)
+	if q := s.Quorum; q.Voters > 1 && min(q.Reachable, working(nodes, warnings)) <= q.Needed {
+		v.Tone, v.Title = Warn, v.Title+": one more loss stops writes"
+	} else if len(v.Reasons) > 0 {
+		v.Tone, v.Title = Warn, v.Title+", with warnings"
+	}
+	return v
+}
+
+func serves(n api.NodeInfo) bool { return n.Condition == nil || n.Condition.Serving }
+
+// working counts the voters that answer and whose database serves.
+func working(nodes []api.NodeInfo, answers map[protocol.NodeID][]string) (count int) {
+	for _, n := range nodes {
+		if _, answered := answers[n.NodeID]; n.Voter && n.Alive && answered && serves(n) {
+			count++
+		}
+	}
+	return count
+}
+
+// outage returns why writes do not work and the next step, or "".
+func outage(s api.Status, nodes []api.NodeInfo) (title, next string) {
+	i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == s.Primary && n.Alive })
+	switch q := s.Quorum; {
+	case s.Halted != "":
+		return "This node has stopped applying commands",
+			"Use another node. Upgrade this one, or check it with `aiondb-ha log verify`."
+	case q.Voters == 0:
+		return "This node is not in a cluster yet", "Start all nodes of a new cluster, or run `aiondb-ha node add`."
+	case q.Reachable < q.Needed:
+		return fmt.Sprintf("No quorum: %d of %d voters answer", q.Reachable, q.Voters),
+			"Start the missing nodes, or repair the network. If they are lost for good, see `aiondb-ha help recover`."
+	case i < 0 && s.Rules.Pause != nil:
+		return "No primary, and failover is paused", "Run `aiondb-ha resume`, or choose a node with `aiondb-ha failover`."
+	case i < 0:
+		return "No primary: writes are paused",
+			"Wait for the election. If this stays, `aiondb-ha events` shows what holds it up."
+	case !serves(nodes[i]):
+		return fmt.Sprintf("The database of the primary, node %s, does not serve", s.Primary),
+			"Read the log of that node. If the fault is only there, run `aiondb-ha switchover`."
+	}
+	return "", ""
+}
+
+// warningsOf returns what a node's own status has to complain of.
+func warningsOf(s api.Status) []string {
+	if text := cmp.Or(s.Halted, s.Blocked); text != "" {
+		return append([]string{text}, s.Warnings...)
+	}
+	return s.Warnings
+}
+
+// reasons lists each warning once. It names the nodes that have it, unless all do.
+func reasons(nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) []string {
+	list, by, answers := []string{}, map[string][]protocol.NodeID{}, 0
+	for _, n := range nodes {
+		if n.Maintenance {
+			list = append(list, fmt.Sprintf("node %s is in maintenance", n.NodeID))
+		}
+		texts, answered := warnings[n.NodeID]
+		if !n.Alive || !answered {
+			list = append(list, fmt.Sprintf("node %s does not answer", n.NodeID))
+			continue
+		}
+		answers++
+		for _, text := range texts {
+			by[text] = append(by[text], n.NodeID)
+		}
+	}
+	for _, text := range slices.Sorted(maps.Keys(by)) {
+		if ids := by[text]; len(ids) == 1 {
+			text = fmt.Sprintf("node %s: %s", ids[0], text)
+		} else if len(ids) < answers {
+			text = fmt.Sprintf("nodes %s: %s", protocol.ListNodes(ids), text)
+		}
+		list = append(list, text)
+	}
+	return list
+}

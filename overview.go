@@ -1,0 +1,36 @@
+package ha
+
+import (
+	"context"
+
+	"github.com/aiondb/aiondb-ha/internal/overview"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// newRecorder returns the recorder of what the dashboard shows.
+func (n *Node) newRecorder() *overview.Recorder {
+	return overview.New(overview.Config{
+		Local:   n.config.NodeID,
+		Dir:     n.config.StateDir(),
+		Status:  n.Status,
+		Nodes:   n.Nodes,
+		Epoch:   func() protocol.Epoch { return n.core.Driver.Status().Epoch },
+		Journal: n.core.Driver.Journal,
+		Peers:   n.messenger,
+		Logger:  n.config.Logger,
+	})
+}
+
+// handleMessage answers another node. The core comes first, because it decides who gets an answer.
+func (n *Node) handleMessage(ctx context.Context, from protocol.NodeID, m protocol.Message) (protocol.Message, error) {
+	reply, err := n.core.HandleMessage(ctx, from, m)
+	if err == nil {
+		if record, asked := n.recorder.Answer(m); asked {
+			reply = record
+		}
+	}
+	return reply, err
+}
+
+// Overview implements httpapi.Backend.
+func (b backend) Overview(ctx context.Context) overview.Overview { return b.recorder.Overview(ctx) }
