@@ -181,7 +181,7 @@ func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
 	c.locked(func() { followed = c.followed })
 	f, own, unread := c.facts(allEpochs)
 	var primary custody.Copy
-	if !followed || f.Lacks(local, own) != nil {
+	if !followed || unread != nil || f.Lacks(local, own) != nil {
 		var err error
 		if primary, err = c.meet(ctx, d.Primary); err != nil {
 			return err
@@ -191,11 +191,13 @@ func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
 	if f.Database == nil && primary.Database != "" { // it is about to be committed
 		f.Database = &custody.Database{ID: primary.Database}
 	}
-	own.Refusal = "" // the engine may decide otherwise for another primary
+	upgraded := c.node.cfg.Identity.Joined && c.node.cfg.Memo == Memo{} // perhaps in the middle of a rewind
+	own.Refusal = ""                                                    // the engine may decide otherwise for another primary
 	switch err := f.Foreign(local, own); {
 	case err != nil:
 		return err
-	case errors.Is(unread, failover.ErrStarting) && !followed && f.Confirmed[local].LSN == 0 && !own.Identifies:
+	case errors.Is(unread, failover.ErrStarting) && !followed && f.Confirmed[local].LSN == 0 && own.Rewind == 0 &&
+		!upgraded:
 		return unread // nothing is known of this data. Any other database may need its primary to start
 	case unread == nil && f.Lacks(local, own) != nil:
 		if f.Owns(primary) {

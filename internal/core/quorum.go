@@ -105,6 +105,8 @@ func (n *Node) LostVoters() (lost []protocol.NodeID) {
 	for _, id := range voters {
 		other := n.member.met[id]
 		switch {
+		case n.Custodian.stranger(id):
+			lost = append(lost, id)
 		case other.ID == "" || other.Joined || other.Founders != nil: // an older version has no ID
 		case other.ID == accepted[id] || other.ID == n.member.identity.Founders[id]: // it is about to join
 		default:

@@ -53,7 +53,7 @@ type defects struct {
 
 // inspect takes the Inspector away where it would hide another defect, as a second line of defence.
 func (b *defects) inspect(driver *failover.DriverConfig) {
-	if b.strangersVote || b.confirmedEarly || b.lackingEligible {
+	if b.strangersVote || b.confirmedEarly || b.lackingEligible || b.votersUnconfirmed {
 		driver.Inspector = nil
 	}
 	if b.anyDatabaseFollows {
@@ -78,6 +78,9 @@ func (b *defects) introduction(m protocol.Message) protocol.Message {
 	if b.clusterIgnored && bytes.Contains(reply.Payload, []byte(`"cluster":`)) { // founders need them before
 		hide("cluster")
 		hide("founders")
+	}
+	if b.strangersVote {
+		hide("custody")
 	}
 	if b.positionsForgotten {
 		hide("marks")

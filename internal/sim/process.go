@@ -163,6 +163,7 @@ func (c *cluster) start(m *host) error {
 	identity := m.identity
 	if c.broken.strangersVote && !identity.Joined {
 		identity.Founders = map[protocol.NodeID]string{p.id: identity.ID}
+		identity.Cluster = "the same for all"
 	}
 	logger := &gatedLog{Logger: hclog.NewNullLogger(), gate: p.gate, receive: c.listener(p.id)}
 	var use func() (core.DiskUse, error)

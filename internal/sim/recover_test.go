@@ -31,7 +31,8 @@ func (c *cluster) recoverHost(id protocol.NodeID, check func(core.Survey) error)
 	kept := raft.NewInmemSnapshotStore()
 	if m.snap != nil {
 		meta := m.snap.meta
-		sink, err := kept.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex, nil)
+		sink, err := kept.Create(meta.Version, meta.Index, meta.Term, meta.Configuration, meta.ConfigurationIndex,
+			new(consensus.Transport))
 		if err != nil {
 			return survey, err
 		}

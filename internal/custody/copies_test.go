@@ -1,0 +1,60 @@
+package custody
+
+import (
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func at(timeline protocol.Epoch, lsn protocol.LSN) protocol.Position {
+	return protocol.Position{Timeline: timeline, LSN: lsn}
+}
+
+// A database was adopted at 3/100, recovered at 4/150, and has failed over at 1005/200.
+var lived = Facts{Database: &Database{ID: "a"}, Recovered: 1004, History: protocol.History{
+	{Epoch: 4, Parent: 3, LSN: 100}, {Epoch: 1005, Parent: 4, LSN: 150}, {Epoch: 1006, Parent: 1005, LSN: 200}}}
+
+func TestForeign(t *testing.T) {
+	for name, c := range map[string]struct {
+		copy Copy
+		want string
+	}{
+		"empty":                         {},
+		"an adopted replica":            {Copy{Position: at(3, 90), Database: "a"}, ""},
+		"behind the recovery":           {Copy{Position: at(4, 150)}, ""},
+		"a tail behind a fork":          {Copy{Position: at(1005, 210)}, ""},
+		"a copy in progress":            {Copy{Position: at(2, 40), Fetched: true}, ""},
+		"another database":              {Copy{Position: at(3, 90), Database: "b"}, `another database, "b"`},
+		"an adopted fork":               {Copy{Position: at(2, 40), Database: "a"}, "neither written nor adopted"},
+		"ahead of the adoption":         {Copy{Position: at(3, 101)}, "neither written nor adopted"},
+		"the losing side of a recovery": {Copy{Position: at(4, 151)}, "only the writes up to 4/150"},
+		"a later primary of that side":  {Copy{Position: at(5, 160)}, "neither written nor adopted"},
+		"the engine refuses":            {Copy{Position: at(4, 150), Refusal: "promoted by hand"}, "promoted by hand"},
+	} {
+		expect(t, name, lived.Foreign(1, c.copy), c.want)
+		if lived.Dispensable(1, c.copy, nil) != (c.want != "") {
+			t.Errorf("%s: only foreign data may be discarded", name)
+		}
+	}
+}
+
+func TestOrderedRewindIsNoLack(t *testing.T) {
+	f := lived
+	f.Confirmed = map[protocol.NodeID]protocol.Position{1: at(1005, 210), 2: at(1006, 220)}
+	expect(t, "cut to the fork", f.Lacks(1, Copy{Position: at(1005, 200)}), "")
+	expect(t, "cut further", f.Lacks(1, Copy{Position: at(1005, 199)}), "counts again at 1005/200")
+	expect(t, "copied anew", f.Lacks(1, Copy{Rewind: 1006}), "")
+	expect(t, "an image from that time", f.Lacks(2, Copy{Rewind: 1006}), "counts again at 1006/220")
+}
+
+// The committed state protects the data even if no node remembers a position.
+func TestCandidateNeedsTheCommittedData(t *testing.T) {
+	f := lived
+	expect(t, "empty", f.Candidate(1, Copy{}), "it has no data")
+	expect(t, "a part of the adopted data", f.Candidate(1, Copy{Position: at(3, 99)}), "has reached 3/100")
+	f.Established = 1006
+	expect(t, "an earlier timeline", f.Candidate(1, Copy{Position: at(1005, 200)}), "has reached 1006/200")
+	f.Permit = &Permit{Node: 1}
+	expect(t, "permitted", f.Candidate(1, Copy{}), "")
+	expect(t, "permitted, with another database", f.Candidate(1, Copy{Position: at(4, 1), Database: "b"}), "another")
+}
