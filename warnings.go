@@ -34,6 +34,10 @@ var warnings = []struct {
 		func(_ *Node, s Status) []string { return credentialWarnings(s.Credentials) }},
 	{[]string{"this node still uses a health check timeout of …", "the settings of this node have …"},
 		func(n *Node, _ Status) []string { return n.timingWarnings() }},
+	{[]string{"the timing may prevent a primary"},
+		func(n *Node, s Status) []string {
+			return some(unfitTiming(s, n.Nodes(), n.core.Settings().CheckTimeout))
+		}},
 	{[]string{"node … has no vote yet", "node … is being removed"},
 		func(n *Node, _ Status) []string { return n.core.PendingChanges() }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",

@@ -147,7 +147,7 @@ func (d *Driver) Close() error {
 
 // run owns the state machine.
 func (d *Driver) run() {
-	interval := d.times.Load().poll
+	interval := d.pollInterval()
 	poll := time.NewTicker(interval)
 	defer poll.Stop()
 	due := time.NewTimer(time.Hour)
@@ -170,7 +170,7 @@ func (d *Driver) run() {
 		case <-due.C:
 			d.step(machine.Tick{}, due)
 		case <-poll.C:
-			if now := d.times.Load().poll; now != interval {
+			if now := d.pollInterval(); now != interval {
 				interval = now
 				poll.Reset(interval)
 			}

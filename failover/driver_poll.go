@@ -49,7 +49,8 @@ func (d *Driver) pollPrimary(due *time.Timer) {
 	if followed.Node == protocol.NoNode {
 		return
 	}
-	report := machine.PrimaryHealth{Kind: health.Healthy, Node: followed.Node}
+	report := machine.PrimaryHealth{Kind: health.Healthy, Node: followed.Node,
+		Established: d.cfg.Cluster.Established() >= followed.Epoch}
 	if leader, _ := d.cfg.Raft.Leader(); leader != followed.Node {
 		report.Kind = health.Unreachable
 	} else if d.cfg.Health != nil {
@@ -96,7 +97,7 @@ func (d *Driver) pollDatabase() {
 	}
 	d.seenRead = last
 	d.silentPolls++
-	if silent := time.Duration(d.silentPolls) * d.times.Load().poll; silent > limit {
+	if silent := time.Duration(d.silentPolls) * d.pollInterval(); silent > limit {
 		d.silentPolls = 0
 		err := fmt.Errorf("the database has not returned its position for %v", silent)
 		if last.err != nil {

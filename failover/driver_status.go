@@ -123,7 +123,8 @@ func (d *Driver) Heartbeat() protocol.Heartbeat {
 
 // pollPosition reads the position of the database at every poll interval.
 func (d *Driver) pollPosition() {
-	ticker := time.NewTicker(d.times.Load().poll)
+	interval := d.pollInterval()
+	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
 	for {
 		ctx, cancel := context.WithTimeout(d.ctx, d.cfg.Timeouts.Database)
@@ -135,6 +136,10 @@ func (d *Driver) pollPosition() {
 			d.cfg.Logger.Debug("cannot read the position of the database", "error", err)
 		}
 		cancel()
+		if now := d.pollInterval(); now != interval {
+			interval = now
+			ticker.Reset(interval)
+		}
 		select {
 		case <-ticker.C:
 		case <-d.ctx.Done():

@@ -13,6 +13,12 @@ type times struct {
 	poll  time.Duration // see DriverConfig.PollInterval
 }
 
+// maxPollInterval is half of the shortest stall limit. A poll that was planned under long timeouts must come
+// before shorter ones count the database as silent.
+const maxPollInterval = 250 * time.Millisecond
+
+func (d *Driver) pollInterval() time.Duration { return min(d.times.Load().poll, maxPollInterval) }
+
 // SetTiming changes the times of a driver. None of the arguments may be zero, except Lease and
 // the fields of timing that have defaults. The lease of the current primary keeps its length,
 // because its successor waits for that length. The next promotion commits the new one.

@@ -14,6 +14,10 @@ const (
 	// node concludes that no other one can be primary. A single return can be chance, or
 	// a node that had to learn which log is longer.
 	maxReturns = 1
+	// After quickPromotions failed promotions, each further one adds BackoffMax to the wait, up to
+	// maxFailedPromotions. By default that ends at 30 s.
+	quickPromotions     = 8
+	maxFailedPromotions = 22
 )
 
 // failed handles the failure of the current action.
@@ -80,13 +84,28 @@ func (o *Orchestrator) retry(why string, action resumption) {
 // leadership on, and starts a cool-down.
 func (o *Orchestrator) giveUp(reason string) {
 	o.startCoolDown(reason)
-	o.failedPromotions = min(o.failedPromotions+1, maxCount)
+	o.failedPromotions = min(o.failedPromotions+1, maxFailedPromotions)
 	if o.epoch != 0 {
 		o.withdraw("the promotion failed: " + reason)
 		o.emit(Event{Name: EventPromotionFailed, Epoch: o.epoch, Detail: "not promoted: " + reason})
 	}
 	o.failures = 0
 	o.offer(protocol.NoNode, "other nodes are preferred until "+o.coolDownUntil.Format(time.TimeOnly)+": "+reason)
+}
+
+// databaseFailed gives up leadership. Before the first acknowledgement, that counts as a failed promotion.
+func (o *Orchestrator) databaseFailed(reason string) {
+	before, early := o.failedPromotions, o.promoteSent && !o.confirmed
+	o.storageStalled(reason)
+	if early {
+		o.failedPromotions = min(before+1, maxFailedPromotions)
+	}
+}
+
+// promotionBackoff returns the wait before the next promotion. It grows beyond that of other retries, because
+// each attempt spends an epoch and adds a fork to the history for good.
+func (o *Orchestrator) promotionBackoff() time.Duration {
+	return o.backoff(o.failedPromotions) + time.Duration(max(o.failedPromotions-quickPromotions, 0))*o.timing.BackoffMax
 }
 
 // startCoolDown prefers other nodes to this one for a while, because its promotion has

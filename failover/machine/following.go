@@ -50,6 +50,9 @@ func (o *Orchestrator) primaryHealth(in PrimaryHealth) {
 	if o.followed.Node == protocol.NoNode || in.Node != o.followed.Node {
 		return
 	}
+	if in.Established {
+		o.failedPromotions = 0
+	}
 	switch {
 	case in.Kind == health.Healthy:
 		o.followedAlive = true
@@ -72,8 +75,9 @@ func (o *Orchestrator) primaryHealth(in PrimaryHealth) {
 	}
 }
 
-// forgetFailures clears the records of earlier failures, because there is a primary now.
+// forgetFailures clears the records of earlier failures, because there is a primary now. Failed
+// promotions still count: every one of them commits a fork, too.
 func (o *Orchestrator) forgetFailures() {
 	clear(o.passedOver)
-	o.repeatedOffers, o.failedPromotions, o.timesIneligible = 0, 0, 0
+	o.repeatedOffers, o.timesIneligible = 0, 0
 }

@@ -39,7 +39,7 @@ func (o *Orchestrator) offerFailed(reason string) {
 	case coolingDown:
 		o.endCoolDown(reason)
 		why := fmt.Sprintf("trying again: %s; the last promotion failed: %s", reason, o.lastFailure)
-		o.rest(o.backoff(max(o.failedPromotions, 1)), why, plan{do: resumeNewTerm})
+		o.rest(o.promotionBackoff(), why, plan{do: resumeNewTerm})
 	case o.failures > 1:
 		o.rest(o.backoff(o.failures), "trying again: "+reason, plan{do: resumeNewTerm})
 	default:

@@ -114,6 +114,8 @@ type (
 	PrimaryHealth struct {
 		Kind health.Verdict
 		Node protocol.NodeID
+
+		Established bool // a quorum has its timeline, so its promotion has succeeded
 	}
 	// HandOver asks the primary of Epoch to hand over to another node. Its guard is
 	// already closed.

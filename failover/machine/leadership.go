@@ -34,7 +34,7 @@ func (o *Orchestrator) gainLeadership(in LeadershipChanged) {
 		return
 	}
 	if o.failedPromotions > 0 {
-		o.rest(o.backoff(o.failedPromotions), "trying again shortly; the last promotion failed: "+o.lastFailure,
+		o.rest(o.promotionBackoff(), "trying again shortly; the last promotion failed: "+o.lastFailure,
 			plan{do: resumeCommitNoop})
 		return
 	}
@@ -71,7 +71,7 @@ const (
 // primacyLost reports the end of this node's primacy, and starts the account of the
 // failover that follows.
 func (o *Orchestrator) primacyLost(epoch protocol.Epoch, why string) {
-	o.account = account{o.now, o.now}
+	o.account, o.failedPromotions = account{o.now, o.now}, 0
 	o.emit(Event{Name: EventPrimaryLost, Epoch: epoch, Node: o.local, Detail: "this node is no longer primary: " + why})
 }
 

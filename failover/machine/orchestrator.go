@@ -46,7 +46,7 @@ type Orchestrator struct {
 	// primary.
 	coolDownUntil    time.Time // other nodes are preferred until then
 	returns          int       // how often leadership came back during the cool-down
-	failedPromotions int
+	failedPromotions int       // in a row, until one has certainly succeeded on any node
 	lastFailure      string
 	passedOver       map[protocol.NodeID]time.Time // nodes that were offered leadership, and when
 	repeatedOffers   int                           // offers to nodes that had been passed over
@@ -125,7 +125,7 @@ func (o *Orchestrator) Step(now time.Time, in Input) Output {
 		o.storageStalled(in.Reason)
 	case DatabaseFailed:
 		if o.phase != following && in.Epoch == o.epoch {
-			o.storageStalled(in.Reason)
+			o.databaseFailed(in.Reason)
 		}
 	case ShuttingDown:
 		o.shutDown()

@@ -53,6 +53,9 @@ func TestRestore(t *testing.T) {
 					for range now.Difference(saved) {
 						t.Fatal("the state differs")
 					}
+					if renewed := now.KVRevision([]byte("key-0000")) > 1<<20; renewed == options.Partial {
+						t.Errorf("new revisions: %v", renewed)
+					}
 					if history := now.History(); len(history) == 0 || history[len(history)-1].Epoch != epoch {
 						t.Errorf("the history is %v", history)
 					}
