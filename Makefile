@@ -173,6 +173,13 @@ mutants: ## remove each safety condition of failover/consensus and internal/core
 sim-day: ## simulate 24 hours of five nodes with mixed faults; takes about ten minutes
 	$(GO) test -count=1 -timeout 3h -v -run TestDay ./internal/sim $(TESTFLAGS) -sim.day=24h
 
+SEEDS ?= 10000
+
+.PHONY: sim-operator
+sim-operator: ## simulate the mistakes of an operator with 10,000 seeds (SEEDS=n); takes about a quarter of an hour
+	$(GO) test -count=1 -v -run TestModelOfCopies ./internal/custody -model.records=3
+	$(GO) test -count=1 -timeout 3h -v -run '^TestOperator' ./internal/sim $(TESTFLAGS) -sim.operators=$(SEEDS)
+
 .PHONY: crash-images
 crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the number)
 	CRASH_IMAGES=$(IMAGES) $(GO) test -count=1 -timeout 60m -v -run '^TestCrash' ./jsonlstore

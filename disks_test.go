@@ -56,3 +56,20 @@ func TestCloneIsRefused(t *testing.T) {
 	c.stop(3)
 	refused()
 }
+
+// A clone whose list has only the addresses of clones does not look for the nodes of the original cluster.
+func TestClonedClusterStaysApart(t *testing.T) {
+	c := newTestCluster(t)
+	c.primary(protocol.NoNode)
+	c.stop(3)
+	cfg := c.config(3)
+	cfg.Nodes = []string{freeAddr(t), freeAddr(t), freeAddr(t)}
+	clone, err := Open(c.context(), cfg, &modelDatabase{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer clone.Close()
+	if found := clone.addresses.lookup(1); len(found) != 1 || found[0] != cfg.Nodes[0] {
+		t.Errorf("the clone looks for node 1 at %v, and the original is at %s", found, c.addrs[0])
+	}
+}
