@@ -69,6 +69,12 @@ func TestUpgrade(t *testing.T) {
 	restart(2)
 	restart(3)
 	await(t, "all nodes have the new version", func() bool { return len(status().Versions) == 1 })
+	await(t, "all nodes have one identity of the cluster", func() bool {
+		return !slices.ContainsFunc(c.Nodes(), func(n localcluster.Node) bool {
+			s, err := c.API(n.ID).Status(ctx)
+			return err != nil || s.ClusterID == "" || s.ClusterID != status().ClusterID
+		})
+	})
 	install(old)
 	for _, n := range slices.Backward(c.Nodes()) {
 		restart(n.ID)
