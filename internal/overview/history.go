@@ -14,6 +14,9 @@ import (
 // frozenAfter is the gap between two observations from which a node concludes that it did not run.
 const frozenAfter = time.Second
 
+// maxHeard is how many observations a node remembers, to date a restart that it learns of later.
+const maxHeard = 100
+
 // record is what a node tells its peers.
 type record struct {
 	StartedMS int64               `json:"started_ms"` // since then it knows its own lane best
@@ -28,12 +31,13 @@ type history struct {
 	record
 	local    protocol.NodeID
 	observed time.Time
-	seen     map[protocol.NodeID]Mark // the last observation of each node, without its time
+	seen     map[protocol.NodeID]Mark    // the last observation of each node, without its time
+	heard    map[protocol.NodeID][]int64 // when each node had last been heard, at the latest observations
 }
 
 func newHistory(local protocol.NodeID, now time.Time) *history {
 	return &history{record: record{StartedMS: now.UnixMilli(), Lanes: Lanes{}, Progress: Progress{}},
-		local: local, observed: now, seen: map[protocol.NodeID]Mark{}}
+		local: local, observed: now, seen: map[protocol.NodeID]Mark{}, heard: map[protocol.NodeID][]int64{}}
 }
 
 // observe marks what has changed in this node's view, and reports whether anything has. epoch
@@ -46,6 +50,9 @@ func (h *history) observe(now time.Time, nodes []api.NodeInfo, epoch protocol.Ep
 	h.observed = now
 	led := slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.Primary && n.Alive })
 	for _, n := range nodes {
+		if heard := h.heard[n.NodeID]; n.Alive && n.LastSeenMS >= 0 {
+			h.heard[n.NodeID] = append(heard[max(0, len(heard)+1-maxHeard):], now.UnixMilli()-n.LastSeenMS)
+		}
 		m := Mark{State: stateOf(n, led)}
 		if m.State == Primary {
 			m.Epoch, h.Progress[now.Unix()] = epoch, max(h.Progress[now.Unix()], n.LSN)
@@ -99,6 +106,7 @@ func (h *history) forget(until time.Time, nodes []api.NodeInfo) {
 		if !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == id }) {
 			delete(h.Lanes, id)
 			delete(h.seen, id)
+			delete(h.heard, id)
 		}
 	}
 }
@@ -110,7 +118,7 @@ func (h *history) merge(peer protocol.NodeID, r record) {
 		ours := h.Lanes[id]
 		switch {
 		case id == peer:
-			h.Lanes[id] = splice(theirs, ours, r.StartedMS)
+			h.Lanes[id] = splice(theirs, h.untilRestart(peer, r.StartedMS), r.StartedMS)
 		case id == h.local:
 			h.Lanes[id] = splice(ours, theirs, h.StartedMS)
 		case endsDown(ours) && endsDown(theirs):
@@ -123,6 +131,18 @@ func (h *history) merge(peer protocol.NodeID, r record) {
 	h.addFailovers(r.Failovers)
 }
 
+// untilRestart returns the lane of a peer before its start. It ends with Down even if the peer
+// was back before gossip missed it.
+func (h *history) untilRestart(peer protocol.NodeID, startedMS int64) []Mark {
+	lane := before(h.Lanes[peer], startedMS)
+	for _, at := range slices.Backward(h.heard[peer]) {
+		if at < startedMS && !endsDown(lane) {
+			return append(before(lane, at), Mark{AtMS: at, State: Down})
+		}
+	}
+	return lane
+}
+
 func endsDown(lane []Mark) bool { return len(lane) > 0 && lane[len(lane)-1].State == Down }
 
 // splice returns a node's own marks since its start, after the fuller account of the time before.
@@ -131,8 +151,14 @@ func splice(own, other []Mark, startedMS int64) []Mark {
 	return slices.Concat(fuller(early, before(other, startedMS)), own[len(early):])
 }
 
-// fuller chooses one of two lanes, the same one on every node.
+// fuller chooses one of two lanes, the same one on every node. One that has seen the node go down wins.
 func fuller(a, b []Mark) []Mark {
+	switch {
+	case endsDown(a) && !endsDown(b):
+		return a
+	case endsDown(b) && !endsDown(a):
+		return b
+	}
 	byTime := func(x, y Mark) int { return cmp.Or(cmp.Compare(x.AtMS, y.AtMS), cmp.Compare(x.State, y.State)) }
 	if cmp.Or(cmp.Compare(len(a), len(b)), slices.CompareFunc(a, b, byTime)) < 0 {
 		return b

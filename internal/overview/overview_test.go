@@ -43,6 +43,7 @@ func TestVerdicts(t *testing.T) {
 		{"Prr", answers{1: nil, 2: nil}, Warn, "node 3 does not answer"},
 		{"Prr", answers{1: nil, 2: nil, 3: {"the role command failed"}}, Warn, "[node 3: the role command failed]"},
 		{"Prr", answers{1: {"paused"}, 2: {"paused"}, 3: {"paused"}}, Warn, "[paused]"},
+		{"Pff", quiet, Bad, "writes may have stopped"},
 		{"rxx", quiet, Bad, "help recover"},
 		{"rrx", quiet, Bad, "No primary"},
 		{"Frr", quiet, Bad, "switchover"},
@@ -99,6 +100,17 @@ func TestNodesAgreeOnTheTimeline(t *testing.T) {
 		if !reflect.DeepEqual(h.lanes(), nodes[0].lanes()) {
 			t.Errorf("node %d shows %v, node 1 %v", h.local, h.lanes(), nodes[0].lanes())
 		}
+	}
+}
+
+func TestRestartThatGossipMisses(t *testing.T) {
+	h, nodes := newHistory(1, time.UnixMilli(0)), view("Pr")
+	h.observe(time.UnixMilli(0), nodes, 1)
+	nodes[1].LastSeenMS = 300
+	h.observe(time.UnixMilli(500), nodes, 1)
+	h.merge(2, record{StartedMS: 600, Lanes: Lanes{2: {{AtMS: 700, State: Replica}}}})
+	if got := fmt.Sprint(h.lanes()[2]); got != "[{0 replica 0} {200 down 0} {700 replica 0}]" {
+		t.Error(got)
 	}
 }
 

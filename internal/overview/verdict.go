@@ -31,11 +31,16 @@ func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]st
 	if v.Title, v.Next = outage(s, nodes); v.Title != "" {
 		return v
 	}
-	v.Tone, v.Title = Good, fmt.Sprintf("Node %s is primary", s.Primary)
-	if q := s.Quorum; q.Voters > 1 && min(q.Reachable, working(nodes, warnings)) <= q.Needed {
+	v.Title = fmt.Sprintf("Node %s is primary", s.Primary)
+	switch spare := min(s.Quorum.Reachable, working(nodes, warnings)) - s.Quorum.Needed; {
+	case spare < 0:
+		v.Title, v.Next = v.Title+", but writes may have stopped", "Too few nodes work. Read the logs of those below."
+	case spare == 0 && s.Quorum.Voters > 1:
 		v.Tone, v.Title = Warn, v.Title+": one more loss stops writes"
-	} else if len(v.Reasons) > 0 {
+	case len(v.Reasons) > 0:
 		v.Tone, v.Title = Warn, v.Title+", with warnings"
+	default:
+		v.Tone = Good
 	}
 	return v
 }
