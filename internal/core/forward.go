@@ -99,6 +99,9 @@ func (n *Node) askLeader(ctx context.Context, r request) error {
 	if leader == protocol.NoNode {
 		return &failover.NotLeaderError{}
 	}
+	if err := checkLeaderKnows(ctx, n.cfg.Peers, leader, r.forward); err != nil {
+		return err
+	}
 	deadline, _ := ctx.Deadline()
 	if left := time.Until(deadline).Microseconds(); left > 0 {
 		r.forward.TimeoutUS = uint64(left)
