@@ -40,6 +40,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -179,7 +180,7 @@ func load(c *C.aha_config) (settings.Settings, error) {
 	}
 	lines := strings.Split(C.GoStringN(c.settings, C.int(c.settings_size)), "\n")
 	for i, line := range lines {
-		if lines[i] = strings.TrimSpace(line); lines[i] != "" && !strings.Contains(line, "=") {
+		if lines[i] = textinput.Trim(line); lines[i] != "" && lines[i][0] != '#' && !strings.Contains(line, "=") {
 			// The error does not quote the line, because it may be a secret.
 			return settings.Settings{}, invalid("line %d of the settings: want NAME=VALUE", i+1)
 		}

@@ -111,7 +111,7 @@ func profileEnv(profile string) ([]string, error) {
 	if profile == "" {
 		return nil, nil
 	}
-	interval, timeout, election, known := ha.Profile(profile).Times()
+	interval, timeout, election, known := ha.Profile(strings.ToLower(profile)).Times()
 	if !known {
 		return nil, misused("--profile %s: choose one of %q", profile, ha.Profiles())
 	}

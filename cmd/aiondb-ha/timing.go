@@ -2,12 +2,13 @@ package main
 
 import (
 	"fmt"
-	"time"
+	"strings"
 
 	"github.com/spf13/pflag"
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -57,10 +58,10 @@ func describeTiming(t api.ClusterTiming) string {
 
 // parseTiming reads a profile or a health check timeout.
 func parseTiming(text string) (wanted api.Timing, _ error) {
-	interval, timeout, election, known := ha.Profile(text).Times()
+	interval, timeout, election, known := ha.Profile(strings.ToLower(text)).Times()
 	if !known {
 		var err error
-		if timeout, err = time.ParseDuration(text); err != nil || timeout <= 0 {
+		if timeout, err = textinput.Duration(text, ""); err != nil || timeout <= 0 {
 			return wanted, misused("%q is neither a profile %q nor a duration such as 500ms", text, ha.Profiles())
 		}
 	}

@@ -3,7 +3,6 @@ package durable
 
 import (
 	"bufio"
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -88,13 +88,13 @@ func MkdirAll(dir string) error {
 	return Sync(parent)
 }
 
-// ReadJSON reads a file that ReplaceJSON has written. It accepts the byte order mark of an editor.
+// ReadJSON reads a file that ReplaceJSON has written. An editor may have saved it again.
 func ReadJSON(path string, v any) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
-	if err := json.Unmarshal(bytes.TrimPrefix(text, []byte("\ufeff")), v); err != nil {
+	if err := json.Unmarshal(textinput.Unindent(text), v); err != nil {
 		return fmt.Errorf("read %s: %w", path, err)
 	}
 	return nil

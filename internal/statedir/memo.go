@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 )
 
 // memoName is the name of the file with the core.Memo. Older versions leave it alone.
@@ -19,7 +20,7 @@ func loadMemo(dir string) (memo core.Memo, err error) {
 	path := filepath.Join(dir, memoName)
 	text, err := os.ReadFile(path)
 	if err == nil {
-		err = json.Unmarshal(text, &memo)
+		err = json.Unmarshal(textinput.Unindent(text), &memo)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return memo, fmt.Errorf("read how far this node had come: %s: %w: remove the file if the database and the state "+

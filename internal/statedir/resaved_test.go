@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/lab/resave"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 )
@@ -44,7 +45,7 @@ func stoppedDirectory(t *testing.T) string {
 		f.Log.SetUint64([]byte("CurrentTerm"), 7), f.Log.Set([]byte("key"), []byte("grüße, marker")),
 		f.Log.StoreLogs([]*raft.Log{{Index: 1, Term: 1, Data: []byte(`{"a":1}`)},
 			{Index: 2, Term: 7, Data: []byte("marker")}}),
-		f.Close())
+		f.SaveMemo(core.Memo{Directory: f.Identity.ID, Committed: 2}), f.Close())
 	return dir
 }
 
@@ -58,7 +59,7 @@ func useDirectory(t *testing.T, dir string) (string, error) {
 	last, _ := f.Log.LastIndex()
 	term, _ := f.Log.GetUint64([]byte("CurrentTerm"))
 	value, _ := f.Log.Get([]byte("key"))
-	all := fmt.Sprint(f.Identity.ID, f.Floor.Current().Epoch, term, string(value))
+	all := fmt.Sprint(f.Identity.ID, f.Memo.Committed, f.Floor.Current().Epoch, term, string(value))
 	for index := range last {
 		var l raft.Log
 		noErrors(t, f.Log.GetLog(index+1, &l))
