@@ -191,8 +191,9 @@ func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
 	if f.Database == nil && primary.Database != "" { // it is about to be committed
 		f.Database = &custody.Database{ID: primary.Database}
 	}
-	upgraded := c.node.cfg.Identity.Joined && c.node.cfg.Memo == Memo{} // perhaps in the middle of a rewind
-	own.Refusal = ""                                                    // the engine may decide otherwise for another primary
+	// The previous version has left no memo, even in the middle of a rewind.
+	upgraded := c.node.cfg.Identity.Joined && c.node.cfg.Memo == Memo{}
+	own.Refusal = "" // the engine may decide otherwise for another primary
 	switch err := f.Foreign(local, own); {
 	case err != nil:
 		return err
