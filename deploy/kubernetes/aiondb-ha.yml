@@ -52,14 +52,20 @@ spec:
                 matchLabels: {app: aiondb-ha}
       containers:
         - name: node
-          image: aiondb-ha:latest # from `make image`
+          image: aiondb-ha:v0.1.0 # from `make image VERSION=v0.1.0`
+          resources: # no limit for the CPU: a throttled node misses heartbeats
+            requests: {cpu: 500m, memory: 256Mi}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
           env:
             - name: AIONDB_HA_NODE_ID
               valueFrom:
                 fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            - {name: DOMAIN, value: "aiondb-ha.$(NAMESPACE).svc.cluster.local"}
             - name: AIONDB_HA_CLUSTER_NODES
-              value: aiondb-ha-1.aiondb-ha:7600,aiondb-ha-2.aiondb-ha:7600,aiondb-ha-3.aiondb-ha:7600
+              value: aiondb-ha-1.$(DOMAIN):7600,aiondb-ha-2.$(DOMAIN):7600,aiondb-ha-3.$(DOMAIN):7600
             - {name: AIONDB_HA_BIND_ADDR, value: 0.0.0.0}
             - {name: AIONDB_HA_API_ADDR, value: "0.0.0.0:7700"}
             - {name: AIONDB_HA_DATA_ADDR, value: "0.0.0.0:7800"}
@@ -71,6 +77,10 @@ spec:
             - {name: gossip, containerPort: 7600, protocol: UDP}
             - {name: api, containerPort: 7700}
             - {name: database, containerPort: 7800}
+          startupProbe: # the node may wait for DNS, and a database may have to recover
+            httpGet: {path: /health, port: api, scheme: HTTPS}
+            periodSeconds: 2
+            failureThreshold: 300
           livenessProbe:
             httpGet: {path: /health, port: api, scheme: HTTPS}
             periodSeconds: 10
