@@ -201,6 +201,7 @@ func (t *sqlTransport) get(ctx context.Context, node Node, key string, out io.Wr
 
 // dump writes all rows as one page.
 func (t *sqlTransport) dump(ctx context.Context, node Node, out io.Writer) error {
+	t.closeIdle() // they may be from before a restart of the server
 	rows, err := t.query(ctx, node, "SELECT key, value FROM "+sqlTable)
 	if err != nil {
 		return err
@@ -224,9 +225,14 @@ func (t *sqlTransport) query(ctx context.Context, node Node, query string) ([][]
 	rows, err := conn.Query(ctx, query)
 	var reported *pgwire.Error
 	if errors.As(err, &reported) && reported.Code == noTable {
+		defer conn.Close() // a session may go on to believe that the table is missing
 		if _, err = conn.Query(ctx, createTable); err == nil {
 			rows, err = conn.Query(ctx, query)
 		}
+		if errors.As(err, &reported) && !conn.Broken() {
+			return nil, refusal(reported)
+		}
+		return rows, err
 	}
 	if conn.Broken() {
 		_ = conn.Close()
