@@ -264,6 +264,23 @@ postgres-test: ## kill, switch over and stop PostgreSQL primaries KILLS=200 time
 	AIONDB_E2E_POSTGRES=$(KILLS) AIONDB_E2E_POSTGRES_WRITERS=$(WRITERS) \
 		$(GO) test -count=1 -timeout 5h -v -run '^TestPostgres$$' ./internal/e2e $(TESTFLAGS)
 
+ADOPTIONS ?= 100
+
+.PHONY: postgres-adoptions
+postgres-adoptions: ## adopt a PostgreSQL server ADOPTIONS=100 times, with a kill or pause at a random moment
+	AIONDB_E2E_ADOPTIONS=$(ADOPTIONS) $(GO) test -count=1 -timeout 3h -v -run '^TestPostgresAdoption$$' ./internal/e2e
+
+PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
+
+.PHONY: postgres-versions postgres-short
+postgres-versions: ## run the tests of the PostgreSQL engine with each directory of programs in PGBINS
+	@test -n "$(PGBINS)" || { echo "name the directories of PostgreSQL's programs with PGBINS=..." >&2; exit 1; }
+	@for bin in $(PGBINS); do $$bin/postgres --version && \
+		AIONDB_TEST_PG_BIN=$$bin $(GO) test -count=1 -timeout 30m -run '$(PGTESTS)' ./postgres $(TESTFLAGS) || exit 1; done
+
+postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|MajorUpgrade
+postgres-short: postgres-versions ## the same for the tests that depend most on the version
+
 GB ?= 5
 
 .PHONY: postgres-large

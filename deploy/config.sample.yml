@@ -108,6 +108,9 @@ data_dir: /var/lib/aiondb-ha
 # user that runs PostgreSQL if this program runs as root (default: postgres)
 #pg_user: NAME
 
+# for a new database: options of initdb, separated by spaces
+#pg_initdb_options: OPTIONS
+
 # for a new cluster: data directory of a PostgreSQL server to take over, after it was shut down
 #pg_adopt: DIR
 

@@ -1,11 +1,15 @@
 package postgres
 
 import (
+	"bytes"
+	"cmp"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"syscall"
 )
@@ -13,8 +17,10 @@ import (
 // account is the operating system user that runs PostgreSQL.
 type account struct {
 	name     string
+	home     string
 	uid, gid uint32
-	other    bool // not the user of this process, which is root
+	groups   []uint32 // supplementary ones, which may own the key for TLS
+	other    bool     // not the user of this process, which is root
 }
 
 // findAccount returns the account for name; "" means the default.
@@ -28,7 +34,8 @@ func findAccount(name string) (account, error) {
 			return account{}, fmt.Errorf("cannot run PostgreSQL as user %s: this process runs as %s, and only root can "+
 				"start programs as another user", name, self.Username)
 		}
-		return account{name: self.Username, uid: uint32(os.Geteuid()), gid: uint32(os.Getegid())}, nil
+		return account{name: self.Username, home: cmp.Or(os.Getenv("HOME"), self.HomeDir), uid: uint32(os.Geteuid()),
+			gid: uint32(os.Getegid())}, nil
 	}
 	if name == "" {
 		name = DefaultUser
@@ -49,7 +56,17 @@ func findAccount(name string) (account, error) {
 	if uid == 0 {
 		return account{}, fmt.Errorf("PostgreSQL refuses to run as root: name another user than %s", name)
 	}
-	return account{name: name, uid: uint32(uid), gid: uint32(gid), other: true}, nil
+	a := account{name: name, home: found.HomeDir, uid: uint32(uid), gid: uint32(gid), other: true}
+	groups, err := found.GroupIds()
+	if err != nil {
+		return account{}, fmt.Errorf("find the groups of user %s: %w", name, err)
+	}
+	for _, group := range groups {
+		if id, err := strconv.ParseUint(group, 10, 32); err == nil {
+			a.groups = append(a.groups, uint32(id))
+		}
+	}
+	return a, nil
 }
 
 // ownerOf returns the account that a file belongs to.
@@ -70,7 +87,7 @@ func (a account) credential() *syscall.Credential {
 	if !a.other {
 		return nil
 	}
-	return &syscall.Credential{Uid: a.uid, Gid: a.gid}
+	return &syscall.Credential{Uid: a.uid, Gid: a.gid, Groups: a.groups}
 }
 
 // own makes the account the owner of a file.
@@ -83,12 +100,17 @@ func (a account) own(path string) error {
 
 // writeFile replaces a file of the account, which alone can read it.
 func (a account) writeFile(path string, data []byte) error {
+	return a.writeFrom(path, bytes.NewReader(data))
+}
+
+// writeFrom is writeFile for contents of any size.
+func (a account) writeFrom(path string, data io.Reader) error {
 	temp := path + ".tmp"
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = f.Write(data)
+	_, err = io.Copy(f, data)
 	if err == nil {
 		err = f.Sync()
 	}
@@ -128,7 +150,7 @@ func (a account) checkParents(dir string) error {
 		enter := fs.FileMode(0o001)
 		if s, ok := info.Sys().(*syscall.Stat_t); ok && s.Uid == a.uid {
 			enter = 0o100
-		} else if ok && s.Gid == a.gid {
+		} else if ok && (s.Gid == a.gid || slices.Contains(a.groups, s.Gid)) {
 			enter = 0o010
 		}
 		if info.Mode()&enter == 0 {

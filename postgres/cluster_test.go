@@ -53,6 +53,9 @@ func emptyCluster(t *testing.T) *cluster {
 		t.Skip("starts PostgreSQL servers")
 	}
 	bin, err := FindBin()
+	if other := os.Getenv("AIONDB_TEST_PG_BIN"); other != "" {
+		bin, err = other, nil
+	}
 	if errors.Is(err, ErrNotInstalled) {
 		t.Skip(err)
 	}
@@ -109,7 +112,7 @@ func (c *cluster) open(id protocol.NodeID, change func(*Config)) *DB {
 		c.t.Fatal(err)
 	}
 	c.ports.Store(id, l.Addr().String())
-	cfg.Listener = l
+	cfg.Listener, cfg.TrustListener = l, true
 	cfg.DialNode = func(ctx context.Context, to protocol.NodeID) (net.Conn, error) {
 		address, there := c.ports.Load(to)
 		if !there {
@@ -250,10 +253,17 @@ func (c *cluster) demote(id protocol.NodeID, epoch protocol.Epoch, primary proto
 	}
 }
 
+// connect opens a session that the guard and the defaults of roles leave alone.
+func (c *cluster) connect(ctx context.Context, id protocol.NodeID) (*pgwire.Conn, error) {
+	s := c.nodes[id-1].server
+	return pgwire.Connect(ctx, s.cfg.Dir, s.port, AdminRole, "postgres", append(s.sessionSettings(), "search_path",
+		"public")...)
+}
+
 func (c *cluster) query(id protocol.NodeID, query string) ([][]string, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), stepTimeout)
 	defer cancel()
-	conn, err := c.nodes[id-1].session.connect(ctx)
+	conn, err := c.connect(ctx, id)
 	if err != nil {
 		return nil, err
 	}
@@ -282,6 +292,21 @@ func (c *cluster) untilRows(id protocol.NodeID, want string) {
 	})
 }
 
+// observe returns what the follower of a node would see now.
+func (c *cluster) observe(id protocol.NodeID) round {
+	c.t.Helper()
+	db := c.nodes[id-1]
+	if err := db.lock(c.within()); err != nil {
+		c.t.Fatal(err)
+	}
+	defer db.unlock()
+	r, err := db.follower.observe()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return r
+}
+
 // others returns the nodes but one.
 func others(id protocol.NodeID) (all []protocol.NodeID) {
 	for other := protocol.NodeID(1); other <= 3; other++ {
@@ -296,7 +321,10 @@ func others(id protocol.NodeID) (all []protocol.NodeID) {
 // them soon.
 func prepareSegments(t *testing.T, s *server, timeline protocol.Epoch) {
 	t.Helper()
-	w := s.wal()
+	w, err := openWALDir(s.path(dataDir))
+	if err != nil {
+		t.Fatal(err)
+	}
 	for n := uint64(20); n < 40; n++ { // the order in which a directory is read is not that of the names
 		name := w.file(timeline, protocol.LSN(w.segmentSize*n))
 		err := os.WriteFile(name, nil, 0o600)
@@ -345,7 +373,7 @@ func TestFailover(t *testing.T) {
 	c.untilRows(first, "1001")
 	c.until("the former primary counts again", func() error {
 		rows, err := c.query(first, "SELECT status FROM pg_stat_wal_receiver")
-		if err == nil && (len(rows) == 0 || !c.nodes[first-1].relay.follows(7, peer{second, c.addrs[second-1]})) {
+		if err == nil && (len(rows) == 0 || !c.nodes[first-1].relay.follows(7, peer{second, c.addrs[second-1]}, true)) {
 			err = errors.New("not yet")
 		}
 		return err
@@ -396,8 +424,8 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	}
 	c.demote(former, epoch, next)
 	c.until("the former primary keeps its data", func() error {
-		if err := db.reconcile(c.within()); !errors.Is(err, errKeepsData) {
-			return fmt.Errorf("it does not: %w", err)
+		if r := c.observe(former); !r.diverged || !r.asking || decide(r.observation) != await {
+			return fmt.Errorf("it does not: %+v", r.observation)
 		}
 		return nil
 	})
@@ -417,13 +445,20 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	c.established = epoch
 	c.demote(former, epoch, next)
 	c.until("the rewind", func() error {
-		if db.rewoundTo() != epoch && !db.relay.follows(epoch, peer{next, c.addrs[next-1]}) {
+		if !db.store.look().spare() && !db.relay.follows(epoch, peer{next, c.addrs[next-1]}, true) {
 			return errors.New("it has not begun")
 		}
 		return nil
 	})
 	c.kill(next)
-	last := c.elect(epoch+1, others(next)...)
+	last, _ := c.promote(epoch+1, others(next)...)
+	for _, id := range others(next) {
+		if id != last {
+			c.demote(id, epoch+1, last)
+		}
+	}
+	// If pg_rewind has not got to change anything, the node waits again for a quorum without it.
+	db.update(func() { db.target.since = time.Now().Add(-quorumPatience) })
 	c.must(last, "INSERT INTO t VALUES (4001)")
 	c.untilRows(former, "1003")
 }
@@ -558,8 +593,8 @@ func TestAdopt(t *testing.T) {
 	for _, id := range others(2) {
 		c.untilRows(id, "1001")
 	}
-	if rows := c.must(2, "SELECT current_setting('work_mem'), count(*) FROM pg_replication_slots"); rows[0][0] != "5MB" ||
-		rows[0][1] != "0" {
+	if rows := c.must(2, "SELECT current_setting('work_mem'), count(*) FROM pg_replication_slots "+
+		"WHERE slot_name = 'forgotten'"); rows[0][0] != "5MB" || rows[0][1] != "0" {
 		t.Errorf("work_mem and number of slots: %v", rows)
 	}
 	next := c.elect(5, 1, 3)
@@ -567,7 +602,7 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A node that was killed can start before its last server has ended.
-	if err := c.nodes[1].server.start(true, c.quorum()); err != nil {
+	if err := c.nodes[1].server.start(t.Context(), launch{quorum: c.quorum()}); err != nil {
 		t.Fatal(err)
 	}
 	c.until("the server listens", func() error {
@@ -646,7 +681,7 @@ func TestNewWriteQuorum(t *testing.T) {
 	prepared := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil)
 	counts := func(id protocol.NodeID, q protocol.WriteQuorum) error {
 		rows, err := c.query(id, "SHOW synchronous_standby_names")
-		if err == nil && rows[0][0] != synchronousNames(q) {
+		if err == nil && rows[0][0] != c.nodes[0].server.synchronousNames(q) {
 			err = fmt.Errorf("node %d counts by %s", id, rows[0][0])
 		}
 		return err
@@ -655,13 +690,13 @@ func TestNewWriteQuorum(t *testing.T) {
 		db := c.nodes[id-1]
 		c.demote(id, 2, first) // a quorum has the timeline now
 		db.PrepareQuorum(prepared)
-		if _, now := db.look(); db.renewalDue(now, false) {
+		if c.observe(id).renewDue {
 			t.Errorf("node %d does not wait for its turn", id)
 		}
 		db.mu.Lock()
 		db.outdated = db.outdated.Add(-time.Hour)
 		db.mu.Unlock()
-		db.poke()
+		db.follower.poke()
 		c.until("the replica to restart", func() error { return counts(id, prepared) })
 	}
 	c.must(first, "CREATE TABLE t (id int PRIMARY KEY)") // replicas confirm writes again
@@ -687,7 +722,7 @@ func TestQueriesHoldUpReplay(t *testing.T) {
 		c.untilRows(id, "10")
 		c.must(id, "ALTER SYSTEM SET max_standby_streaming_delay = -1")
 		c.must(id, "SELECT pg_reload_conf()")
-		conn, err := c.nodes[id-1].session.connect(c.within())
+		conn, err := c.connect(c.within(), id)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -746,9 +781,7 @@ func TestHigherLimits(t *testing.T) {
 	}
 	for _, id := range replicas { // they notice that, and wait for their turn to restart
 		c.demote(id, 2, first) // a quorum has the timeline now
-		if err := c.nodes[id-1].reconcile(c.within()); err != nil {
-			t.Fatal(err)
-		}
+		c.observe(id)
 	}
 	second := c.elect(3, replicas...)
 	if rows := c.must(second, "SHOW max_connections"); rows[0][0] != "123" {
@@ -758,12 +791,10 @@ func TestHigherLimits(t *testing.T) {
 	c.until("the other replica restarts in its turn", func() error {
 		db := c.nodes[third-1]
 		c.demote(third, 3, second) // a quorum has the timeline now
-		db.mu.Lock()
-		if !db.limitedSince.IsZero() {
-			db.limitedSince = db.limitedSince.Add(-time.Hour)
-		}
-		db.mu.Unlock()
-		db.poke()
+		db.lock(c.within())
+		db.follower.limitedSince = time.Now().Add(-time.Hour)
+		db.unlock()
+		db.follower.poke()
 		rows, err := c.query(third, "SELECT count(*) FROM t")
 		if err == nil && rows[0][0] != "2" {
 			err = errors.New("it has not replayed everything")
@@ -780,7 +811,7 @@ func TestHigherLimits(t *testing.T) {
 }
 
 // A node can create a database and lose its leadership before the promotion, and so can the next
-// one. The WAL of both ends at the same position, but only one of them is that of the cluster.
+// one. No client has seen either, so both nodes count as empty.
 func TestTwoNewDatabases(t *testing.T) {
 	c := newCluster(t)
 	for _, id := range []protocol.NodeID{1, 2} {
@@ -788,13 +819,13 @@ func TestTwoNewDatabases(t *testing.T) {
 		if err := db.lock(c.within()); err != nil {
 			t.Fatal(err)
 		}
-		err := db.create(c.within())
+		err := db.store.create(c.within())
 		db.unlock()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	if a, b := c.position(1), c.position(2); a != b || a.LSN == 0 {
+	if a, b := c.position(1), c.position(2); a.LSN != 0 || b.LSN != 0 || c.nodes[0].Contents().ID != "" {
 		t.Fatalf("two new databases end at %v and %v", a, b)
 	}
 	first := c.elect(4, 2, 3)

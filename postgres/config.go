@@ -68,6 +68,12 @@ type Config struct {
 	// Addr. Close closes the listener.
 	Listener net.Listener
 	DialNode func(context.Context, protocol.NodeID) (net.Conn, error)
+	// TrustListener declares that Listener accepts only authenticated nodes of this cluster, as that of
+	// ha.Prepared does. They then get the rights of the superuser without a password, so that no change of
+	// roles, grants or rules for TCP stops the replication.
+	TrustListener bool
+	// InitOptions are more arguments for initdb, in case this node creates the database.
+	InitOptions []string
 	// Guard is the module aiondb_guard for this version of PostgreSQL, see FindGuard. It needs
 	// LeaseFile, the lease file of the node (package fencing/leasefile). Default: none.
 	Guard, LeaseFile string
@@ -89,6 +95,9 @@ func (c Config) Validate() error {
 	fault(c.Password.Len() == 0, "Password is empty: replicas need it")
 	fault(c.Guard != "" && c.LeaseFile == "", "Guard is set without LeaseFile, which it needs")
 	fault((c.Listener == nil) != (c.DialNode == nil), "Listener and DialNode belong together: set both or none")
+	fault(strings.ContainsAny(c.Dir, ",\n\r"), "Dir is %q: PostgreSQL cannot use a socket whose path has a comma or a "+
+		"line break: choose another data directory", c.Dir)
+	errs = append(errs, checkInitOptions(c.InitOptions))
 	_, port, err := splitAddr(c.Addr)
 	fault(err != nil, "Addr: %w", err)
 	longest := pgwire.SocketPath(filepath.Join(c.Dir, relayDir), port)
@@ -134,7 +143,7 @@ func packagedVersion(dir string) int {
 }
 
 // programs are those that a node runs.
-var programs = []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_waldump", "pg_controldata", "psql"}
+var programs = []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_controldata", "psql"}
 
 // checkBin returns nil if dir has the programs of a supported version.
 func checkBin(dir string) error {

@@ -2,9 +2,12 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,7 +37,7 @@ host    all          all        all      scram-sha-256
 // roles creates the role for replicas. It may do what pg_basebackup and pg_rewind need. An adopted
 // database may have it already.
 const roles = `
-DO $$ BEGIN CREATE ROLE ` + replicationRole + `; EXCEPTION WHEN duplicate_object THEN NULL; END $$
+DO $$ BEGIN IF to_regrole('` + replicationRole + `') IS NULL THEN CREATE ROLE ` + replicationRole + `; END IF; END $$
 ALTER ROLE ` + replicationRole + ` LOGIN REPLICATION PASSWORD %s
 GRANT pg_checkpoint TO ` + replicationRole + `
 GRANT EXECUTE ON FUNCTION pg_ls_dir(text, boolean, boolean) TO ` + replicationRole + `
@@ -43,17 +46,56 @@ GRANT EXECUTE ON FUNCTION pg_read_binary_file(text) TO ` + replicationRole + `
 GRANT EXECUTE ON FUNCTION pg_read_binary_file(text, bigint, bigint, boolean) TO ` + replicationRole + `
 `
 
-// create makes a new database and starts it as a replica.
-func (db *DB) create(ctx context.Context) error {
+// checkInitOptions rejects options for initdb that the node must choose itself.
+func checkInitOptions(options []string) error {
+	allowed := []string{"--encoding=", "--locale=", "--locale-provider=", "--lc-", "--icu-", "--builtin-locale=",
+		"--no-locale", "--text-search-config=", "--wal-segsize=", "--data-checksums", "--no-data-checksums"}
+	for _, option := range options {
+		if !slices.ContainsFunc(allowed, func(prefix string) bool { return strings.HasPrefix(option, prefix) }) {
+			return fmt.Errorf("the option %q for initdb is not supported: it must start with one of %s", option,
+				strings.Join(allowed, " "))
+		}
+	}
+	return nil
+}
+
+// initdb creates a data directory. By default, letters have their case as in Unicode, and the collation is
+// by code point: it must not depend on the C library of a node, because indexes are copied.
+func (s *server) initdb(ctx context.Context, dir string) (err error) {
+	locales := [][]string{{"--lc-ctype=C.UTF-8"}, nil} // not every system has that one
+	if s.major >= 17 {
+		builtin := []string{"--locale-provider=builtin", "--builtin-locale=C.UTF-8"}
+		locales = [][]string{slices.Concat(builtin, locales[0]), builtin}
+	}
+	if regexp.MustCompile(`locale|--lc-c|--encoding`).MatchString(strings.Join(s.cfg.InitOptions, " ")) {
+		locales = [][]string{nil}
+	}
+	for _, locale := range locales {
+		if err != nil {
+			s.cfg.Logger.Warn("cannot create a database with the locale C.UTF-8; trying C", "error", err)
+		}
+		if err := os.RemoveAll(dir); err != nil {
+			return err
+		}
+		_, err = s.run(ctx, "initdb", slices.Concat([]string{"-D", dir, "-U", AdminRole, "--encoding=UTF8",
+			"--data-checksums",
+			"--wal-segsize=" + segmentMB, "--auth-local=peer", "--auth-host=reject", "--no-sync"}, locale, s.cfg.InitOptions)...)
+		if err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	return err
+}
+
+// create makes a new database.
+func (st *store) create(ctx context.Context) error {
 	began := time.Now()
-	s := db.server
+	s := st.server
 	fresh := s.path(newDataDir)
-	if err := os.RemoveAll(fresh); err != nil {
+	if err := errors.Join(st.checkReplaceable(), st.endRejoin()); err != nil {
 		return err
 	}
-	// The order of texts must not depend on the C library of a node: indexes are copied.
-	if _, err := s.run(ctx, "initdb", "-D", fresh, "-U", AdminRole, "--encoding=UTF8", "--no-locale", "--data-checksums",
-		"--wal-segsize="+segmentMB, "--auth-local=peer", "--auth-host=reject", "--no-sync"); err != nil {
+	if err := s.initdb(ctx, fresh); err != nil {
 		return err
 	}
 	for name, text := range map[string]string{"pg_hba.conf": hostRules, "pg_ident.conf": s.identities()} {
@@ -79,32 +121,32 @@ func (db *DB) create(ctx context.Context) error {
 	if err := s.syncData(ctx, fresh); err != nil {
 		return err
 	}
-	if err := db.install(ctx); err != nil {
+	if err := errors.Join(removeFile(s.path(dataDir)), st.save(originFile+".new", origin{Unused: true})); err != nil {
 		return err
 	}
-	// If this promotion fails, this node is preferred to those without data.
-	end, err := s.cleanEnd(ctx)
-	if err != nil {
+	moves := []move{{fresh, s.path(dataDir)}, {s.path(originFile + ".new"), s.path(originFile)}}
+	if err := st.commit(exchange{Move: moves}); err != nil {
 		return err
 	}
-	db.mu.Lock()
-	db.state, db.end = starting, end
-	db.mu.Unlock()
-	db.log.Info("created a new database", "directory", s.path(dataDir), "took", time.Since(began))
-	return db.startReplica(ctx)
+	s.cfg.Logger.Info("created a new database", "directory", s.path(dataDir), "took", time.Since(began))
+	return nil
 }
 
-// alone runs SQL on the data in a directory, one command a line, without a server.
-func (s *server) alone(ctx context.Context, dir, commands string) error {
-	single := s.command(ctx, "postgres", append([]string{"--single"}, append(ownFiles(dir), "postgres")...)...)
-	single.Stdin = strings.NewReader(commands)
-	out, err := single.CombinedOutput()
-	if err != nil || strings.Contains(string(out), "ERROR:") {
-		if _, reason, found := strings.Cut(string(out), "ERROR:"); found {
-			reason, _, _ = strings.Cut(reason, "\n")
-			return fmt.Errorf("prepare the database: %s", strings.TrimSpace(reason))
+// alone runs SQL on the data in a directory, one command a line, without a server. The first error ends it.
+func (s *server) alone(ctx context.Context, dir, commands string, more ...parameter) error {
+	more = append(more, parameter{"synchronous_standby_names", ""}, parameter{"exit_on_error", "on"},
+		parameter{"wal_log_hints", "on"}, parameter{"recovery_init_sync_method", syncMethod},
+		parameter{"log_min_error_statement", "panic"}, parameter{"log_checkpoints", "off"}) // a statement has the password
+	for pair := range slices.Chunk(s.sessionSettings(), 2) {
+		if !slices.Contains([]string{"aiondb_guard.for_node", "role", "exit_on_error"}, pair[0]) {
+			more = append(more, parameter{pair[0], pair[1]})
 		}
-		return fmt.Errorf("prepare the database: %w", commandError(out, err))
+	}
+	single := s.command(ctx, "postgres", slices.Concat([]string{"--single"}, ownFiles(dir), options(more),
+		options(noRecoveryTarget), []string{"postgres"})...)
+	single.Stdin = strings.NewReader(commands)
+	if _, err := single.Output(); err != nil {
+		return fmt.Errorf("run PostgreSQL in single-user mode: %w", commandError(nil, err))
 	}
 	return nil
 }

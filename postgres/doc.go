@@ -11,6 +11,11 @@
 // for older epochs, and waits until the replica has flushed what it received. That takes
 // milliseconds, and no setting of PostgreSQL has to change.
 //
+// A failover needs no SQL. Positions come from the WAL files (walTracker), and a promotion is a
+// file and a signal. A follower observes the files, the process and the relay, and the pure
+// function decide chooses its next step. Only follower.replace destroys data. On the primary, a
+// gate admits the other nodes. A monitor uses SQL for health, warnings and slots.
+//
 // A write is acknowledged when a quorum has flushed it, because synchronous_standby_names
 // has the write quorum of the cluster. docs/postgresql.md has all settings and the limits.
 package postgres

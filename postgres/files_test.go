@@ -4,45 +4,10 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-func TestRecordEnd(t *testing.T) {
-	const segment = 1 << 20
-	for _, test := range []struct {
-		name              string
-		lsn, length, want uint64
-	}{
-		{"within a page", 3*pageSize + 40, 114, 3*pageSize + 160},
-		{"to the end of a page", pageSize - 48, 48, pageSize},
-		{"across pages", pageSize - 8, 24, pageSize + pageHeader + 16},
-		{"across two pages", pageSize - 8, 8 + pageSize - pageHeader + 1, 2*pageSize + pageHeader + 8},
-		{"across segments", segment - 16, 30, segment + longPageHeader + 16},
-	} {
-		if got := recordEnd(test.lsn, test.length, segment); got != test.want {
-			t.Errorf("%s: the record ends at %d, want %d", test.name, got, test.want)
-		}
-	}
-}
-
-func TestParseRecordEnd(t *testing.T) {
-	const record = "rmgr: Heap        len (rec/tot):     54/    54, tx:        734, lsn: 0/01698D20, prev 0/01698CE8, "
-	for line, want := range map[string]protocol.LSN{
-		record + "desc: INSERT off 1":               0x01698D58,
-		strings.Replace(record, "54,", "8000,", 1):  0x01698D20 + 8000 + pageHeader,
-		record + "desc: SWITCH ":                    0x01700000,
-		"rmgr: Stan":                                0,
-		strings.Replace(record, "0/01", "nowhe", 1): 0,
-	} {
-		got, err := parseRecordEnd(line, 1<<20)
-		if got != want || (err == nil) != (want != 0) {
-			t.Errorf("%q: %s, %v; want %s", line, formatLSN(got), err, formatLSN(want))
-		}
-	}
-}
 
 func newWALDir(t *testing.T, files map[string]string) walDir {
 	t.Helper()
@@ -109,11 +74,6 @@ func TestLineage(t *testing.T) {
 	}
 	if _, err := w.lineage(10); err == nil {
 		t.Error("a broken history file is accepted")
-	}
-	for lsn, want := range map[protocol.LSN]protocol.Epoch{0x1000: 1, 0x1001: 4, 1<<32 + 0x2000: 4, 1<<32 + 0x2008: 7} {
-		if epoch, _, err := w.timelineAt(lsn); err != nil || epoch != want {
-			t.Errorf("the record that ends at %s is of epoch %d, %v; want %d", formatLSN(lsn), epoch, err, want)
-		}
 	}
 	if after, err := w.timelinesAfter(1); err != nil || !slices.Equal(after, []protocol.Epoch{7, 10}) {
 		t.Errorf("timelines after 1: %v, %v", after, err)

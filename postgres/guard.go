@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -34,25 +33,22 @@ func FindGuard(bin string) (string, error) {
 
 // guardParameters returns the settings that load the guard, if there is one. Modules that the
 // operator has configured stay.
-func (s *server) guardParameters(ctx context.Context) ([]parameter, error) {
+func (s *server) guardParameters(others string) []parameter {
 	if s.cfg.Guard == "" {
-		return nil, nil
-	}
-	out, err := s.command(ctx, "postgres", "-D", s.path(dataDir), "-C", "shared_preload_libraries").Output()
-	if err != nil {
-		return nil, fmt.Errorf("read shared_preload_libraries: %w", commandError(nil, err))
+		return nil
 	}
 	modules := strings.TrimSuffix(s.cfg.Guard, ".so")
-	if others := strings.TrimSpace(string(out)); others != "" {
+	if others != "" {
 		modules = others + "," + modules
 	}
-	return []parameter{{"shared_preload_libraries", modules}, {"aiondb_guard.lease_file", s.cfg.LeaseFile}}, nil
+	return []parameter{{"shared_preload_libraries", modules}, {"aiondb_guard.lease_file", s.cfg.LeaseFile}}
 }
 
 // Describe returns the version of the server, and whether it has the guard.
 func (db *DB) Describe() string {
+	version := fmt.Sprintf("PostgreSQL %d.%d", db.server.major, db.server.minor)
 	if db.server.cfg.Guard == "" {
-		return db.version + " without aiondb_guard"
+		return version + " without aiondb_guard"
 	}
-	return db.version + " with aiondb_guard"
+	return version + " with aiondb_guard"
 }

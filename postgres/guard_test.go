@@ -38,6 +38,11 @@ func buildGuard(t *testing.T, bin, dir string) string {
 		}
 	}
 	build := exec.Command("make", "-C", dir, "PG_CONFIG="+config, "COPT=-Werror")
+	if cc, _ := exec.Command(config, "--cc").Output(); strings.Contains(string(cc), "conda") {
+		// These builds name a compiler and a header that only their build machine has.
+		os.WriteFile(filepath.Join(dir, "xlocale.h"), nil, 0o600)
+		build.Args = append(build.Args, "CC=cc", "CFLAGS=-O2 -fPIC -Wall -Werror")
+	}
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the guard: %v\n%s", err, out)
 	}
@@ -61,6 +66,10 @@ func TestGuard(t *testing.T) {
 	t.Cleanup(func() { _ = node.Close() })
 	db := c.open(1, func(cfg *Config) { cfg.Guard, cfg.LeaseFile = guard, lease })
 	c.nodes = append(c.nodes, db)
+	db.lock(c.within())
+	check(t, db.store.create(c.within()))
+	c.configure(1, "max_prepared_transactions = 5")
+	db.unlock()
 
 	const epoch = 3
 	valid := clock.Boot() + time.Hour
@@ -76,7 +85,8 @@ func TestGuard(t *testing.T) {
 	c.must(1, "SET synchronous_commit = local; CREATE TABLE t (id int)")
 
 	query := func(query string) error {
-		conn, err := pgwire.Connect(c.within(), db.SocketDir(), db.server.port, AdminRole, "postgres")
+		conn, err := pgwire.Connect(c.within(), db.SocketDir(), db.server.port, AdminRole, "postgres",
+			"synchronous_commit", "local")
 		if err != nil {
 			return err
 		}
@@ -87,13 +97,24 @@ func TestGuard(t *testing.T) {
 	if err := query("SELECT * FROM t"); err != nil {
 		t.Errorf("a read during the lease: %v", err)
 	}
+	c.must(1, "SET synchronous_commit = local; CREATE UNLOGGED TABLE scratch (id int)")
+	for _, name := range []string{"one", "two"} {
+		c.must(1, "SET synchronous_commit = local; BEGIN; INSERT INTO t VALUES (3); PREPARE TRANSACTION '"+name+"'")
+	}
+	for _, q := range []string{"NOTIFY news", "INSERT INTO scratch VALUES (1)", "SELECT pg_current_xact_id()"} {
+		c.must(1, "SET synchronous_commit = local; "+q) // the first look at the catalog may write WAL
+		if err := query(q); err != nil {
+			t.Errorf("%s, for which PostgreSQL waits for no replica: %v", q, err)
+		}
+	}
 	for name, publish := range map[string]func(){
 		"an expired lease":         func() { node.Publish(epoch, clock.Boot()) },
 		"no lease":                 func() { node.Publish(0, 0) },
 		"a lease of another epoch": func() { node.Publish(epoch+1, valid) },
 	} {
 		publish()
-		for _, q := range []string{"SELECT * FROM t", "INSERT INTO t VALUES (1)", "CREATE TABLE u ()"} {
+		for _, q := range []string{"SELECT * FROM t", "INSERT INTO t VALUES (1)", "CREATE TABLE u ()",
+			"COPY t TO STDOUT", "BEGIN; DECLARE k CURSOR FOR SELECT * FROM t; FETCH ALL k", "COMMIT PREPARED 'one'"} {
 			if err := query(q); !isCode(err, pgwire.ReadOnly) {
 				t.Errorf("%s: %s: %v", name, q, err)
 			}
@@ -103,18 +124,14 @@ func TestGuard(t *testing.T) {
 
 	// There are no replicas, so this commit waits for its quorum in spite of the setting. Who
 	// cancels that wait must not be told that it has succeeded.
-	answer := make(chan error, 1)
-	go func() { answer <- query("SET synchronous_commit = local; INSERT INTO t VALUES (2)") }()
-	c.until("the cancellation", func() error {
-		rows, err := c.query(1, `SELECT pg_cancel_backend(pid) FROM pg_stat_activity
-			WHERE wait_event = 'SyncRep' AND query LIKE '%VALUES (2)'`)
-		if err == nil && len(rows) == 0 {
-			err = errors.New("the commit does not wait yet")
+	for _, q := range []string{"INSERT INTO t VALUES (2)", "COMMIT PREPARED 'one'", "ROLLBACK PREPARED 'two'",
+		"BEGIN; INSERT INTO t VALUES (4); PREPARE TRANSACTION 'three'"} {
+		answer := make(chan error, 1)
+		go func() { answer <- query(q) }()
+		c.untilAnswer(1, "SELECT bool_or(pg_cancel_backend(pid)) FROM pg_stat_activity WHERE wait_event = 'SyncRep' "+
+			"AND backend_type = 'client backend'", "t")
+		if err := <-answer; err == nil || errors.Is(err, context.DeadlineExceeded) || pgwire.Code(err) != "" {
+			t.Errorf("%s, whose wait was cancelled: %v; want a closed connection", q, err)
 		}
-		return err
-	})
-	var reported *pgwire.Error
-	if err := <-answer; err == nil || errors.Is(err, context.DeadlineExceeded) || errors.As(err, &reported) {
-		t.Errorf("a commit whose wait was cancelled: %v; want a closed connection", err)
 	}
 }

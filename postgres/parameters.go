@@ -3,6 +3,7 @@ package postgres
 import (
 	"fmt"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -15,30 +16,75 @@ import (
 type parameter struct{ name, value string }
 
 // parameters returns the settings that the node needs. docs/postgresql.md explains them.
-func (s *server) parameters(quorum protocol.WriteQuorum) []parameter {
+func (s *server) parameters(l launch) []parameter {
 	host := s.host
 	if host == "" {
 		host = "*"
 	}
-	return append([]parameter{
+	slot := ""
+	if l.syncsSlots() {
+		slot = memberName(s.cfg.NodeID)
+	}
+	all := []parameter{
 		{"listen_addresses", host},
 		{"port", strconv.Itoa(s.port)},
 		{"unix_socket_directories", s.cfg.Dir},
 		{"cluster_name", nodeName(s.cfg.NodeID)},
 		{"primary_conninfo", s.relayConninfo()},
-		{"synchronous_standby_names", synchronousNames(quorum)},
+		{"synchronous_standby_names", s.synchronousNames(l.quorum)},
+		{"primary_slot_name", slot},
 		{"synchronous_commit", "on"},
 		{"restore_command", ""},
 		{"recovery_target_timeline", "latest"},
-		{"hot_standby", "on"},
+		{"hot_standby", strconv.FormatBool(!l.lowering)},
 		{"wal_log_hints", "on"},
 		{"wal_retrieve_retry_interval", "10ms"},
+		{"wal_receiver_status_interval", "1s"},
 		{"wal_receiver_timeout", "5s"},
 		{"wal_sender_timeout", "5s"},
 		{"restart_after_crash", "off"},
 		{"recovery_init_sync_method", syncMethod},
-	}, s.raised...)
+	}
+	if s.major < 16 {
+		all = append(all, parameter{"promote_trigger_file", ""})
+	}
+	if l.undelayed {
+		all = append(all, parameter{"recovery_min_apply_delay", "0"})
+	}
+	return slices.Concat(all, noRecoveryTarget, l.raised(), s.guardParameters(l.configured["shared_preload_libraries"]))
 }
+
+// raised returns the limits that are higher than in the configuration.
+func (l launch) raised() (raised []parameter) {
+	for _, limit := range limits {
+		if value := l.limits[limit.name]; value > number(l.configured[limit.name]) {
+			raised = append(raised, parameter{limit.name, strconv.Itoa(value)})
+		}
+	}
+	return raised
+}
+
+// syncsSlots reports whether PostgreSQL copies the logical slots of the primary, which needs a physical one.
+func (l launch) syncsSlots() bool { return l.configured["sync_replication_slots"] == "on" }
+
+// noRecoveryTarget overrides what a restore leaves in the configuration. A replica would stop there, or
+// promote itself.
+var noRecoveryTarget = []parameter{{"recovery_target", ""}, {"recovery_target_lsn", ""}, {"recovery_target_name", ""},
+	{"recovery_target_time", ""}, {"recovery_target_xid", ""}}
+
+// options returns settings as arguments of the program postgres.
+func options(parameters []parameter) (args []string) {
+	for _, p := range parameters {
+		args = append(args, "-c", p.name+"="+p.value)
+	}
+	return args
+}
+
+// memberPrefix begins the names of the nodes' WAL senders and slots. Many other standbys are called node1.
+const memberPrefix = "aiondb_ha_"
+
+// memberName is the name of a node on its primary, see gate.
+func memberName(id protocol.NodeID) string { return memberPrefix + nodeName(id) }
 
 // ownFiles makes a server use a directory and the configuration in it, whatever that says about
 // other places.
@@ -52,20 +98,20 @@ func nodeName(id protocol.NodeID) string { return "node" + id.String() }
 
 // synchronousNames returns the write quorum in PostgreSQL's form. The primary's own copy is
 // not part of the number.
-func synchronousNames(q protocol.WriteQuorum) string {
+func (s *server) synchronousNames(q protocol.WriteQuorum) string {
 	if q.Copies <= 1 {
 		return ""
 	}
 	names := make([]string, len(q.Nodes))
 	for i, id := range q.Nodes {
-		names[i] = nodeName(id)
+		names[i] = s.senderName(id)
 	}
 	return fmt.Sprintf("ANY %d (%s)", q.Copies-1, strings.Join(names, ", "))
 }
 
 func (s *server) relayConninfo() string {
 	return conninfo("host", s.path(relayDir), "port", strconv.Itoa(relayPort), "user", replicationRole,
-		"application_name", nodeName(s.cfg.NodeID), "passfile", s.path(passFile))
+		"dbname", "postgres", "application_name", nodeName(s.cfg.NodeID), "passfile", s.path(passFile))
 }
 
 // conninfo returns a connection string of keywords and values.
@@ -79,4 +125,12 @@ func conninfo(pairs ...string) string {
 		fmt.Fprintf(&b, "%s='%s'", pairs[i], escape.Replace(pairs[i+1])) //nolint:gosec // the length is even
 	}
 	return b.String()
+}
+
+// senderName returns the name of a node in pg_stat_replication. Without a gate, it is the receiver's own.
+func (s *server) senderName(id protocol.NodeID) string {
+	if s.cfg.Listener == nil {
+		return nodeName(id)
+	}
+	return memberName(id)
 }

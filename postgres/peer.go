@@ -7,7 +7,9 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -18,8 +20,6 @@ import (
 const (
 	// sourcePort is part of the name of the socket that leads to the server of the primary.
 	sourcePort = 2
-	// admitTimeout limits how long the server of this node may take to accept a connection.
-	admitTimeout = time.Second
 	// admitted is what a node sends first on a connection to its server. Without it, the caller could
 	// not know whether the server runs.
 	admitted = 1
@@ -35,8 +35,8 @@ type peer struct {
 type dialer func(context.Context, peer) (net.Conn, error)
 
 // dial connects to the server of another node, through that node if it can.
-func (db *DB) dial(ctx context.Context, p peer) (net.Conn, error) {
-	cfg := db.server.cfg
+func (s *server) dialPeer(ctx context.Context, p peer) (net.Conn, error) {
+	cfg := s.cfg
 	if cfg.DialNode == nil {
 		return new(net.Dialer).DialContext(ctx, "tcp", p.address)
 	}
@@ -57,42 +57,13 @@ func (db *DB) dial(ctx context.Context, p peer) (net.Conn, error) {
 	return conn, nil
 }
 
-// admit connects other nodes to the server of this one, until the listener is closed.
-func (db *DB) admit() {
-	host := db.server.host
-	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-		host = "localhost"
-	}
-	address := net.JoinHostPort(host, strconv.Itoa(db.server.port))
-	for {
-		node, err := db.server.cfg.Listener.Accept()
-		if err != nil {
-			return
-		}
-		db.running.Go(func() {
-			defer node.Close()
-			server, err := net.DialTimeout("tcp", address, admitTimeout)
-			if err != nil {
-				return
-			}
-			defer server.Close()
-			defer context.AfterFunc(db.serving, func() { _, _ = node.Close(), server.Close() })()
-			if _, err := node.Write([]byte{admitted}); err == nil {
-				join(node, server)
-			}
-		})
-	}
-}
-
 // join copies between a client and a server until both sides have ended. What the server has sent
 // arrives even if it closes first.
 func join(client, server net.Conn) {
 	var copying sync.WaitGroup
 	copying.Go(func() {
 		_, _ = io.CopyBuffer(onlyWriter{client}, onlyReader{server}, make([]byte, relayBuffer))
-		if half, can := client.(interface{ CloseWrite() error }); !can || half.CloseWrite() != nil {
-			_ = client.Close()
-		}
+		closeWrite(client)
 	})
 	_, _ = io.Copy(onlyWriter{server}, onlyReader{client})
 	_ = server.Close()
@@ -101,20 +72,23 @@ func join(client, server net.Conn) {
 
 // source is a socket by which PostgreSQL's programs on this machine reach the server of a primary.
 type source struct {
+	server   *server
+	target   target
 	conninfo string
 	listener net.Listener
 	running  sync.WaitGroup
 }
 
 // openSource opens the socket to the server of t. Only one may be open at a time.
-func (db *DB) openSource(t target) (*source, error) {
-	dir := db.server.path(relayDir)
-	l, err := listenFor(db.server.account, pgwire.SocketPath(dir, sourcePort))
+func openSource(own *server, t target) (*source, error) {
+	dir := own.path(relayDir)
+	l, err := listenFor(own.account, pgwire.SocketPath(dir, sourcePort))
 	if err != nil {
 		return nil, err
 	}
-	s := &source{listener: l, conninfo: conninfo("host", dir, "port", strconv.Itoa(sourcePort), "user", replicationRole,
-		"dbname", "postgres", "passfile", db.server.path(passFile), "gssencmode", "disable", "connect_timeout", "3")}
+	s := &source{server: own, target: t, listener: l}
+	s.conninfo = conninfo("host", dir, "port", strconv.Itoa(sourcePort), "user", replicationRole,
+		"dbname", "postgres", "passfile", own.path(passFile), "gssencmode", "disable", "connect_timeout", "10")
 	s.running.Go(func() {
 		for {
 			program, err := l.Accept()
@@ -123,8 +97,8 @@ func (db *DB) openSource(t target) (*source, error) {
 			}
 			s.running.Go(func() {
 				defer program.Close()
-				ctx, cancel := context.WithTimeout(t.current, answerTimeout)
-				server, err := db.dial(ctx, t.peer())
+				ctx, cancel := context.WithTimeout(t.current, relayDialTimeout)
+				server, err := own.dialPeer(ctx, t.peer())
 				cancel()
 				if err == nil {
 					join(program, server)
@@ -154,4 +128,50 @@ func listenFor(owner account, path string) (net.Listener, error) {
 		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil
+}
+
+// query runs a command on the primary, and returns the fields of all rows. more is added to conninfo.
+func (s *source) query(more, command string) ([]string, error) {
+	out, err := s.server.command(s.target.current, "psql", "-XAtqwz0", "-d", s.conninfo+" "+more, "-c", command).Output()
+	if err != nil {
+		return nil, fmt.Errorf("ask the server of node %d: %w", s.target.Primary, commandError(nil, err))
+	}
+	fields := strings.Split(string(out), "\x00")
+	return fields[:len(fields)-1], nil
+}
+
+// identify returns the system identifier of the primary, if its server is on the timeline of its epoch.
+// It needs no free connection for SQL.
+func (s *source) identify() (string, error) {
+	fields, err := s.query("replication=true", "IDENTIFY_SYSTEM")
+	if err != nil {
+		return "", err
+	}
+	if len(fields) < 2 || fields[1] != s.timeline() {
+		return "", fmt.Errorf("the server of node %d is not on timeline %s yet", s.target.Primary, s.timeline())
+	}
+	return fields[0], nil
+}
+
+// awaitIdentity repeats identify for a primary that is still being created or promoted.
+func (s *source) awaitIdentity() (string, error) {
+	for began := time.Now(); ; {
+		system, err := s.identify()
+		if err == nil || time.Since(began) > followPatience || sleep(s.target.current, retryMin) != nil {
+			return system, err
+		}
+	}
+}
+
+func (s *source) timeline() string { return strconv.FormatUint(uint64(s.target.epoch()), 10) }
+
+// checkpoint makes sure that the primary has written a checkpoint on its timeline. Until then pg_rewind
+// finds that nothing differs. That takes no commit, for which there may be no quorum without this node.
+func (s *source) checkpoint() error {
+	fields, err := s.query("", "SELECT timeline_id FROM pg_control_checkpoint()")
+	if err != nil || slices.Equal(fields, []string{s.timeline()}) {
+		return err
+	}
+	_, err = s.query("", "CHECKPOINT")
+	return err
 }

@@ -1,301 +1,273 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"math"
+	"os"
+	"sync"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// promotePoll is the time between two looks at a server that promotes itself.
 	promotePoll = time.Millisecond
-	// unblockEvery is the time between two searches for queries that hold up the replay.
-	unblockEvery = 50 * time.Millisecond
-	// stopWritesLimit is how long a shutdown for a switchover may take, replicas included.
-	stopWritesLimit = 4 * time.Second
+	// promoteStarts is how often a promotion starts the server. It ends when it meets higher limits in the WAL.
+	promoteStarts = 3
+	// confirmPoll is the first time between two looks at the replicas of a new timeline. It grows to retryMin.
+	confirmPoll = 5 * time.Millisecond
+	// forever is the patience for a query that only its context ends.
+	forever = time.Duration(math.MaxInt64)
 )
 
-// Fence implements failover.Database.
-func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
-	db.mu.Lock()
-	db.fence = max(db.fence, epoch)
-	if db.target.named() && db.target.epoch() < db.fence {
-		db.target.end(errOther)
-	}
-	cutting := db.cutting
-	if db.spare() { // this node promises no position
-		cutting = 0
-	}
-	db.mu.Unlock()
-	db.endPrimacy(epoch)
-	err := db.relay.raise(ctx, epoch)
-	if err == nil {
-		err = db.awaitEnd(ctx)
-	}
-	if cutting != 0 && cutting < epoch {
-		return fmt.Errorf("the data is being changed to follow the primary of epoch %d", cutting)
-	}
-	return err
+// primacy is the time from a call of Promote until the server has been stopped.
+type primacy struct {
+	failover.Promotion
+	fork    protocol.Position // where the cluster has its timeline start
+	current context.Context
+	end     context.CancelFunc
 }
 
-// Promote implements failover.Database.
-func (db *DB) Promote(ctx context.Context, p failover.Promotion) error {
-	if db.get() == starting {
-		return fmt.Errorf("PostgreSQL: %w", failover.ErrStarting)
+func (p *primacy) fail(err error) {
+	if p.Failed != nil {
+		p.Failed(err)
 	}
+}
+
+// phase is how far a primacy has got.
+type phase int
+
+const (
+	promoting phase = iota
+	serving
+	handingOver // the server shuts down, or has shut down, for a switchover
+)
+
+// Promote implements failover.Database. It takes files and signals, and no query.
+func (db *DB) Promote(ctx context.Context, promotion failover.Promotion) error {
 	if err := db.lock(ctx); err != nil {
 		return err
 	}
 	defer db.unlock()
-	fork := protocol.Position{}
-	was := db.get()
-	switch was {
-	case starting:
-		return fmt.Errorf("PostgreSQL: %w", failover.ErrStarting)
-	case empty:
-		if len(p.Lineage) > 1 {
-			return errors.New("this node has no data, but the cluster has")
-		}
-		if err := db.create(ctx); err != nil {
-			return fmt.Errorf("create the database: %w", err)
-		}
-	case replica:
-		if n := len(p.Lineage); n > 1 {
-			fork = protocol.Position{Timeline: p.Lineage[n-2].Epoch, LSN: p.Lineage[n-2].End}
-		}
-	default:
-		return fmt.Errorf("PostgreSQL is %s", was)
+	began, p := time.Now(), &primacy{Promotion: promotion}
+	if n := len(p.Lineage); n > 1 {
+		p.fork = protocol.Position{Timeline: p.Lineage[n-2].Epoch, LSN: p.Lineage[n-2].End}
 	}
-	if err := db.endRejoin(); err != nil { // a primary counts in its write quorum
-		return err
-	}
-	if err := db.relay.stop(ctx); err != nil {
-		return err
-	}
-	at, err := db.replicaPosition(ctx)
+	at, err := db.beginPrimacy(ctx, p)
 	if err != nil {
 		return err
 	}
-	if err := db.renewFor(ctx, p.Quorum, at); err != nil {
-		return err
-	}
-	if was != empty && fork != at {
-		return fmt.Errorf("the WAL ends at %s, and epoch %d starts at %s", at, p.Epoch, fork)
-	}
-	unused, err := db.server.wal().reserve(at.Timeline, p.Epoch)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(p.current, cancel)()
+	unused, err := db.promoteServer(ctx, p, at)
 	if err != nil {
 		return err
 	}
-	conn, err := db.session.connect(ctx)
+	first, err := db.store.wal.end()
+	if err == nil && db.store.look().origin.Unused {
+		err = db.store.markUsed()
+	}
 	if err != nil {
 		return err
 	}
-	if err := db.promote(ctx, conn, p, at); err != nil {
-		_ = conn.Close()
-		return err
+	if n := len(first.lineage); first.Timeline != p.Epoch || n < 2 || first.lineage[n-2].End != at.LSN {
+		return fmt.Errorf("PostgreSQL has not started timeline %d at %s: its timelines are %v", p.Epoch, at, first.lineage)
 	}
-	db.running.Go(func() { db.confirm(conn, p, unused) })
-	return nil
+	err = fmt.Errorf("epoch %d ended during the promotion", p.Epoch)
+	db.update(func() {
+		if db.primacy == p && db.fence <= p.Epoch && db.crash == nil {
+			db.phase, db.led, err = serving, p.Epoch, nil
+		}
+	})
+	if err == nil {
+		db.log.Info("promoted PostgreSQL", "timeline", p.Epoch, "at", formatLSN(at.LSN), "took", time.Since(began))
+		db.running.Go(func() { db.confirm(p, first.LSN, unused) })
+	}
+	return err
 }
 
-// promote makes PostgreSQL primary. That cannot be undone: only a restart as a replica ends
-// it. So the state changes first, and a later Fence or Demote stops the server.
-func (db *DB) promote(ctx context.Context, conn *pgwire.Conn, p failover.Promotion, at protocol.Position) error {
+// beginPrimacy checks that the data fits a promotion, or creates it, and returns where its WAL ends. From
+// then on, Fence and Demote stop the server.
+func (db *DB) beginPrimacy(ctx context.Context, p *primacy) (protocol.Position, error) {
+	if err := db.relay.stop(ctx); err != nil {
+		return protocol.Position{}, err
+	}
+	at, err := db.Position(ctx)
+	switch data := db.store.look(); {
+	case err != nil:
+	case data.rejoin != nil && data.state == hasData:
+		err = errStarting
+	case at != p.fork || data.state == lostData:
+		err = fmt.Errorf("the WAL ends at %s, and epoch %d starts at %s", at, p.Epoch, p.fork)
+	case data.state == noData:
+		if err = db.store.create(ctx); err != nil {
+			err = fmt.Errorf("create the database: %w", err)
+		}
+	case data.origin.Separate:
+		err = db.store.editOrigin(func(o *origin) { o.Separate = false })
+	}
+	if err != nil {
+		return at, err
+	}
+	end, err := db.store.wal.end()
+	if err != nil {
+		return at, err
+	}
 	db.mu.Lock()
-	if db.fence > p.Epoch || db.state != replica {
-		err := fmt.Errorf("epoch %d is over: epoch %d is fenced, and PostgreSQL is %s", p.Epoch, db.fence, db.state)
-		db.mu.Unlock()
-		return err
+	defer db.mu.Unlock()
+	if db.fence > p.Epoch || db.primacy != nil {
+		return at, fmt.Errorf("epoch %d is over, or has begun already: epoch %d is fenced", p.Epoch, db.fence)
 	}
-	db.state, db.epoch, db.promoting, db.failed, db.seen = primary, p.Epoch, true, p.Failed, at
-	db.mu.Unlock()
-	defer func() {
-		db.mu.Lock()
-		defer db.mu.Unlock()
-		db.promoting = false
-	}()
-	began := time.Now()
-	if _, err := conn.Query(ctx, "SELECT pg_promote(false)"); err != nil {
-		return err
+	p.current, p.end = context.WithCancel(db.ctx)
+	db.primacy, db.phase, db.quorum, db.led, db.foreign, db.trouble = p, promoting, p.Quorum, 0, "", nil
+	db.target.end()
+	return end.Position, nil
+}
+
+// promoteServer makes the server primary, after a restart if its settings or its files need one. It
+// returns the epochs before this one that have no timeline.
+func (db *DB) promoteServer(ctx context.Context, p *primacy, at protocol.Position) ([]protocol.Epoch, error) {
+	s, l := db.server, launch{quorum: p.Quorum}
+	empty, err := s.wal().timelinesAfter(at.Timeline)
+	if err != nil {
+		return nil, err
 	}
-	for unblocked := (time.Time{}); ; {
-		if time.Since(unblocked) >= unblockEvery {
-			if err := db.unblock(ctx, conn); err != nil {
-				return err
+	if running := s.current(); running != nil {
+		l.lowering = running.launch.lowerable
+		if l.lowering || len(empty) > 0 || !s.counts(running.launch, p.Quorum) {
+			db.log.Info("restarting PostgreSQL for its promotion", "synchronous_standby_names", s.synchronousNames(p.Quorum),
+				"lower_limits", l.lowering, "timelines_without_records", empty)
+			s.stop(fastShutdown, shutdownLimit)
+		}
+	}
+	for range promoteStarts {
+		var unused []protocol.Epoch
+		err = db.during(p, func() error {
+			if s.running() {
+				return nil
 			}
-			unblocked = time.Now()
+			db.update(func() { db.crash = nil })
+			return db.store.startReplica(ctx, l, empty)
+		})
+		if err == nil {
+			unused, err = db.awaitPromotion(ctx, p, at)
 		}
-		rows, err := conn.Query(ctx, "SELECT pg_is_in_recovery()")
-		if err != nil {
-			return err
+		if err == nil || ctx.Err() != nil || s.running() || !exists(s.dataPath(standbyFile)) {
+			return unused, err
 		}
-		if rows[0][0] == "f" {
-			break
+		l.lowering, empty = false, nil
+	}
+	return nil, err
+}
+
+// awaitPromotion waits until the server has replayed its WAL, tells it to promote itself, and waits for that.
+func (db *DB) awaitPromotion(ctx context.Context, p *primacy, at protocol.Position) (unused []protocol.Epoch, _ error) {
+	s, process := db.server, db.server.current()
+	var helping sync.WaitGroup
+	defer helping.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	helping.Go(func() {
+		for u := (unblocker{}); sleep(ctx, unblockEvery) == nil; {
+			u.unblock(ctx, db.quick)
+		}
+	})
+	for process != nil && s.current() == process {
+		switch {
+		case process.promoted.Load():
+			if s.inProduction() && s.ready() {
+				return unused, nil
+			}
+		case s.ready() || db.relay.progress().asking: // earlier, it would take a reserved timeline for its target
+			if err := db.during(p, func() (err error) {
+				if unused, err = s.wal().reserve(at.Timeline, p.Epoch); err != nil {
+					return err
+				}
+				return s.promote(process)
+			}); err != nil {
+				return nil, err
+			}
 		}
 		if err := sleep(ctx, promotePoll); err != nil {
-			return err
+			return nil, err
 		}
 	}
-	own, err := db.server.wal().lineage(p.Epoch)
-	if err != nil {
-		return fmt.Errorf("PostgreSQL has not chosen timeline %d: %w", p.Epoch, err)
-	}
-	if n := len(own); n > 1 && own[n-2].End != at.LSN {
-		return fmt.Errorf("timeline %d starts at %s instead of %s", p.Epoch, formatLSN(own[n-2].End), formatLSN(at.LSN))
-	}
-	db.log.Info("promoted PostgreSQL", "timeline", p.Epoch, "at", formatLSN(at.LSN), "took", time.Since(began))
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	if db.fence > p.Epoch || db.state != primary {
-		return fmt.Errorf("epoch %d ended during the promotion", p.Epoch)
-	}
-	return nil
+	return nil, cmp.Or(db.look().crash, errors.New("PostgreSQL was stopped"))
 }
 
-// confirm reports when a quorum has the new timeline. It closes conn. A switchover that fails restarts
-// the server, so confirm tries again until the epoch ends. Without that report, the cluster changes no
-// members.
-func (db *DB) confirm(conn *pgwire.Conn, p failover.Promotion, unused []protocol.Epoch) {
-	for reported := false; ; {
-		err := db.confirmOn(conn, &p, unused)
-		_ = conn.Close()
-		if err == nil {
+// promote does what pg_ctl promote does. Only a restart as a replica undoes it.
+func (s *server) promote(p *process) error {
+	p.promoted.Store(true)
+	f, err := os.OpenFile(s.dataPath(promoteFile), os.O_WRONLY|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), p.cmd.Process.Signal(syscall.SIGUSR1))
+}
+
+// inProduction reports whether a server that was started as a replica has been promoted.
+func (s *server) inProduction() bool {
+	if exists(s.dataPath(standbyFile)) {
+		return false
+	}
+	control, err := readControlHead(s.path(dataDir))
+	return err == nil && control.state == inProduction
+}
+
+// during runs f unless the primacy has ended. The primacy does not end meanwhile.
+func (db *DB) during(p *primacy, f func() error) error {
+	db.halting.Lock()
+	defer db.halting.Unlock()
+	if p.current.Err() != nil {
+		return fmt.Errorf("epoch %d has ended", p.Epoch)
+	}
+	return f()
+}
+
+// endPrimacy stops the server if it is primary of an epoch below epoch. When it returns, that server
+// has ended, whoever stopped it.
+func (db *DB) endPrimacy(epoch protocol.Epoch) {
+	p := db.look().primacy
+	if p == nil || p.Epoch >= epoch {
+		return
+	}
+	p.end()
+	db.halting.Lock()
+	defer db.halting.Unlock()
+	if db.look().primacy == p {
+		db.server.stop(immediateShutdown, killAfter)
+		db.update(func() { db.primacy = nil })
+		db.follower.poke()
+	}
+}
+
+// confirm reports when a quorum has the WAL up to first, on the new timeline. Without that report, the
+// cluster changes no members. It has the files of the unused epochs archived then. Earlier, the next primary
+// could archive the same ones again, which most archives refuse. Last it writes a checkpoint, because
+// pg_rewind on another node looks for the timeline there.
+func (db *DB) confirm(p *primacy, first protocol.LSN, unused []protocol.Epoch) {
+	for wait := confirmPoll; p.Quorum.Copies > 1; wait = min(wait+time.Millisecond, retryMin) {
+		if sleep(p.current, wait) != nil {
 			return
 		}
-		if !reported {
-			db.log.Warn("an epoch is not confirmed yet; trying again", "epoch", p.Epoch, "error", err)
-			reported = true
-		}
-		for connected := false; !connected; connected = err == nil {
-			if sleep(db.ctx, retryMin) != nil || !db.isPrimary(p.Epoch) {
-				return
-			}
-			conn, err = db.session.connect(db.ctx)
+		if flushed, err := askFlushed(p.current, db.quick, p.Quorum); err == nil && p.Quorum.Durable(flushed.of) >= first {
+			break
 		}
 	}
-}
-
-// isPrimary reports whether this node is still primary of an epoch. It is while a switchover holds back
-// writes, too.
-func (db *DB) isPrimary(epoch protocol.Epoch) bool {
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	return db.epoch == epoch && (db.state == primary || db.state == stopped)
-}
-
-// confirmOn waits until a quorum has the new timeline. Then it writes a checkpoint, because
-// pg_rewind on another node looks for the timeline there, and has the files of the unused epochs
-// before it archived. Earlier, the next primary could archive the same ones again, which most
-// archives refuse.
-func (db *DB) confirmOn(conn *pgwire.Conn, p *failover.Promotion, unused []protocol.Epoch) error {
-	_, err := conn.Query(db.ctx, fmt.Sprintf("SET synchronous_commit = on; "+
-		"SELECT pg_logical_emit_message(true, 'aiondb-ha', 'epoch %d')", p.Epoch))
-	if err != nil {
-		return err
+	if err := db.during(p, func() error { return db.server.archiveUnused(unused) }); err != nil && p.current.Err() == nil {
+		db.log.Warn("cannot archive the history files of unused epochs", "epochs", unused, "error", err)
 	}
-	if p.Acknowledging != nil {
+	if p.Acknowledging != nil && p.current.Err() == nil {
 		p.Acknowledging()
-		p.Acknowledging = nil // once is enough
 	}
-	if _, err = conn.Query(db.ctx, "CHECKPOINT"); err != nil || len(unused) == 0 {
-		return err
-	}
-	mode, err := conn.Query(db.ctx, "SHOW archive_mode")
-	if err != nil || mode[0][0] == "off" {
-		return err
-	}
-	return db.server.wal().archive(unused)
-}
-
-// replayWaits is an SQL condition: the replay of WAL waits for a client. Locks and pinned buffers are
-// ordinary kinds of waiting, but the process that replays WAL waits for them only because of a client.
-const replayWaits = `EXISTS (SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' AND
-	(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))`
-
-// unblock ends the queries of clients that the replay of WAL waits for. Until it continues,
-// a replica cannot be promoted, and cannot follow a new primary either.
-func (db *DB) unblock(ctx context.Context, conn *pgwire.Conn) error {
-	rows, err := conn.Query(ctx, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
-		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND xact_start IS NOT NULL AND `+replayWaits)
-	if len(rows) > 0 {
-		db.log.Warn("ended transactions on this replica that held up the replay of WAL", "number", len(rows))
-	}
-	return err
-}
-
-// Demote implements failover.Database. A primary is stopped before it returns. The worker
-// does the rest.
-func (db *DB) Demote(_ context.Context, d failover.Demotion) error {
-	db.mu.Lock()
-	db.setTarget(d)
-	t := db.target
-	db.mu.Unlock()
-	db.endPrimacy(math.MaxUint64)
-	db.poke()
-	return db.updateRejoin(t)
-}
-
-// StopWrites implements failover.WriteStopper. PostgreSQL cannot hold back writes, so it is
-// shut down: it then ends all sessions, and sends all WAL to the replicas first.
-func (db *DB) StopWrites(ctx context.Context) error {
-	if err := db.lock(ctx); err != nil {
-		return err
-	}
-	defer db.unlock()
-	if was := db.get(); was != primary {
-		return fmt.Errorf("PostgreSQL is %s", was)
-	}
-	conn, err := db.session.connect(ctx)
-	if err != nil {
-		return err
-	}
-	_, err = conn.Query(ctx, "CHECKPOINT") // so that the one of the shutdown is short
-	_ = conn.Close()
-	if err != nil {
-		return fmt.Errorf("write a checkpoint before the shutdown: %w", err)
-	}
-	db.mu.Lock()
-	seen := db.seen
-	db.mu.Unlock()
-	if !db.server.stop(fastShutdown, stopWritesLimit) {
-		db.log.Warn("PostgreSQL did not shut down in time for the switchover, and was stopped at once")
-	}
-	end, err := db.server.walEnd(ctx, seen.LSN, seen.LSN)
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	if db.state != primary {
-		return errors.New("the primacy ended meanwhile")
-	}
-	db.state, db.end = stopped, end
-	return err
-}
-
-// ResumeWrites implements failover.WriteStopper.
-func (db *DB) ResumeWrites() {
-	if db.lock(db.ctx) != nil {
-		return
-	}
-	defer db.unlock()
-	db.mu.Lock()
-	quorum, failed := db.active, db.failed
-	again := db.state == stopped
-	if again {
-		db.state, db.end = primary, protocol.Position{}
-	}
-	db.mu.Unlock()
-	if !again {
-		return
-	}
-	if err := db.server.start(false, quorum); err != nil && failed != nil {
-		failed(fmt.Errorf("start PostgreSQL again: %w", err))
-	}
-	if db.get() != primary { // Fence or Demote came before the start, and stopped nothing
-		db.server.stop(immediateShutdown, killAfter)
+	if sleep(p.current, retryMin) == nil { // the first commits have the disk to themselves
+		_, _ = db.chores.query(p.current, forever, "CHECKPOINT") // after an error, that node orders one itself
 	}
 }

@@ -5,14 +5,14 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"io"
 	"net"
-	"slices"
+	"regexp"
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -20,6 +20,10 @@ const (
 	relayDialTimeout = time.Second
 	// relayRetry is the time between two attempts to connect to a primary.
 	relayRetry = 5 * time.Millisecond
+	// relayRetryMax is that time after many failures.
+	relayRetryMax = 200 * time.Millisecond
+	// slotRetryMin and slotRetryMax bound how long a receiver streams without its slot before it asks again.
+	slotRetryMin, slotRetryMax = time.Second, 10 * time.Minute
 	// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
 	relayBuffer = 64 << 10
 )
@@ -40,11 +44,17 @@ type relay struct {
 	counted bool           // the primary may count this node in its write quorum
 	change  chan struct{}  // closed and replaced when epoch or primary change
 	streams map[*stream]struct{}
-	conns   map[net.Conn]struct{} // accepted ones
+	conns   map[net.Conn]bool // accepted ones; true for a WAL receiver
+
+	// About this primary:
+	fruitless int // see progress
+	refusal   *pgwire.Error
+	slotRetry time.Duration
 }
 
 // stream is a connection between the WAL receiver and a primary.
 type stream struct {
+	flow
 	epoch protocol.Epoch
 	up    net.Conn
 	done  chan struct{} // closed when the receiver has closed its connection: it has flushed everything
@@ -57,7 +67,7 @@ func openRelay(path string, owner account, dial dialer) (*relay, error) {
 		return nil, err
 	}
 	r := &relay{listener: l, dial: dial, change: make(chan struct{}), streams: map[*stream]struct{}{},
-		conns: map[net.Conn]struct{}{}}
+		conns: map[net.Conn]bool{}}
 	r.running.Go(r.accept)
 	return r, nil
 }
@@ -86,7 +96,7 @@ func (r *relay) accept() {
 		r.mu.Lock()
 		ok := !r.closed
 		if ok {
-			r.conns[c] = struct{}{}
+			r.conns[c] = false
 		}
 		r.mu.Unlock()
 		if !ok {
@@ -106,72 +116,118 @@ func (r *relay) accept() {
 // serve waits for a primary, and then copies in both directions until one side closes. If
 // the receiver has gone meanwhile, that ends at once.
 func (r *relay) serve(down *net.UnixConn) {
-	for {
+	hello, err := pgwire.ReadStartup(down)
+	if err != nil {
+		return
+	}
+	for attempt := 0; ; attempt++ {
 		r.mu.Lock()
-		epoch, primary, counted, change, closed := r.epoch, r.primary, r.counted, r.change, r.closed
+		epoch, primary, counted, change := r.epoch, r.primary, r.counted, r.change
+		pause := time.Duration(min(attempt, 1)+attempt/20+r.fruitless) * relayRetry
+		if r.refusal != nil && r.fruitless == 0 {
+			pause += relayRetryMax / 4 // both servers log each refusal
+		}
+		_, wanted := r.conns[down]
+		if wanted = wanted && !r.closed; wanted {
+			r.conns[down] = replicates(hello)
+		}
 		r.mu.Unlock()
-		if closed {
+		if !wanted || primary == (peer{}) && !replicates(hello) {
 			return
 		}
-		if primary == (peer{}) {
-			<-change
+		var due <-chan time.Time
+		if primary != (peer{}) {
+			due = time.After(min(pause, relayRetryMax))
+		}
+		select {
+		case <-change:
+			attempt = -1
+			continue
+		case <-due:
+		}
+		up, err := r.connect(primary, change)
+		if err != nil {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), relayDialTimeout)
-		up, err := r.dial(ctx, primary)
-		cancel()
-		if err != nil {
-			retry := time.NewTimer(relayRetry)
-			select {
-			case <-change:
-			case <-retry.C:
-			}
-			retry.Stop()
-			continue
+		if !replicates(hello) {
+			r.copySession(down, up, hello, change)
+			return
 		}
 		if s, ok := r.register(epoch, primary, counted, up); ok {
-			r.copy(s, down, counted)
+			if !counted {
+				hello = hello.With("application_name", hello.Get("application_name")+uncountedSuffix)
+			}
+			r.copy(s, down, hello)
 			return
 		}
 		_ = up.Close()
 	}
 }
 
-const (
-	// uncountedSuffix is appended to the name of a receiver that the primary must not count.
-	uncountedSuffix = "_joins"
-	// maxStartup is the longest first message that PostgreSQL accepts.
-	maxStartup = 10000
-)
+// uncountedSuffix is appended to the name of a receiver that the primary must not count.
+const uncountedSuffix = "_joins"
 
-// greet copies the first message of a receiver. If the primary must not count the receiver, it learns another
-// name. The message has a length, the version of the protocol, and pairs of names and values that end with
-// a zero byte.
-func greet(up io.Writer, down io.Reader, counted bool) error {
-	head := make([]byte, 8)
-	if _, err := io.ReadFull(down, head); err != nil {
-		return err
-	}
-	size := binary.BigEndian.Uint32(head)
-	if size < uint32(len(head)) || size > maxStartup {
-		return fmt.Errorf("a first message of %d bytes", size)
-	}
-	pairs := make([]byte, size-uint32(len(head)))
-	if _, err := io.ReadFull(down, pairs); err != nil {
-		return err
-	}
-	if !counted {
-		key := []byte("\x00application_name\x00")
-		before, name, found := bytes.Cut(pairs, key)
-		name, after, ended := bytes.Cut(name, []byte{0})
-		if !found || !ended {
-			return errors.New("the first message has no name")
+// connect dials a primary. A dead one does not hold up the connection to its successor.
+func (r *relay) connect(primary peer, change <-chan struct{}) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), relayDialTimeout)
+	defer cancel()
+	defer r.onChange(change, cancel)()
+	return r.dial(ctx, primary)
+}
+
+// onChange calls f if change is closed before stop is called.
+func (r *relay) onChange(change <-chan struct{}, f func()) (stop func()) {
+	stopped := make(chan struct{})
+	r.running.Go(func() {
+		select {
+		case <-change:
+			f()
+		case <-stopped:
 		}
-		pairs = slices.Concat(before, key, name, []byte(uncountedSuffix+"\x00"), after)
+	})
+	return func() { close(stopped) }
+}
+
+// copySession connects the worker that synchronizes slots. It carries no WAL, so no fence waits for it.
+func (r *relay) copySession(down, up net.Conn, hello pgwire.Startup, change <-chan struct{}) {
+	defer r.onChange(change, func() { _ = up.Close() })()
+	_, _ = up.Write(hello.Bytes()) // after an error, the copy ends at once
+	join(down, up)
+}
+
+// reset drops the connections of a server that has ended, and names no primary.
+func (r *relay) reset() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.end(func(*stream) bool { return true })
+	for c := range r.conns {
+		_ = c.Close()
 	}
-	message := binary.BigEndian.AppendUint32(nil, uint32(len(head)+len(pairs)))
-	_, err := up.Write(slices.Concat(message, head[4:], pairs))
-	return err
+	clear(r.conns)
+	r.point(r.epoch, peer{})
+}
+
+// slotClause matches the slot in a receiver's command START_REPLICATION.
+var slotClause = regexp.MustCompile(` SLOT "\w+"`)
+
+// editCommand leaves the slot out of a command if the primary has refused the last stream. A slot that is
+// missing there must not keep this node from confirming commits. The stream then ends after a while.
+func (r *relay) editCommand(s *stream, command []byte) []byte {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.refusal == nil || !slotClause.Match(command) {
+		return command
+	}
+	r.slotRetry = min(max(2*r.slotRetry, slotRetryMin), slotRetryMax)
+	due := time.After(r.slotRetry)
+	r.running.Go(func() {
+		select {
+		case <-due:
+			_ = s.up.Close()
+		case <-s.done:
+		}
+	})
+	return slotClause.ReplaceAll(command, nil)
 }
 
 // A receiver tells the primary in a reply how far it is: after the type, the length and a letter come the
@@ -186,7 +242,8 @@ const (
 
 // copyReplies copies the messages of a receiver, except for replies that only say that WAL was written.
 // Another reply follows as soon as the WAL is flushed, and each wakes two processes at the primary.
-func copyReplies(up io.Writer, down io.Reader) error {
+// Commands pass through edit.
+func copyReplies(up io.Writer, down io.Reader, edit func([]byte) []byte) error {
 	in, out := bufio.NewReaderSize(down, relayBuffer), bufio.NewWriterSize(up, relayBuffer)
 	last := make([]byte, replyLen)
 	for {
@@ -198,7 +255,14 @@ func copyReplies(up io.Writer, down io.Reader) error {
 		if size < messageHead {
 			return fmt.Errorf("a message of %d bytes", size)
 		}
-		if size == replyLen {
+		if head[0] == 'Q' {
+			command, err := in.Peek(int(size))
+			if err != nil {
+				return err
+			}
+			_, _ = out.Write(pgwire.Message('Q', edit(command[messageHead:]))) // Flush reports an error
+			to = io.Discard
+		} else if size == replyLen {
 			reply, err := in.Peek(replyLen)
 			if err != nil {
 				return err
@@ -236,21 +300,21 @@ func (r *relay) register(epoch protocol.Epoch, primary peer, counted bool, up ne
 	if r.closed || r.epoch != epoch || r.primary != primary || r.counted != counted || epoch < r.fence {
 		return nil, false
 	}
-	s := &stream{epoch: epoch, up: up, done: make(chan struct{})}
+	s := &stream{flow: flow{heard: time.Now()}, epoch: epoch, up: up, done: make(chan struct{})}
 	r.streams[s] = struct{}{}
 	return s, true
 }
 
 // copy copies until both sides have ended. When the connection to the primary ends, the
 // receiver sees the end of the stream, flushes what it has received, and closes.
-func (r *relay) copy(s *stream, down *net.UnixConn, counted bool) {
+func (r *relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
 	var copying sync.WaitGroup
 	copying.Go(func() {
-		_, _ = io.CopyBuffer(onlyWriter{down}, onlyReader{s.up}, make([]byte, relayBuffer))
+		_, _ = io.CopyBuffer(onlyWriter{down}, io.TeeReader(s.up, r.tap(s.fromPrimary)), make([]byte, relayBuffer))
 		_ = down.CloseWrite()
 	})
-	if greet(s.up, down, counted) == nil {
-		_ = copyReplies(s.up, down)
+	if _, err := s.up.Write(hello.Bytes()); err == nil {
+		_ = copyReplies(s.up, io.TeeReader(down, r.tap(s.fromReceiver)), func(c []byte) []byte { return r.editCommand(s, c) })
 	}
 	_ = s.up.Close()
 	// What the receiver still sends is for a primary that must no longer count it.
@@ -258,6 +322,7 @@ func (r *relay) copy(s *stream, down *net.UnixConn, counted bool) {
 	copying.Wait()
 	r.mu.Lock()
 	delete(r.streams, s)
+	r.tally(s)
 	r.mu.Unlock()
 	close(s.done) // last, because who waits for it asks next whether anything streams
 }
@@ -271,6 +336,7 @@ type (
 // point names the primary, or none. The caller holds mu.
 func (r *relay) point(epoch protocol.Epoch, primary peer) {
 	r.epoch, r.primary = epoch, primary
+	r.fruitless, r.refusal, r.slotRetry = 0, nil, 0
 	close(r.change)
 	r.change = make(chan struct{})
 }
@@ -295,11 +361,11 @@ func (r *relay) follow(epoch protocol.Epoch, primary peer, counted bool) bool {
 	return true
 }
 
-// follows reports whether the relay leads to that primary, which counts this node.
-func (r *relay) follows(epoch protocol.Epoch, primary peer) bool {
+// follows reports whether the relay leads to that primary.
+func (r *relay) follows(epoch protocol.Epoch, primary peer, counted bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.epoch == epoch && r.primary == primary && r.counted
+	return r.epoch == epoch && r.primary == primary && r.counted == counted
 }
 
 // raise ends the streams of all epochs below epoch, and rejects new ones. When it returns
@@ -346,11 +412,4 @@ func wait(ctx context.Context, ending []*stream) error {
 		}
 	}
 	return nil
-}
-
-// streaming reports whether there is a connection to a primary.
-func (r *relay) streaming() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.streams) > 0
 }

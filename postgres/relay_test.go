@@ -61,7 +61,16 @@ func transfer(t *testing.T, to io.Writer, from io.Reader, text string) {
 }
 
 // hello is the shortest first message of a receiver.
-const hello = "\x00\x00\x00\x08\x00\x03\x00\x00"
+const hello = "\x00\x00\x00\x1a\x00\x03\x00\x00replication\x00true\x00\x00"
+
+// greet sends hello, and returns the connection on which it has arrived.
+func greet(t *testing.T, down net.Conn, primary net.Listener) net.Conn {
+	t.Helper()
+	io.WriteString(down, hello)
+	up := accept(t, primary)
+	transfer(t, io.Discard, up, hello)
+	return up
+}
 
 func TestRelayFence(t *testing.T) {
 	r, err := openRelay(filepath.Join(t.TempDir(), "r"), account{}, plainly)
@@ -75,8 +84,7 @@ func TestRelayFence(t *testing.T) {
 	if !r.follow(3, at(old), true) {
 		t.Fatal("cannot follow the first primary")
 	}
-	up := accept(t, old)
-	transfer(t, down, up, hello)
+	up := greet(t, down, old)
 	transfer(t, up, down, "records")
 
 	// The fence waits for the receiver, which flushes what it has and then closes.
@@ -94,7 +102,7 @@ func TestRelayFence(t *testing.T) {
 	if err := r.raise(t.Context(), 5); err != nil {
 		t.Fatal(err)
 	}
-	if r.streaming() {
+	if r.progress().open {
 		t.Error("there is still a stream after the fence")
 	}
 
@@ -105,7 +113,7 @@ func TestRelayFence(t *testing.T) {
 	if !r.follow(5, at(next), true) {
 		t.Fatal("cannot follow the next primary")
 	}
-	transfer(t, down, accept(t, next), hello)
+	greet(t, down, next)
 }
 
 // TestRelayRenames checks that a primary does not count a server that needs it to start.
@@ -122,7 +130,7 @@ func TestRelayRenames(t *testing.T) {
 		version = "\x00\x03\x00\x00user\x00u\x00application_name\x00"
 		rest    = "\x00replication\x00true\x00\x00"
 		startup = "\x00\x00\x00\x38" + version + "node1" + rest
-		more    = "Q\x00\x00\x00\x07ab"
+		more    = "Q\x00\x00\x00\x06ab"
 		renamed = "\x00\x00\x00\x3e" + version + "node1_joins" + rest
 	)
 	if _, err := io.WriteString(down, startup+more); err != nil {
@@ -138,7 +146,7 @@ func TestRelayRenames(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, err := down.Read(got); n > 0 || err == nil {
-		t.Errorf("a receiver without a name gets %d bytes, %v", n, err)
+		t.Errorf("a receiver with a broken first message gets %d bytes, %v", n, err)
 	}
 }
 
@@ -165,11 +173,11 @@ func TestRelaySkipsReplies(t *testing.T) {
 	}
 	for _, in := range []io.Reader{strings.NewReader(sent), iotest.OneByteReader(strings.NewReader(sent))} {
 		var got strings.Builder
-		if err := copyReplies(&got, in); err != io.EOF || got.String() != want {
+		if err := copyReplies(&got, in, nil); err != io.EOF || got.String() != want {
 			t.Errorf("%v, got\n%q, want\n%q", err, got.String(), want)
 		}
 	}
-	if err := copyReplies(io.Discard, strings.NewReader("d\x00\x00\x00\x03")); err == io.EOF {
+	if err := copyReplies(io.Discard, strings.NewReader("d\x00\x00\x00\x03"), nil); err == io.EOF {
 		t.Error("a message without room for its own length is accepted")
 	}
 }

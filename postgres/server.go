@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,15 +8,14 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/internal/pgwire"
-	"github.com/aiondb/aiondb-ha/protocol"
+	"github.com/hashicorp/go-hclog"
 )
 
 const (
@@ -30,49 +28,71 @@ const (
 	// relayPort is part of the name of the relay's socket. No port is used.
 	relayPort = 1
 
-	// leftoverTimeout limits the wait for a server that an earlier process has started.
-	leftoverTimeout = 10 * time.Second
-	leftoverPoll    = 10 * time.Millisecond
-	// killAfter is how long a server may take for an immediate shutdown before it is killed.
-	killAfter = 5 * time.Second
+	// Files of PostgreSQL in dataDir.
+	pidFile     = "postmaster.pid"
+	standbyFile = "standby.signal"
+	promoteFile = "promote"
+	labelFile   = "backup_label"
 )
 
 // server is a PostgreSQL server of this machine: its files and its process. Only one
 // goroutine at a time may start it.
 type server struct {
-	cfg         Config
-	account     account
-	host        string
-	port        int
-	segmentSize uint64      // of the WAL; 0 until there is data
-	raised      []parameter // limits that the configuration has too low, for the next start
-	started     []parameter // the same at the last start
+	cfg          Config
+	account      account
+	major, minor int
+	host         string
+	port         int
 
-	exited func(error) // called when the server ends without stop; may lock
+	exited func(error) // called when the server has ended, with nil after stop; may lock
+
+	controls, settings memo
+
+	access   sync.Mutex // held while the rules for authentication are edited
+	repaired time.Time
 
 	mu      sync.Mutex
 	process *process // nil: it does not run
 }
 
-// process is a running postmaster.
-type process struct {
-	cmd      *exec.Cmd
-	done     chan struct{}
-	expected bool // under server.mu: stop was called
+// newServer finds the programs and the user of a server. It changes nothing.
+func newServer(cfg Config) (s *server, err error) {
+	if cfg.Logger == nil {
+		cfg.Logger = hclog.NewNullLogger()
+	}
+	if cfg.Bin == "" {
+		if cfg.Bin, err = FindBin(); err != nil {
+			return nil, err
+		}
+	} else if err := checkBin(cfg.Bin); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrNotInstalled, err)
+	}
+	if cfg.Bin, err = filepath.Abs(cfg.Bin); err != nil {
+		return nil, err
+	}
+	s = &server{cfg: cfg}
+	if s.major, s.minor, err = version(cfg.Bin); err != nil {
+		return nil, err
+	}
+	s.account, err = findAccount(cfg.User)
+	return s, err
 }
+
+func (s *server) dataPath(name string) string { return filepath.Join(s.cfg.Dir, dataDir, name) }
+
+// hasData reports whether there is a database.
+func (s *server) hasData() bool { return exists(s.dataPath("PG_VERSION")) }
+
+// wal returns pg_wal for work on its history files. Segments need openWALDir.
+func (s *server) wal() walDir { return walDir{path: s.dataPath("pg_wal"), owner: s.account} }
 
 func (s *server) path(name string) string { return filepath.Join(s.cfg.Dir, name) }
-
-func (s *server) wal() walDir {
-	return walDir{path: filepath.Join(s.path(dataDir), "pg_wal"), segmentSize: s.segmentSize, owner: s.account}
-}
 
 // command returns a program of PostgreSQL that runs as the server's user.
 func (s *server) command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, filepath.Join(s.cfg.Bin, name), args...)
-	cmd.Dir = s.cfg.Dir // the user may not be able to enter the directory of this process
-	// Settings such as PGDATA or PGOPTIONS of the caller must have no effect.
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LC_ALL=C", "TZ=UTC", "HOME=" + s.cfg.Dir}
+	cmd.Dir = "/" // the user may not be able to enter the directory of this process
+	cmd.Env = environment(os.Environ(), s.account)
 	// Programs such as initdb start others, which must end with them.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.account.credential(), Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
@@ -90,191 +110,6 @@ func (s *server) run(ctx context.Context, name string, args ...string) (string, 
 	return string(out), nil
 }
 
-// commandError adds the last line that a program wrote to its error.
-func commandError(out []byte, err error) error {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && len(exit.Stderr) > 0 {
-		out = exit.Stderr
-	}
-	out = bytes.TrimSpace(out)
-	last := out[bytes.LastIndexByte(out, '\n')+1:]
-	if err == nil {
-		err = errors.New("no error code")
-	}
-	if len(last) == 0 {
-		return err
-	}
-	return fmt.Errorf("%w: %s", err, last)
-}
-
-// hasData reports whether there is a database.
-func (s *server) hasData() bool {
-	_, err := os.Stat(filepath.Join(s.path(dataDir), "PG_VERSION"))
-	return err == nil
-}
-
-// control returns the fields of pg_control in a data directory by name.
-func (s *server) control(ctx context.Context, dir string) (map[string]string, error) {
-	out, err := s.run(ctx, "pg_controldata", dir)
-	if err != nil {
-		return nil, err
-	}
-	fields := map[string]string{}
-	for line := range strings.Lines(out) {
-		name, value, _ := strings.Cut(line, ":")
-		fields[name] = strings.TrimSpace(value)
-	}
-	return fields, nil
-}
-
-// readSegmentSize learns the size of WAL files, which a database keeps for ever.
-func (s *server) readSegmentSize(ctx context.Context) error {
-	fields, err := s.control(ctx, s.path(dataDir))
-	if err != nil {
-		return err
-	}
-	size, err := strconv.ParseUint(fields["Bytes per WAL segment"], 10, 32)
-	if err != nil || size < pageSize {
-		return fmt.Errorf("pg_controldata: unexpected WAL segment size %q", fields["Bytes per WAL segment"])
-	}
-	s.segmentSize = size
-	return nil
-}
-
-// start starts the server, as a replica or as a primary, and does not wait until it accepts
-// connections.
-func (s *server) start(replica bool, quorum protocol.WriteQuorum) error {
-	if err := s.removeStaleLocks(); err != nil {
-		return err
-	}
-	signal := filepath.Join(s.path(dataDir), "standby.signal")
-	if replica {
-		if err := s.account.writeFile(signal, nil); err != nil {
-			return err
-		}
-		if err := s.wal().dropReserved(); err != nil {
-			return err
-		}
-	} else if err := os.Remove(signal); err != nil && !os.IsNotExist(err) {
-		return err
-	}
-	args := ownFiles(s.path(dataDir))
-	guard, err := s.guardParameters(context.Background())
-	if err != nil {
-		return err
-	}
-	s.started = s.raised
-	for _, p := range append(s.parameters(quorum), guard...) {
-		args = append(args, "-c", p.name+"="+p.value)
-	}
-	log, err := os.OpenFile(s.path(logFile), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	if err != nil {
-		return err
-	}
-	defer log.Close()
-	cmd := s.command(context.Background(), "postgres", args...)
-	cmd.Stdout, cmd.Stderr = log, log
-	endWithNode(cmd.SysProcAttr, immediateShutdown)
-	p := &process{cmd: cmd, done: make(chan struct{})}
-	started := make(chan error)
-	go func() {
-		// The server gets a signal when the thread that started it ends. This goroutine
-		// occupies the thread for as long as the server runs.
-		runtime.LockOSThread()
-		s.mu.Lock()
-		err := cmd.Start()
-		if err == nil {
-			s.process = p
-		}
-		s.mu.Unlock()
-		started <- err
-		if err == nil {
-			s.reap(p)
-		}
-	}()
-	return <-started
-}
-
-// reap waits for the end of the server.
-func (s *server) reap(p *process) {
-	err := p.cmd.Wait()
-	s.mu.Lock()
-	s.process = nil
-	expected := p.expected
-	s.mu.Unlock()
-	if !expected {
-		if err == nil {
-			err = errors.New("it was shut down")
-		}
-		s.exited(fmt.Errorf("PostgreSQL has ended: %w (log: %s)", err, s.path(logFile)))
-	}
-	close(p.done)
-}
-
-func (s *server) running() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.process != nil
-}
-
-// stop ends the server and waits for its end. After limit it ends at once, without a
-// checkpoint. It reports whether the server ended within limit.
-func (s *server) stop(how syscall.Signal, limit time.Duration) (inTime bool) {
-	s.mu.Lock()
-	p := s.process
-	if p != nil {
-		p.expected = true
-	}
-	s.mu.Unlock()
-	if p == nil {
-		return true
-	}
-	for _, step := range []struct {
-		signal syscall.Signal
-		wait   time.Duration
-	}{{how, limit}, {immediateShutdown, killAfter}} {
-		_ = p.cmd.Process.Signal(step.signal) // an error means that it has ended
-		timer := time.NewTimer(step.wait)
-		select {
-		case <-p.done:
-			timer.Stop()
-			return step.signal == how
-		case <-timer.C:
-		}
-	}
-	_ = p.cmd.Process.Kill()
-	<-p.done
-	return false
-}
-
-// The signals by which PostgreSQL shuts down.
-const (
-	fastShutdown      = syscall.SIGINT  // ends all sessions and writes a checkpoint
-	immediateShutdown = syscall.SIGQUIT // ends at once; the next start recovers
-)
-
-// stopLeftover ends a server on this data that an earlier process has started. It would
-// accept connections without a fence.
-func (s *server) stopLeftover() error {
-	deadline := time.Now().Add(leftoverTimeout)
-	for first := true; ; first = false {
-		pid := lockOwner(filepath.Join(s.path(dataDir), "postmaster.pid"))
-		if pid == 0 || !isPostgres(pid) {
-			return nil
-		}
-		if first {
-			if err := syscall.Kill(pid, immediateShutdown); err != nil && !errors.Is(err, syscall.ESRCH) {
-				return fmt.Errorf("stop the PostgreSQL server that already runs on %s (pid %d): %w", s.path(dataDir), pid, err)
-			}
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("the PostgreSQL server that already runs on %s does not end: stop it (pid %d) first",
-				s.path(dataDir), pid)
-		}
-		time.Sleep(leftoverPoll)
-	}
-}
-
 // checkAddr fails if the server cannot listen on its address. The server itself would say so only
 // in its log, and perhaps much later, when there is data.
 func (s *server) checkAddr(ctx context.Context) error {
@@ -286,32 +121,66 @@ func (s *server) checkAddr(ctx context.Context) error {
 	return l.Close()
 }
 
-// removeStaleLocks removes lock files whose process is not a PostgreSQL server any more. It
-// can be a zombie, or another program with the same ID, and PostgreSQL would not start.
-func (s *server) removeStaleLocks() error {
-	for _, name := range []string{
-		filepath.Join(s.path(dataDir), "postmaster.pid"),
-		pgwire.SocketPath(s.cfg.Dir, s.port) + ".lock",
-	} {
-		if pid := lockOwner(name); pid != 0 && !isPostgres(pid) {
-			if err := os.Remove(name); err != nil {
-				return err
-			}
-		}
+// maxComplaintLines is how many of a program's last lines an error quotes. The cause is seldom the last.
+const maxComplaintLines = 4
+
+// commandError adds the last lines that a program wrote to its error.
+func commandError(out []byte, err error) error {
+	var exit *exec.ExitError
+	if errors.As(err, &exit) && len(exit.Stderr) > 0 {
+		out = exit.Stderr
 	}
-	return nil
+	lines := strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' || r == '\r' })
+	if len(lines) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w: %s", err, strings.Join(lines[max(len(lines)-maxComplaintLines, 0):], "; "))
 }
 
-// lockOwner returns the process ID in a lock file; 0 if there is none.
-func lockOwner(path string) int {
-	text, err := os.ReadFile(path)
+// environment returns the variables for PostgreSQL's programs, and so for archive_command. They are those
+// of the node, without its secrets, its link to systemd, and what would redirect or translate a program.
+func environment(own []string, a account) []string {
+	withheld := []string{"AIONDB_", "PG", "LC_", "LANG", "NOTIFY_SOCKET=", "WATCHDOG_", "LISTEN_",
+		"CREDENTIALS_DIRECTORY="}
+	env := slices.DeleteFunc(slices.Clone(own), func(variable string) bool {
+		has := func(prefix string) bool { return strings.HasPrefix(variable, prefix) }
+		return slices.ContainsFunc(withheld, has) && !has("PGBACKREST_") && !has("PG_OOM_")
+	})
+	// Of two values, the last one counts.
+	return append(env, "LC_ALL=C", "TZ=UTC", "HOME="+a.home, "USER="+a.name, "LOGNAME="+a.name)
+}
+
+// makeHome creates the directories and the password file of a server.
+func (s *server) makeHome() error {
+	if err := s.account.checkParents(s.cfg.Dir); err != nil {
+		return err
+	}
+	for _, dir := range []string{s.cfg.Dir, s.path(relayDir)} {
+		if err := s.account.makeDir(dir); err != nil {
+			return err
+		}
+	}
+	if s.cfg.Guard != "" { // the server must be able to read it
+		if err := s.account.own(s.cfg.LeaseFile); err != nil {
+			return err
+		}
+	}
+	if exists(s.path(passFile)) {
+		return nil
+	}
+	line := fmt.Sprintf("*:*:*:%s:%s\n", replicationRole, s.cfg.Password.Bytes())
+	return errors.Join(s.account.writeFile(s.path(passFile), []byte(line)), syncDir(filepath.Dir(s.cfg.Dir)))
+}
+
+// checkVersion rejects a data directory that the programs cannot run.
+func (s *server) checkVersion(dir string) error {
+	has, err := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
 	if err != nil {
-		return 0
+		return fmt.Errorf("this is no data directory of PostgreSQL: %w", err)
 	}
-	line, _, _ := strings.Cut(string(text), "\n")
-	pid, err := strconv.Atoi(strings.TrimSpace(line))
-	if err != nil || pid <= 1 {
-		return 0
+	if data := strings.TrimSpace(string(has)); data != strconv.Itoa(s.major) {
+		return fmt.Errorf("the data has version %s, and the programs in %s have version %d: name those of the same "+
+			"version with --pg-bin", data, s.cfg.Bin, s.major)
 	}
-	return pid
+	return nil
 }

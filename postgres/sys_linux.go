@@ -1,10 +1,14 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -19,22 +23,62 @@ func endWithNode(attr *syscall.SysProcAttr, signal syscall.Signal) { attr.Pdeath
 // syncMethod is how PostgreSQL makes its files durable at a start after a crash.
 const syncMethod = "syncfs"
 
-// syncData makes all files of a new data directory durable. One call for the whole file system is
-// many times faster than one for each file.
+// syncData makes all files of a data directory durable, also its WAL and its tablespaces elsewhere. One
+// call for a whole file system is many times faster than one for each file.
 func (s *server) syncData(_ context.Context, dir string) error {
-	f, err := os.Open(dir)
+	places, err := list(filepath.Join(dir, "pg_tblspc"), "", "")
 	if err != nil {
 		return err
 	}
-	defer f.Close()
-	if err := unix.Syncfs(int(f.Fd())); err != nil {
-		return fmt.Errorf("sync the file system of %s: %w", dir, err)
+	if wal := filepath.Join(dir, "pg_wal"); isLink(wal) {
+		places = append(places, wal)
+	}
+	for _, place := range append(places, dir) {
+		f, err := os.Open(place)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(unix.Syncfs(int(f.Fd())), f.Close()); err != nil {
+			return fmt.Errorf("sync the file system of %s: %w", place, err)
+		}
 	}
 	return nil
 }
 
-// isPostgres reports whether a process is a PostgreSQL server. A zombie is none.
-func isPostgres(pid int) bool {
-	exe, err := os.Readlink("/proc/" + strconv.Itoa(pid) + "/exe")
-	return err == nil && filepath.Base(strings.TrimSuffix(exe, " (deleted)")) == "postgres"
+// serves reports whether a process belongs to a PostgreSQL server on the data in dir, which is then its
+// working directory. A zombie does not. An ID from a lock file may belong to another server by now.
+func serves(pid int, dir string) bool {
+	proc := "/proc/" + strconv.Itoa(pid)
+	exe, err := os.Readlink(proc + "/exe")
+	if err != nil || filepath.Base(strings.TrimSuffix(exe, " (deleted)")) != "postgres" {
+		return false
+	}
+	working, err := os.Stat(proc + "/cwd")
+	if err != nil {
+		return false
+	}
+	data, err := os.Stat(dir)
+	return err == nil && os.SameFile(working, data)
+}
+
+// serverProcesses returns the processes of PostgreSQL on the data in dir.
+func serverProcesses(dir string) (pids []int) {
+	entries, _ := os.ReadDir("/proc") // without it, PostgreSQL's own locks remain
+	for _, e := range entries {
+		if pid, err := strconv.Atoi(e.Name()); err == nil && serves(pid, dir) {
+			pids = append(pids, pid)
+		}
+	}
+	return pids
+}
+
+// clientTitle matches the title of a backend, which has the address of its client.
+var clientTitle = regexp.MustCompile(`^postgres: .*( \[local\]|\(\d+\))`)
+
+// clientProcesses returns the backends of clients on the data in dir.
+func clientProcesses(dir string) []int {
+	return slices.DeleteFunc(serverProcesses(dir), func(pid int) bool {
+		title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline") // it may have ended
+		return !clientTitle.Match(title) || bytes.Contains(title, []byte(": walsender "))
+	})
 }

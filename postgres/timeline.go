@@ -31,6 +31,42 @@ type walDir struct {
 	owner       account
 }
 
+// openWALDir learns the size of the WAL files of a database, which it keeps for ever, from their headers.
+func openWALDir(data string) (walDir, error) {
+	const segmentSizeAt, pageSizeAt = 32, 36
+	w := walDir{path: filepath.Join(data, "pg_wal")}
+	names, err := list(w.path, "", "")
+	if err != nil {
+		return w, err
+	}
+	for _, name := range names {
+		if !segmentName.MatchString(filepath.Base(name)) {
+			continue
+		}
+		head, err := readHead(name, longPageHeader)
+		if err != nil || binary.NativeEndian.Uint32(head[pageSizeAt:]) != pageSize {
+			continue // not used yet, or just recycled
+		}
+		if size := uint64(binary.NativeEndian.Uint32(head[segmentSizeAt:])); size >= pageSize && size&(size-1) == 0 {
+			w.segmentSize = size
+			return w, nil
+		}
+	}
+	return w, fmt.Errorf("%s has no WAL file with pages of %d bytes", w.path, pageSize)
+}
+
+// timelines returns the timelines that have WAL files, ascending.
+func (w walDir) timelines() (found []protocol.Epoch, err error) {
+	entries, err := os.ReadDir(w.path)
+	for _, e := range entries { // sorted by name, and the timeline comes first
+		if segmentName.MatchString(e.Name()) {
+			t, _ := strconv.ParseUint(e.Name()[:8], 16, 32) // it has matched
+			found = append(found, protocol.Epoch(t))
+		}
+	}
+	return slices.Compact(found), err
+}
+
 func (w walDir) historyFile(timeline protocol.Epoch) string {
 	return filepath.Join(w.path, fmt.Sprintf("%08X.history", uint32(timeline)))
 }
@@ -81,8 +117,10 @@ func (w walDir) archive(unused []protocol.Epoch) error {
 // dropReserved removes the files of reserve that are above every real timeline. A replica
 // would try to follow them, and not start.
 func (w walDir) dropReserved() error {
-	names, _ := filepath.Glob(filepath.Join(w.path, "*.history")) // the pattern is valid
-	slices.Sort(names)
+	names, err := list(w.path, "", ".history")
+	if err != nil {
+		return err
+	}
 	for _, name := range slices.Backward(names) {
 		text, err := os.ReadFile(name)
 		if err != nil {
@@ -173,88 +211,13 @@ func (w walDir) file(timeline protocol.Epoch, lsn protocol.LSN) string {
 	return filepath.Join(w.path, fmt.Sprintf("%08X", uint32(timeline))+w.segmentFile(lsn))
 }
 
-// timelineAt returns the timeline and the lineage of the record that ends at lsn. They come
-// from the files, because a replica has no function for them unless it is streaming. Of the
-// files for the same part of the WAL, the one with the highest timeline counts, as it does
-// for PostgreSQL.
-func (w walDir) timelineAt(lsn protocol.LSN) (protocol.Epoch, protocol.Lineage, error) {
-	newest, err := w.newestFile(lsn - 1)
-	if err != nil {
-		return 0, nil, err
-	}
-	l, err := w.lineage(newest)
-	if err != nil {
-		return 0, nil, err
-	}
-	return l.EpochAt(lsn), l, nil
-}
-
-// newestFile returns the highest timeline that has a file with the byte at lsn.
-func (w walDir) newestFile(lsn protocol.LSN) (protocol.Epoch, error) {
-	timelines, err := w.filesAt(lsn)
-	if err == nil && len(timelines) == 0 {
-		err = fmt.Errorf("%s has no file for WAL position %s", w.path, formatLSN(lsn))
-	}
-	if err != nil {
-		return 0, err
-	}
-	return timelines[len(timelines)-1], nil
-}
-
-// lastSegment returns where the last file in use starts, searching from the one with the byte at lsn.
-func (w walDir) lastSegment(lsn protocol.LSN) (protocol.LSN, error) {
-	for at := w.segmentStart(lsn); ; {
-		next := at + protocol.LSN(w.segmentSize)
-		timelines, err := w.filesAt(next)
-		if err != nil {
-			return 0, err
-		}
-		if len(timelines) == 0 || !startsAt(w.file(timelines[len(timelines)-1], next), next) {
-			return at, nil
-		}
-		at = next
-	}
-}
-
-// startsAt reports whether the first page of a WAL file has the position lsn. PostgreSQL prepares files for
-// later use, which have another position or none.
-func startsAt(path string, lsn protocol.LSN) bool {
-	f, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer f.Close()
-	const offset = 8 // of xlp_pageaddr in XLogPageHeaderData
-	var address [8]byte
-	_, err = f.ReadAt(address[:], offset)
-	return err == nil && binary.NativeEndian.Uint64(address[:]) == uint64(lsn)
-}
-
-// filesAt returns the timelines that have a file with the byte at lsn, ascending.
-func (w walDir) filesAt(lsn protocol.LSN) ([]protocol.Epoch, error) {
-	entries, err := os.ReadDir(w.path)
-	if err != nil {
-		return nil, err
-	}
-	want := w.segmentFile(lsn)
-	var timelines []protocol.Epoch
-	for _, e := range entries { // sorted by name, and the timeline comes first
-		if name := e.Name(); segmentName.MatchString(name) && name[8:] == want {
-			t, err := strconv.ParseUint(name[:8], 16, 32)
-			if err != nil {
-				return nil, err
-			}
-			timelines = append(timelines, protocol.Epoch(t))
-		}
-	}
-	return timelines, nil
-}
-
 // timelinesAfter returns the timelines after t that have a history file with contents,
 // ascending.
 func (w walDir) timelinesAfter(t protocol.Epoch) ([]protocol.Epoch, error) {
-	names, _ := filepath.Glob(filepath.Join(w.path, "*.history")) // the pattern is valid
-	slices.Sort(names)
+	names, err := list(w.path, "", ".history")
+	if err != nil {
+		return nil, err
+	}
 	var found []protocol.Epoch
 	for _, name := range names {
 		id, err := strconv.ParseUint(strings.TrimSuffix(filepath.Base(name), ".history"), 16, 32)
@@ -275,7 +238,10 @@ func (w walDir) timelinesAfter(t protocol.Epoch) ([]protocol.Epoch, error) {
 // remove removes the files of timelines.
 func (w walDir) remove(timelines []protocol.Epoch) error {
 	for _, t := range timelines {
-		names, _ := filepath.Glob(filepath.Join(w.path, fmt.Sprintf("%08X*", uint32(t)))) // the pattern is valid
+		names, err := list(w.path, fmt.Sprintf("%08X", uint32(t)), "")
+		if err != nil {
+			return err
+		}
 		for _, name := range names {
 			if err := os.Remove(name); err != nil {
 				return err

@@ -32,6 +32,7 @@ func (a *app) nodeCommands() []*cobra.Command {
 		a.certCommand(),
 		a.recoverCommand(),
 		a.releaseCommand(),
+		a.postgresCommand(),
 		a.logCommand(),
 	}
 }

@@ -75,10 +75,11 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		Adopt:    n.Settings.PGAdopt,
 		Password: password,
 		Quorum:   protocol.NewWriteQuorum(nodes, nil),
-		Listener: servers,
+		Listener: servers, TrustListener: true,
 		DialNode: prepared.DialNode,
 		Guard:    guard, LeaseFile: cfg.LeaseFile,
-		Logger: cfg.Logger.Named("postgres"),
+		InitOptions: strings.Fields(n.Settings.PGInitdbOptions),
+		Logger:      cfg.Logger.Named("postgres"),
 	})
 	if errors.Is(err, postgres.ErrAddress) {
 		return Opened{}, listenError("data", "data-addr", addr.String(), err)

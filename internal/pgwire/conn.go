@@ -51,7 +51,7 @@ func Quote(s string) (string, error) {
 
 // Conn is a connection. Only one goroutine may use it at a time.
 type Conn struct {
-	conn   *net.UnixConn
+	conn   net.Conn
 	in     *bufio.Reader
 	broken bool
 }
@@ -63,7 +63,12 @@ func Connect(ctx context.Context, dir string, port int, user, database string, s
 	if err != nil {
 		return nil, err
 	}
-	c := &Conn{conn: conn.(*net.UnixConn), in: bufio.NewReader(conn)}
+	return Start(ctx, conn, user, database, settings...)
+}
+
+// Start is Connect for an open connection, which it closes after an error.
+func Start(ctx context.Context, conn net.Conn, user, database string, settings ...string) (_ *Conn, err error) {
+	c := &Conn{conn: conn, in: bufio.NewReader(conn)}
 	defer c.until(ctx)()
 	body := binary.BigEndian.AppendUint32(nil, protocolVersion)
 	pairs := append([]string{"user", user, "database", database, "application_name", "aiondb-ha"}, settings...)
@@ -71,7 +76,7 @@ func Connect(ctx context.Context, dir string, port int, user, database string, s
 		body = append(append(body, s...), 0)
 	}
 	body = append(body, 0)
-	err = send(c.conn, append(binary.BigEndian.AppendUint32(nil, uint32(len(body)+4)), body...))
+	err = c.send(append(binary.BigEndian.AppendUint32(nil, uint32(len(body)+4)), body...))
 	if err == nil {
 		_, err = c.results()
 	}
@@ -99,7 +104,7 @@ func (c *Conn) Query(ctx context.Context, query string) ([][]string, error) {
 	}
 	defer c.until(ctx)()
 	message := binary.BigEndian.AppendUint32([]byte{'Q'}, uint32(len(query)+5))
-	err := send(c.conn, append(append(message, query...), 0))
+	err := c.send(append(append(message, query...), 0))
 	var rows [][]string
 	if err == nil {
 		rows, err = c.results()
@@ -108,6 +113,14 @@ func (c *Conn) Query(ctx context.Context, query string) ([][]string, error) {
 		return nil, c.reason(ctx, err)
 	}
 	return rows, nil
+}
+
+func (c *Conn) send(message []byte) error {
+	if local, is := c.conn.(*net.UnixConn); is {
+		return send(local, message)
+	}
+	_, err := c.conn.Write(message)
+	return err
 }
 
 // until makes reads and writes fail when ctx ends. The caller calls the result afterwards.
@@ -149,8 +162,7 @@ func (c *Conn) results() (rows [][]string, err error) {
 		switch kind {
 		case 'R':
 			if len(body) < 4 || binary.BigEndian.Uint32(body) != 0 {
-				return nil, errors.New("the server asks for a password: pg_hba.conf must have a line with the " +
-					"method peer for this user")
+				return nil, ErrPassword
 			}
 		case 'D':
 			row, err := parseRow(body)

@@ -134,6 +134,8 @@ func Options() []Option {
 			Help: "directory of PostgreSQL's programs, for the engine postgres"},
 		{Name: "pg-user", Value: "NAME", Default: "postgres", Field: "PGUser", Engine: EnginePostgres,
 			Help: "user that runs PostgreSQL if this program runs as root"},
+		{Name: "pg-initdb-options", Value: "OPTIONS", Field: "PGInitdbOptions", Engine: EnginePostgres,
+			Help: "for a new database: options of initdb, separated by spaces"},
 		{Name: "pg-adopt", Value: "DIR", Field: "PGAdopt", Engine: EnginePostgres,
 			Help: "for a new cluster: data directory of a PostgreSQL server to take over, after it was shut down"},
 		{Name: "witness", Value: "BOOL", Default: "false", Field: "Node.Witness",

@@ -27,6 +27,8 @@ type Settings struct {
 	PGBin   string
 	PGUser  string
 	PGAdopt string
+	// PGInitdbOptions are separated by spaces.
+	PGInitdbOptions string
 	// These are for EngineAionDB.
 	AionDBBin             string
 	AionDBAdopt           string

@@ -30,6 +30,7 @@
 #include "storage/lwlock.h"
 #include "tcop/dest.h"
 #include "tcop/tcopprot.h"
+#include "tcop/utility.h"
 #include "utils/guc.h"
 
 PG_MODULE_MAGIC;
@@ -76,7 +77,10 @@ static bool for_node = false;
 static const uint64 *page = NULL;
 static uint64 boot[2];
 static uint64 time_namespace;
+static bool commit_waits = false;	/* PostgreSQL waits for the quorum in the current commit */
+static ExecutorRun_hook_type previous_executor_run = NULL;
 static ExecutorEnd_hook_type previous_executor_end = NULL;
+static ProcessUtility_hook_type previous_utility = NULL;
 
 /*
  * read_host reads which boot and which time namespace this process belongs to. A deadline of
@@ -221,68 +225,151 @@ answer_nothing(const char *why)
 	InterruptPending = true;
 }
 
-/* has_quorum reports whether the last commit of this process is on enough nodes. */
-static bool
-has_quorum(void)
+/* require_lease raises an error if a client must not get an answer from this server now. */
+static void
+require_lease(void)
 {
-	XLogRecPtr	confirmed;
+	const char *why;
+
+	if (serves_client() && (why = not_primary()) != NULL)
+		ereport(ERROR,
+				(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
+				 errmsg("this server is not primary: %s", why)));
+}
+
+/* confirmed returns how far enough nodes have the WAL. */
+static XLogRecPtr
+confirmed(void)
+{
+	XLogRecPtr	lsn;
 
 	if (SyncRepStandbyNames == NULL || SyncRepStandbyNames[0] == '\0')
-		return true;			/* the only node */
+		return PG_UINT64_MAX;	/* the only node */
 	LWLockAcquire(SyncRepLock, LW_SHARED);
-	confirmed = WalSndCtl->lsn[SYNC_REP_WAIT_FLUSH];
+	lsn = WalSndCtl->lsn[SYNC_REP_WAIT_FLUSH];
 	LWLockRelease(SyncRepLock);
-	return confirmed >= XactLastCommitEnd;
+	return lsn;
+}
+
+/*
+ * prepare_confirmed reports whether enough nodes have the record of a PREPARE TRANSACTION. Only
+ * its start is still known. Replicas confirm up to the end of a record or of a page, and in the
+ * second case, all that is flushed has to arrive.
+ */
+static bool
+prepare_confirmed(void)
+{
+	XLogRecPtr	lsn = confirmed();
+
+	if (lsn <= ProcLastRecPtr)
+		return false;
+	if (lsn % XLOG_BLCKSZ != 0)
+		return true;
+	lsn = GetFlushRecPtr(NULL);
+	SyncRepWaitForLSN(lsn, false);
+	return confirmed() >= lsn;
+}
+
+/* before_commit makes a commit of a client wait for the quorum, or fail without a lease. */
+static void
+before_commit(void)
+{
+	require_lease();
+	if (serves_client() && synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_FLUSH)
+		(void) set_config_option("synchronous_commit", "on", PGC_USERSET, PGC_S_SESSION,
+								 GUC_ACTION_LOCAL, true, 0, false);
+}
+
+/* after_commit runs when PostgreSQL has waited for the quorum, and has not answered yet. */
+static void
+after_commit(bool has_quorum)
+{
+	const char *why;
+
+	if (synchronous_commit >= SYNCHRONOUS_COMMIT_REMOTE_FLUSH && !has_quorum)
+		answer_nothing("the wait for the quorum was cancelled");
+	else if (serves_client() && (why = not_primary()) != NULL)
+		answer_nothing(why);
 }
 
 static void
 on_transaction(XactEvent event, void *arg)
 {
-	const char *why;
-
 	if (MyBackendType != B_BACKEND || RecoveryInProgress() || !TransactionIdIsValid(GetTopTransactionIdIfAny()))
+	{
+		commit_waits = false;	/* NOTIFY gets its transaction ID only after PRE_COMMIT */
 		return;
+	}
 	switch (event)
 	{
 		case XACT_EVENT_PRE_COMMIT:
 		case XACT_EVENT_PRE_PREPARE:
-			if (!serves_client())
-				break;
-			if ((why = not_primary()) != NULL)
-				ereport(ERROR,
-						(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
-						 errmsg("this server is not primary: %s", why)));
-			if (synchronous_commit < SYNCHRONOUS_COMMIT_REMOTE_FLUSH)
-				(void) set_config_option("synchronous_commit", "on", PGC_USERSET, PGC_S_SESSION,
-										 GUC_ACTION_LOCAL, true, 0, false);
+			/* A transaction without WAL before its commit has nothing that a replica could keep. */
+			commit_waits = XactLastRecEnd != InvalidXLogRecPtr;
+			before_commit();
 			break;
 		case XACT_EVENT_COMMIT:
+			after_commit(!commit_waits || confirmed() >= XactLastCommitEnd);
+			break;
 		case XACT_EVENT_PREPARE:
-			/* PostgreSQL has waited for the quorum, and has not answered yet. */
-			if (synchronous_commit >= SYNCHRONOUS_COMMIT_REMOTE_FLUSH && !has_quorum())
-				answer_nothing("the wait for the quorum was cancelled");
-			else if (serves_client() && (why = not_primary()) != NULL)
-				answer_nothing(why);
+			after_commit(prepare_confirmed());
 			break;
 		default:
 			break;
 	}
 }
 
+/*
+ * on_executor_run checks the lease before any row is sent. The snapshot was taken earlier, so it is
+ * current. A portal of the extended protocol ends only long after its answer.
+ */
+#if PG_VERSION_NUM >= 180000
+static void
+on_executor_run(QueryDesc *query, ScanDirection direction, uint64 count)
+{
+	require_lease();
+	previous_executor_run(query, direction, count);
+}
+#else
+static void
+on_executor_run(QueryDesc *query, ScanDirection direction, uint64 count, bool once)
+{
+	require_lease();
+	previous_executor_run(query, direction, count, once);
+}
+#endif
+
 /* on_executor_end turns the result of a query into an error if it may be old. */
 static void
 on_executor_end(QueryDesc *query)
 {
-	const char *why;
+	previous_executor_end(query);
+	if (IsTransactionState())
+		require_lease();
+}
 
-	if (previous_executor_end)
-		previous_executor_end(query);
-	else
-		standard_ExecutorEnd(query);
-	if (serves_client() && IsTransactionState() && (why = not_primary()) != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
-				 errmsg("this server is not primary: %s", why)));
+/* on_utility covers the statements that read without the executor, or commit without a callback. */
+static void
+on_utility(PlannedStmt *plan, const char *text, bool read_only_tree, ProcessUtilityContext context,
+		   ParamListInfo parameters, QueryEnvironment *environment, DestReceiver *receiver,
+		   QueryCompletion *completion)
+{
+	Node	   *statement = plan->utilityStmt;
+	bool		second_phase = false;
+
+	if (IsA(statement, TransactionStmt) && serves_client())
+	{
+		TransactionStmtKind kind = ((TransactionStmt *) statement)->kind;
+
+		second_phase = kind == TRANS_STMT_COMMIT_PREPARED || kind == TRANS_STMT_ROLLBACK_PREPARED;
+	}
+	if (second_phase)
+		before_commit();
+	else if (IsA(statement, CopyStmt) || IsA(statement, FetchStmt))
+		require_lease();
+	previous_utility(plan, text, read_only_tree, context, parameters, environment, receiver, completion);
+	if (second_phase)
+		after_commit(confirmed() >= XactLastRecEnd);
 }
 
 void
@@ -304,6 +391,10 @@ _PG_init(void)
 	if (lease_file[0] == '\0')
 		ereport(ERROR, (errmsg("aiondb_guard.lease_file is not set")));
 	RegisterXactCallback(on_transaction, NULL);
-	previous_executor_end = ExecutorEnd_hook;
+	previous_executor_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
+	previous_executor_end = ExecutorEnd_hook ? ExecutorEnd_hook : standard_ExecutorEnd;
+	previous_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	ExecutorRun_hook = on_executor_run;
 	ExecutorEnd_hook = on_executor_end;
+	ProcessUtility_hook = on_utility;
 }

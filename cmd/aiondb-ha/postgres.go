@@ -1,0 +1,125 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/term"
+	"github.com/aiondb/aiondb-ha/postgres"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// orderTimeout is how long one server may take to reload or restart, without --timeout.
+	orderTimeout = 10 * time.Minute
+	// restartPatience is how long a restart waits until the cluster can do without a server.
+	restartPatience = 15 * time.Second
+	restartPoll     = 200 * time.Millisecond
+)
+
+func (a *app) postgresCommand() *cobra.Command {
+	const where = "Run it as root or as the user of PostgreSQL, on the machine of a node whose data directory is DIR.\n" +
+		"It stops at the first server whose configuration has an error, and leaves that one as it is."
+	return a.group("postgres", "reload, restart or adopt PostgreSQL servers",
+		a.remote(&cobra.Command{Use: "reload DIR", Short: "make all servers read their configuration", Long: where,
+			Example: "aiondb-ha postgres reload /var/lib/aiondb"}, simple(func(a *app, in *input) error {
+			return a.orderServers(in, "reloaded", postgres.Reload, false)
+		})),
+		a.remote(&cobra.Command{Use: "restart DIR", Short: "restart the servers one by one, the primary last", Long: where,
+			Example: "aiondb-ha postgres restart /var/lib/aiondb"}, simple(func(a *app, in *input) error {
+			return a.orderServers(in, "restarted", postgres.Restart, true)
+		})),
+		a.data(&cobra.Command{Use: "check-adoption PGDATA DIR", Short: "show what --pg-adopt would change or lose",
+			Long: "PGDATA is the data directory of the server, which may still run. DIR is the one that the node will\n" +
+				"have. Run it as the user of the node. It changes nothing, and fails if the adoption would be refused.",
+			Example: "aiondb-ha postgres check-adoption /var/lib/postgresql/15/main /var/lib/aiondb"}, setupCheckAdoption))
+}
+
+// orderServers sends an order to each node with data, the primary last: replicas need its limits first.
+func (a *app) orderServers(in *input, done string, send func(context.Context, string, protocol.NodeID) error,
+	interrupts bool) error {
+	c, err := a.client(in)
+	if err != nil {
+		return err
+	}
+	nodes, err := c.Nodes(a.ctx)
+	if err != nil {
+		return err
+	}
+	nodes = slices.DeleteFunc(nodes, func(n api.NodeInfo) bool { return n.Witness })
+	if i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.Primary }); i >= 0 {
+		nodes = slices.Concat(nodes[:i], nodes[i+1:], nodes[i:i+1])
+	}
+	var finished []protocol.NodeID
+	for _, n := range nodes {
+		ctx, cancel := context.WithTimeout(a.ctx, cmp.Or(time.Duration(in.timeout), orderTimeout))
+		if interrupts {
+			err = awaitServers(ctx, c)
+		}
+		if err == nil {
+			err = send(ctx, filepath.Join(a.path(in.args[0]), engines.Postgres.Dir), n.NodeID)
+		}
+		if cancel(); err != nil {
+			return fmt.Errorf("stopped at node %s, after %d of %d: %s", n.NodeID, len(finished), len(nodes),
+				term.Safe(err.Error()))
+		}
+		if finished = append(finished, n.NodeID); !in.json {
+			fmt.Fprintf(a.stdout, "node %s: %s\n", n.NodeID, done)
+		}
+	}
+	if in.json {
+		return a.object(map[string]any{done: finished})
+	}
+	return nil
+}
+
+// awaitServers waits until all voters run and their databases work.
+func awaitServers(ctx context.Context, c *api.Client) error {
+	for began := time.Now(); ; time.Sleep(restartPoll) {
+		nodes, err := c.Nodes(ctx)
+		i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool {
+			return n.Voter && (!n.Alive || n.Condition != nil && n.Condition.Fault != "")
+		})
+		if err != nil || i < 0 {
+			return err
+		}
+		if time.Since(began) > restartPatience {
+			return fmt.Errorf("node %s does not work, so a restart could stop commits: see aiondb-ha status", nodes[i].NodeID)
+		}
+	}
+}
+
+func setupCheckAdoption(fs *pflag.FlagSet) runner {
+	bin := fs.String("pg-bin", "", "`DIR` of PostgreSQL's programs, as for serve")
+	user := fs.String("pg-user", "", "`NAME` of the user that runs PostgreSQL, as for serve")
+	return func(a *app, in *input) error {
+		from, err := filepath.Abs(a.path(in.args[0]))
+		if err != nil {
+			return err
+		}
+		dir, err := filepath.Abs(filepath.Join(a.path(in.args[1]), engines.Postgres.Dir))
+		if err != nil {
+			return err
+		}
+		changes, refusal := postgres.CheckAdoption(a.ctx, postgres.Config{Dir: dir, Bin: *bin, User: *user, Adopt: from})
+		if refusal != nil {
+			refusal = fmt.Errorf("%s cannot be adopted now: %w", from, refusal)
+		}
+		if in.json {
+			return cmp.Or(a.object(map[string]any{"ok": refusal == nil, "changes": append([]string{}, changes...)}), refusal)
+		}
+		for _, change := range changes {
+			fmt.Fprintln(a.stdout, "-", term.Safe(change))
+		}
+		return refusal
+	}
+}

@@ -1,0 +1,71 @@
+package postgres
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// maxIncludes is how deep PostgreSQL follows included files.
+const maxIncludes = 10
+
+var includes = regexp.MustCompile(
+	`(?mi)^[ \t]*(include_if_exists|include_dir|include)\b[ \t]*=?[ \t]*(?:'([^'\n]*)'|([^\s#']+)).*$`)
+
+// readSettings returns the whole configuration in a data directory. visit receives the path of each file.
+func readSettings(dir string, visit func(string)) (string, error) {
+	text, err := readConfig(filepath.Join(dir, "postgresql.conf"), 0, visit)
+	altered, _ := readConfig(filepath.Join(dir, "postgresql.auto.conf"), 0, visit) // it need not exist
+	return text + "\n" + altered, err
+}
+
+// setting finds the value of a setting in a configuration file. The last one counts.
+func setting(text, name string) string {
+	line := regexp.MustCompile(`(?mi)^[ \t]*` + name + `\b[ \t]*=?[ \t]*(?:'([^'\n]*)'|([^\s#']+))`)
+	found := line.FindAllStringSubmatch(text, -1)
+	if len(found) == 0 {
+		return ""
+	}
+	last := found[len(found)-1]
+	return last[1] + last[2]
+}
+
+// readConfig returns a configuration file with the files that it includes in their places.
+func readConfig(path string, depth int, visit func(string)) (string, error) {
+	if depth > maxIncludes {
+		return "", fmt.Errorf("%s: too many files include each other", path)
+	}
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	visit(path)
+	var failed error
+	joined := includes.ReplaceAllStringFunc(string(text), func(line string) string {
+		found := includes.FindStringSubmatch(line)
+		kind, name := strings.ToLower(found[1]), found[2]+found[3]
+		if !filepath.IsAbs(name) {
+			name = filepath.Join(filepath.Dir(path), name)
+		}
+		names := []string{name}
+		if kind == "include_dir" {
+			names, _ = list(name, "", ".conf") // PostgreSQL reports a directory that it cannot read
+			names = slices.DeleteFunc(names, func(name string) bool { return filepath.Base(name)[0] == '.' })
+		}
+		all := "# " + strings.TrimSpace(line)
+		for _, name := range names {
+			included, err := readConfig(name, depth+1, visit)
+			if kind == "include_if_exists" && errors.Is(err, os.ErrNotExist) {
+				continue
+			}
+			failed = errors.Join(failed, err)
+			all += "\n" + included
+		}
+		return all
+	})
+	return joined, failed
+}

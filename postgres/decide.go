@@ -1,0 +1,145 @@
+package postgres
+
+import (
+	"time"
+)
+
+const (
+	// followPatience is how long a replica may make no progress before the next remedy.
+	followPatience = 5 * time.Second
+	// maxFruitless is how many connections the primary must have accepted in vain by then. An unreachable
+	// primary is no fault of this replica, and no remedy would help.
+	maxFruitless = 3
+	// receiverPatience is how long a WAL receiver, which reports every second, may be silent.
+	receiverPatience = 30 * time.Second
+	// maxRewinds is how many attempts to rewind for one primary may fail before the data is copied.
+	maxRewinds = 8
+	// maxCrashes is how often the server may end on data that was just rewound before the data is copied.
+	maxCrashes = 3
+)
+
+// step is one thing that a follower can do.
+type step string
+
+const (
+	rest      step = "rest"    // all is well, or there is no primary
+	await     step = "wait"    // something is under way
+	keep      step = "keep"    // stop the server, and leave the data to the operator
+	start     step = "start"   // start the server as a replica
+	admit     step = "admit"   // record that new data is complete, so that this node counts again
+	connect   step = "connect" // lead the WAL receiver to the primary
+	unblock   step = "unblock" // end what holds up the replay
+	renew     step = "renew"   // restart a working replica with the settings that a promotion needs
+	restart   step = "restart" // restart a replica that makes no progress
+	rewind    step = "rewind"  // remove the WAL that the primary does not have
+	copyAgain step = "copy"    // replace the data by a copy of the primary's
+)
+
+// observation is all that decides the next step of a replica.
+type observation struct {
+	// The data:
+	usable    bool // there is a database that the cluster has used or adopted
+	foreign   bool // following would destroy data that the cluster has not written
+	rejoining bool // it was rewound or copied, and does not count yet
+	complete  bool // the server has replayed enough WAL to make such data consistent
+	rewound   bool // for that, it needs WAL of the primary that it was rewound to
+	orphaned  bool // that primary has been replaced
+
+	// The server:
+	running  bool
+	hangs    bool
+	limited  bool // its limits are lower than a primary's, so it has stopped its replay
+	delayed  bool // it replays late on purpose
+	renewDue bool // its settings do not allow a promotion, and it is this node's turn
+	progress
+
+	// The primary:
+	named       bool
+	established bool // a quorum has its timeline
+	mayReplace  bool // the next election does not need this node's present data
+	diverged    bool // this node has WAL that the primary does not have
+	misled      bool // this node knows of a timeline without records that the primary does not continue
+	connected   bool // the relay leads there
+	onTimeline  bool // this node has a record of its timeline
+
+	// Since the replica last worked, or since there is this primary:
+	stalled time.Duration // or since the last remedy
+	tried   attempts
+}
+
+// attempts counts what has not helped.
+type attempts struct{ crashes, restarts, rewinds int }
+
+// decide returns the next step. Remedies escalate by progress: follow, restart, rewind, copy.
+func decide(o observation) step {
+	switch {
+	case o.foreign:
+		return keep
+	case !o.usable && o.named, !o.running && o.rewound && o.named && o.tried.crashes >= maxCrashes:
+		return copyAgain
+	case !o.usable:
+		return rest
+	case !o.running:
+		return start
+	case o.hangs || o.silent > receiverPatience:
+		return restart
+	case o.rejoining && o.complete:
+		return admit
+	case o.rejoining && !o.rewound:
+		return await
+	case !o.named && o.open: // a fence waits for the receiver, which may wait for the replay
+		return unblock
+	case !o.named:
+		return rest
+	case o.diverged || o.orphaned:
+		return decideCut(o)
+	case o.misled:
+		return restart
+	case !o.connected:
+		return connect
+	}
+	return decideStream(o)
+}
+
+// decideCut is decide for data that cannot follow the primary as it is.
+func decideCut(o observation) step {
+	switch {
+	case !o.mayReplace:
+		return await
+	case o.tried.rewinds >= maxRewinds:
+		return copyAgain
+	case !o.asking && (o.limited || o.delayed):
+		return restart
+	case !o.asking: // pg_rewind takes the end of the replay for the end of the WAL
+		return unblock
+	case o.orphaned: // half of an earlier rewind is no basis for another
+		return copyAgain
+	}
+	return rewind
+}
+
+// decideStream is decide for a replica whose relay leads to the primary.
+func decideStream(o observation) step {
+	failing := o.fruitless >= maxFruitless
+	switch {
+	case o.working && o.rejoining:
+		return await
+	case o.working && o.onTimeline && o.renewDue:
+		return renew
+	case o.working && o.onTimeline:
+		return rest
+	case o.open && o.onTimeline && !failing:
+		return await
+	case o.limited, o.delayed && !o.established && o.stalled > followPatience:
+		return restart
+	case failing && o.refusal != nil && o.refusal.Code == undefinedFile:
+		return copyAgain
+	case failing && o.stalled > followPatience && o.tried.restarts == 0:
+		return restart
+	case failing && o.stalled > followPatience:
+		return copyAgain
+	case o.asking && !o.open:
+		return await
+	}
+	return unblock
+}

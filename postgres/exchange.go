@@ -1,0 +1,122 @@
+package postgres
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"time"
+)
+
+// exchangeFile exists while directories of the data change places.
+const exchangeFile = "exchange"
+
+// exchange is a change of several directories, which may be on different file systems. It is saved
+// before it begins, and completed after a crash.
+type exchange struct {
+	Remove []string `json:"remove"` // first
+	Move   []move   `json:"move"`   // second
+	Link   []move   `json:"link"`   // third: From becomes a symbolic link to To
+	Clean  []string `json:"clean"`  // last: files and empty directories
+}
+
+type move struct {
+	From string `json:"from"`
+	To   string `json:"to"`
+}
+
+// commit carries out an exchange. What it puts in place must be durable.
+func (st *store) commit(e exchange) error {
+	if err := st.save(exchangeFile, e); err != nil {
+		return err
+	}
+	return st.finish()
+}
+
+// finish completes the exchange that was begun, if there is one.
+func (st *store) finish() error {
+	var e *exchange
+	if err := st.load(exchangeFile, &e); err != nil || e == nil {
+		return err
+	}
+	st.update(func(h *holding) { h.state = min(h.state, lostData) })
+	for _, action := range st.actions(*e) {
+		if err := action(); err != nil {
+			return fmt.Errorf("exchange the directories that %s lists: %w", st.path(exchangeFile), err)
+		}
+	}
+	return st.reload()
+}
+
+// actions returns the parts of an exchange. A crash may come between any two, and within a removal.
+func (st *store) actions(e exchange) (all []func() error) {
+	for _, path := range e.Remove {
+		all = append(all, func() error {
+			if !exists(path) {
+				return nil
+			}
+			return errors.Join(os.RemoveAll(path), syncDir(filepath.Dir(path)))
+		})
+	}
+	e.Remove = nil // the new data will have these names
+	all = append(all, func() error { return st.save(exchangeFile, e) })
+	for _, m := range e.Move {
+		all = append(all, func() error {
+			if !exists(m.From) {
+				return nil
+			}
+			return rename(m.From, m.To)
+		})
+	}
+	for _, l := range e.Link {
+		all = append(all, func() error { return removeFile(l.From) }, func() error {
+			return errors.Join(os.Symlink(l.To, l.From), syncDir(filepath.Dir(l.From)))
+		})
+	}
+	for _, path := range append(e.Clean, st.path(exchangeFile)) {
+		all = append(all, func() error { return removeFile(path) })
+	}
+	return all
+}
+
+// setAside moves the data to a directory with the time in its name, and leaves the node empty. Its
+// tablespaces and its WAL stay on their file systems, so a server can be started on what was set aside.
+func (st *store) setAside(now time.Time) error {
+	if err := errors.Join(st.finish(), st.stopLeftover()); err != nil {
+		return err
+	}
+	old, suffix := st.oldData(), "discarded-"+now.UTC().Format("20060102T150405.000")
+	aside := st.path(dataDir + "." + suffix)
+	own, err := st.saveBelongings()
+	if err != nil {
+		return err
+	}
+	if h := st.look(); h.origin.From != "" { // the settings of another server need not suit the cluster's data
+		maps.DeleteFunc(own.Files, func(name string, _ ownFile) bool { return filepath.Ext(name) == ".conf" })
+	}
+	e := exchange{
+		Move:  []move{{old, aside}, {st.path(originFile + ".new"), st.path(originFile)}},
+		Clean: []string{st.path(rejoinFile), st.path(hadDataFile), st.path(leftSlotsFile)},
+	}
+	for link, place := range links(old) {
+		names, err := st.contents(link, place)
+		if err == nil {
+			err = st.account.makeDir(filepath.Join(place, ownPrefix+suffix))
+		}
+		if err != nil {
+			return err
+		}
+		for _, name := range names {
+			e.Move = append(e.Move, move{name, filepath.Join(place, ownPrefix+suffix, filepath.Base(name))})
+		}
+		e.Link = append(e.Link, move{filepath.Join(aside, link), filepath.Join(place, ownPrefix+suffix)})
+	}
+	if err := errors.Join(st.save(belongingsFile, own), st.save(originFile+".new", origin{Discarded: true})); err != nil {
+		return err
+	}
+	if exists(old) {
+		st.cfg.Logger.Warn("setting the data aside; remove it when you no longer need it", "directory", aside)
+	}
+	return st.commit(e)
+}

@@ -1,0 +1,183 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// limitsFile has, for each limit, the highest value that this node's configuration has had while the
+// cluster used as much. It tells a limit that was lowered here from one that was raised elsewhere.
+const limitsFile = "limits"
+
+// limits are the settings that must be as high on a replica as on its primary, with their names in the
+// output of pg_controldata.
+var limits = []struct{ name, field string }{
+	{"max_connections", "max_connections setting"},
+	{"max_worker_processes", "max_worker_processes setting"},
+	{"max_wal_senders", "max_wal_senders setting"},
+	{"max_prepared_transactions", "max_prepared_xacts setting"},
+	{"max_locks_per_transaction", "max_locks_per_xact setting"},
+}
+
+// launch describes one start of the server.
+type launch struct {
+	quorum    protocol.WriteQuorum
+	primary   bool // it continues its own timeline
+	lowering  bool // it is about to be promoted, and uses limits that were lowered
+	undelayed bool // it ignores recovery_min_apply_delay
+
+	// Filled in by start:
+	configured map[string]string
+	limits     map[string]int // in effect
+	lowerable  bool           // some are higher than the operator wants
+}
+
+// start starts the server, and does not wait until it accepts connections.
+func (s *server) start(ctx context.Context, l launch) (err error) {
+	if err := s.stopLeftover(); err != nil {
+		return err
+	}
+	if l.configured, err = s.configured(ctx); err != nil {
+		return err
+	}
+	if err := s.chooseLimits(ctx, &l); err != nil {
+		return err
+	}
+	s.access.Lock()
+	_, err = s.mapUser()
+	s.access.Unlock()
+	if err != nil {
+		s.cfg.Logger.Warn("cannot add the user of this node to pg_ident.conf", "error", err)
+	}
+	if !l.primary {
+		if err := s.prepareReplica(); err != nil {
+			return err
+		}
+	}
+	return s.spawn(l)
+}
+
+// prepareReplica makes the next start one of a replica.
+func (s *server) prepareReplica() error {
+	if !exists(s.dataPath(standbyFile)) {
+		if err := s.noteLeftSlots(); err != nil {
+			return err
+		}
+		if err := s.account.writeFile(s.dataPath(standbyFile), nil); err != nil {
+			return err
+		}
+	}
+	return errors.Join(removeFile(s.dataPath("recovery.signal")), s.wal().dropReserved(), s.removeMemberSlots())
+}
+
+// chooseLimits raises the limits of a replica to those of its last primary. With less, PostgreSQL stops
+// the replay and refuses a promotion, unless hot_standby is off.
+func (s *server) chooseLimits(ctx context.Context, l *launch) error {
+	fields, err := s.control(ctx, s.path(dataDir))
+	if err != nil {
+		return err
+	}
+	had := map[string]int{}
+	if err := s.load(limitsFile, &had); err != nil {
+		return err
+	}
+	l.limits = map[string]int{}
+	for _, limit := range limits {
+		wanted, needed := number(l.configured[limit.name]), number(fields[limit.field])
+		lowered := wanted < needed && wanted < had[limit.name]
+		l.limits[limit.name] = max(wanted, needed)
+		switch {
+		case !lowered:
+			had[limit.name] = wanted
+		case l.lowering || l.primary:
+			l.limits[limit.name] = wanted
+		default:
+			l.lowerable = true
+		}
+	}
+	return s.save(limitsFile, had)
+}
+
+// counts reports whether a server was started with a write quorum. That is on the command line, where no
+// client and no configuration file can change it, so a new one takes a restart.
+func (s *server) counts(l launch, q protocol.WriteQuorum) bool {
+	return s.synchronousNames(l.quorum) == s.synchronousNames(q)
+}
+
+// limited reports whether the replay has met a primary with higher limits than the server has.
+func (s *server) limited(ctx context.Context, l launch) bool {
+	fields, _ := s.control(ctx, s.path(dataDir)) // after an error, the next look decides
+	for _, limit := range limits {
+		if number(fields[limit.field]) > l.limits[limit.name] {
+			return true
+		}
+	}
+	return false
+}
+
+// number parses what PostgreSQL has printed. NULL is 0.
+func number(text string) int {
+	n, _ := strconv.Atoi(text)
+	return n
+}
+
+// configured returns the settings in the configuration files that the command line depends on.
+func (s *server) configured(ctx context.Context) (map[string]string, error) {
+	text, err := readSettings(s.path(dataDir), func(string) {})
+	if err != nil {
+		return nil, fmt.Errorf("read the configuration of PostgreSQL: %w", err)
+	}
+	return s.settings.get(text, func() (map[string]string, error) {
+		var names []string
+		for _, limit := range limits {
+			names = append(names, limit.name)
+		}
+		for _, name := range []string{"shared_preload_libraries", "sync_replication_slots", "archive_mode"} {
+			if setting(text, name) != "" {
+				names = append(names, name)
+			}
+		}
+		return s.show(ctx, names...)
+	})
+}
+
+// show lets PostgreSQL read settings from the configuration files.
+func (s *server) show(ctx context.Context, names ...string) (map[string]string, error) {
+	values := map[string]string{}
+	for _, name := range names {
+		args := slices.Concat([]string{"-C", name}, ownFiles(s.path(dataDir)), options(noRecoveryTarget))
+		out, err := s.command(ctx, "postgres", args...).Output()
+		if err != nil {
+			return nil, fmt.Errorf("PostgreSQL rejects its configuration: %w", commandError(nil, err))
+		}
+		values[name] = strings.TrimSpace(string(out))
+	}
+	return values, nil
+}
+
+// memo keeps the output of a program for as long as its input is the same.
+type memo struct {
+	mu     sync.Mutex
+	input  string
+	output map[string]string
+}
+
+func (m *memo) get(input string, run func() (map[string]string, error)) (map[string]string, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.output == nil || m.input != input {
+		output, err := run()
+		if err != nil {
+			return nil, err
+		}
+		m.input, m.output = input, output
+	}
+	return m.output, nil
+}

@@ -1,0 +1,211 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// sampleEvery is the time between two observations of whether the server works.
+	sampleEvery = 250 * time.Millisecond
+	// faultAfter is how long commits, queries or the stream of WAL may stand still before that is a fault.
+	faultAfter = 1500 * time.Millisecond
+	// pingEvery is the pause between two connection attempts, and pingTimeout limits each.
+	pingEvery, pingTimeout = 500 * time.Millisecond, 1500 * time.Millisecond
+	// maxMissedPings is how many of them in a row a postmaster may leave unanswered: about ten seconds. They
+	// are counted, not timed, because a node that was suspended has not asked.
+	maxMissedPings = 5
+)
+
+// monitor finds out whether the server works for its clients, and what needs attention.
+type monitor struct {
+	db      *DB
+	delayed atomic.Bool // recovery_min_apply_delay is set
+
+	// Owned by sample:
+	about     *primacy
+	flowed    time.Time // when commits or WAL last got through
+	answered  time.Time
+	confirmed protocol.LSN
+
+	// Owned by review:
+	reviews     int
+	differences []string
+
+	mu         sync.Mutex
+	sampled    *primacy // in which vitals were taken
+	vitals     vitals
+	warnings   []string
+	unarchived error
+}
+
+// vitals is an observation of a running server.
+type vitals struct {
+	ready     bool
+	deaf      bool          // the postmaster has not answered the last connection attempt
+	mute      time.Duration // since the last answer to a query, be it a refusal
+	still     time.Duration // since commits or WAL last got through
+	refusal   *pgwire.Error // of the primary
+	replayLag uint64
+}
+
+// Condition implements failover.ConditionReporter.
+func (db *DB) Condition() failover.Condition {
+	now, data, m := db.look(), db.store.look(), db.monitor
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	v := m.vitals
+	if m.sampled != now.primacy { // the role has just changed
+		v = vitals{ready: now.primacy != nil && now.phase == serving}
+	}
+	v.ready = v.ready && db.server.running()
+	c := failover.Condition{Fault: diagnose(now, data, v), ReplayLag: v.replayLag, Warnings: m.warnings, Copy: data.copy}
+	if reason := cmp.Or(data.origin.Foreign, now.foreign); reason != "" {
+		c.Fault = db.server.keeps(reason)
+	}
+	if m.unarchived != nil {
+		c.Warnings = append([]string{fmt.Sprintf("the archive may lack the WAL files in %s (%v): repair it, or archive "+
+			"and remove them yourself", db.server.path(spoolDir), m.unarchived)}, c.Warnings...)
+	}
+	return c
+}
+
+// diagnose returns why clients cannot use a server, or "".
+func diagnose(now standing, data holding, v vitals) string {
+	because := ""
+	if cause := cmp.Or(now.trouble, now.crash); cause != nil {
+		because = ": " + cause.Error()
+	} else if v.refusal != nil {
+		because = ": " + v.refusal.Error()
+	}
+	switch {
+	case data.state != hasData:
+		return "PostgreSQL has no data yet" + because
+	case !v.ready:
+		return "PostgreSQL accepts no connections" + because
+	case v.deaf:
+		return "PostgreSQL does not answer connection attempts"
+	case v.mute > faultAfter:
+		return "PostgreSQL does not answer queries: look for a lock on a system catalog"
+	case v.still > faultAfter && now.primacy != nil:
+		return "commits wait, because too few replicas confirm them"
+	case v.still > faultAfter:
+		return "PostgreSQL gets no WAL from the primary" + because
+	}
+	return ""
+}
+
+// sample takes the vitals.
+func (m *monitor) sample(ctx context.Context) {
+	db, now := m.db, m.db.look()
+	p := db.server.current()
+	v := vitals{ready: db.server.status(p) == "ready", deaf: p != nil && p.missed.Load() > 0}
+	if now.phase == promoting {
+		now.primacy = nil
+	}
+	var flows bool
+	var err error
+	if now.primacy != nil {
+		flows, err = m.sampleCommits(ctx, now.primacy.Quorum)
+	} else {
+		flows, err = m.sampleReplay(ctx, now.target, &v)
+	}
+	at := time.Now()
+	if flows || !v.ready || m.about != now.primacy {
+		m.flowed, m.about = at, now.primacy
+	}
+	if !errors.Is(err, context.DeadlineExceeded) || m.answered.IsZero() {
+		m.answered = at
+	}
+	v.still, v.mute = at.Sub(m.flowed), at.Sub(m.answered)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.vitals, m.sampled = v, now.primacy
+}
+
+// sampleCommits reports whether a quorum has all WAL, or more than last time. It writes nothing.
+func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum) (bool, error) {
+	flushed, err := askFlushed(ctx, m.db.quick, q)
+	if err != nil || q.Copies <= 1 {
+		return true, err
+	}
+	before := m.confirmed
+	m.confirmed = q.Durable(flushed.of)
+	return m.confirmed > before || m.confirmed >= flushed[m.db.server.cfg.NodeID], nil
+}
+
+// sampleReplay reports whether a replica gets WAL, if there is a primary.
+func (m *monitor) sampleReplay(ctx context.Context, t target, v *vitals) (bool, error) {
+	p, end := m.db.relay.progress(), m.db.store.wal.known()
+	rows, err := m.db.quick.query(ctx, sampleEvery, "SELECT pg_last_wal_replay_lsn()")
+	if err == nil {
+		p.replayed = lsnOrZero(rows[0][0])
+	}
+	if v.refusal = p.refusal; p.replayed != 0 {
+		v.replayLag = uint64(end - min(end, p.replayed))
+	}
+	return !t.named() || p.working && p.silent < faultAfter, err
+}
+
+// flushedBy has how far the primary and the replicas that count have flushed the WAL.
+type flushedBy map[protocol.NodeID]protocol.LSN
+
+func (f flushedBy) of(id protocol.NodeID) protocol.LSN { return f[id] }
+
+func askFlushed(ctx context.Context, primary *session, q protocol.WriteQuorum) (flushedBy, error) {
+	// The view pg_stat_replication would wait for a lock on pg_authid.
+	rows, err := primary.query(ctx, sampleEvery, `SELECT pg_current_wal_flush_lsn();
+		SELECT a.application_name, s.flush_lsn FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a
+		WHERE s.state IN ('streaming', 'stopping')`)
+	if err != nil {
+		return nil, err
+	}
+	flushed := flushedBy{primary.server.cfg.NodeID: lsnOrZero(rows[0][0])}
+	for _, row := range rows[1:] {
+		for _, id := range q.Nodes {
+			if row[0] == primary.server.senderName(id) {
+				flushed[id] = max(flushed[id], lsnOrZero(row[1]))
+			}
+		}
+	}
+	return flushed, nil
+}
+
+// ping ends the primacy if the postmaster hangs. The follower restarts a replica.
+func (m *monitor) ping(ctx context.Context) {
+	s, p := m.db.server, m.db.server.current()
+	if s.status(p) != "ready" {
+		return
+	}
+	attempt, cancel := context.WithTimeout(ctx, pingTimeout)
+	defer cancel()
+	err := s.ping(attempt)
+	if err == nil || errors.Is(err, io.EOF) || ctx.Err() != nil {
+		p.missed.Store(0)
+		return
+	}
+	<-attempt.Done() // an attempt that fails at once does not shorten the limit
+	p.missed.Add(1)
+	if primacy := m.db.look().primacy; p.hangs() && primacy != nil && s.current() == p {
+		primacy.fail(fmt.Errorf("PostgreSQL has not answered %d connection attempts in a row: %w", maxMissedPings, err))
+	}
+}
+
+func (p *process) hangs() bool { return p.missed.Load() >= maxMissedPings }
+
+func (m *monitor) archive(ctx context.Context) {
+	err := m.db.server.archiveSpool(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.unarchived = err
+}

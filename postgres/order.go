@@ -1,0 +1,165 @@
+package postgres
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// An order looks like the start of a session. It goes to a socket of the local node, which passes it to
+// the gate of the node that it is for. The answer is "ready", or an error.
+const (
+	// orderPort is part of the name of that socket.
+	orderPort = 3
+	// orderTimeout limits an order, the checkpoint of a restart included.
+	orderTimeout = 10 * time.Minute
+
+	orderParameter, nodeParameter = "aiondb_ha.order", "aiondb_ha.node"
+	reloadOrder, restartOrder     = "reload", "restart"
+)
+
+// Reload makes the server of a node read its configuration, unless that has an error. dir is the
+// Config.Dir of any running node on this machine. Orders for other nodes need Config.TrustListener.
+func Reload(ctx context.Context, dir string, node protocol.NodeID) error {
+	return sendOrder(ctx, dir, node, reloadOrder)
+}
+
+// Restart is like Reload, but restarts the server in its role, and waits until it works again.
+func Restart(ctx context.Context, dir string, node protocol.NodeID) error {
+	return sendOrder(ctx, dir, node, restartOrder)
+}
+
+func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order string) error {
+	conn, err := pgwire.Connect(ctx, filepath.Join(dir, relayDir), orderPort, replicationRole, "postgres",
+		orderParameter, order, nodeParameter, node.String())
+	if reported := (*pgwire.Error)(nil); errors.As(err, &reported) {
+		return errors.New(reported.Message)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: this needs a running node with that directory, and root or the user of PostgreSQL", err)
+	}
+	return conn.Close()
+}
+
+// serveOrders takes orders from this machine until the listener is closed.
+func (db *DB) serveOrders(l net.Listener) {
+	defer context.AfterFunc(db.ctx, func() { _ = l.Close() })()
+	for {
+		conn, err := l.Accept()
+		if err != nil {
+			return
+		}
+		db.running.Go(func() {
+			ctx, cancel := context.WithTimeout(db.ctx, orderTimeout)
+			defer cancel()
+			context.AfterFunc(ctx, func() { _ = conn.Close() })
+			if hello, err := pgwire.ReadStartup(conn); err == nil {
+				answerOrder(conn, db.routeOrder(ctx, hello))
+			}
+		})
+	}
+}
+
+// obeyed is the answer to an order that was carried out. A server sends more before it is ready.
+var obeyed = pgwire.Message('Z', []byte{'I'})
+
+func answerOrder(to io.Writer, err error) {
+	answer := obeyed
+	if err != nil {
+		answer = pgwire.Message('E', []byte("M"+err.Error()+"\x00\x00"))
+	}
+	_, _ = to.Write(answer) // the caller may have gone
+}
+
+func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
+	node, err := protocol.ParseNodeID(hello.Get(nodeParameter))
+	if err != nil {
+		return err
+	}
+	if node == db.server.cfg.NodeID {
+		return db.obey(hello.Get(orderParameter))
+	}
+	dialing, cancel := context.WithTimeout(ctx, loginTimeout)
+	defer cancel()
+	conn, err := db.server.dialPeer(dialing, peer{node: node})
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	answer, err := pgwire.Login(conn, hello)
+	if reported := (*pgwire.Error)(nil); errors.As(err, &reported) && reported.Code == "" {
+		return errors.New(reported.Message)
+	}
+	if pgwire.Unauthorized(err) || err == nil && !bytes.Equal(answer, obeyed) {
+		return errors.New("that node takes no orders: upgrade it")
+	}
+	return err
+}
+
+// obey carries out an order for this node.
+func (db *DB) obey(order string) error {
+	ctx, cancel := context.WithTimeout(db.ctx, orderTimeout)
+	defer cancel()
+	if order != reloadOrder && order != restartOrder {
+		return fmt.Errorf("this node does not know the order %q: upgrade it", order)
+	}
+	if _, err := db.server.configured(ctx); err != nil {
+		return err
+	}
+	rows, err := db.chores.query(ctx, forever, "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL")
+	if err != nil {
+		return err
+	}
+	if len(rows) > 0 {
+		return fmt.Errorf("pg_hba.conf, line %s: %s", rows[0][0], rows[0][1])
+	}
+	db.log.Info("carrying out an operator's order", "order", order)
+	if order == reloadOrder {
+		db.server.signal(syscall.SIGHUP)
+		return nil
+	}
+	if err := db.restartServer(ctx); err != nil {
+		return err
+	}
+	for {
+		now := db.look()
+		if db.server.ready() && (now.primacy != nil || db.relay.progress().working) && db.Condition().Fault == "" {
+			return nil
+		}
+		if err := cmp.Or(now.crash, sleep(ctx, retryMin)); err != nil {
+			return fmt.Errorf("PostgreSQL does not work after its restart: %w", err)
+		}
+	}
+}
+
+func (db *DB) restartServer(ctx context.Context) error {
+	if db.look().primacy != nil {
+		err := db.StopWrites(ctx)
+		if err == nil {
+			db.ResumeWrites()
+		}
+		return err
+	}
+	_, _ = db.chores.query(ctx, forever, "CHECKPOINT") // so that the one of the shutdown is short
+	if err := db.lock(ctx); err != nil {
+		return err
+	}
+	defer db.unlock()
+	if db.look().primacy != nil {
+		return errors.New("this node has become primary meanwhile: try again")
+	}
+	db.server.stop(fastShutdown, shutdownLimit)
+	db.follower.poke()
+	return nil
+}

@@ -1,0 +1,137 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+)
+
+const (
+	// reviewEvery is the time between two searches for what needs attention.
+	reviewEvery = time.Second
+	// reviewPatience limits each of their queries, which may have to wait for a checkpoint.
+	reviewPatience = 5 * time.Second
+	// checkEvery is the number of reviews from one run of the checks to the next.
+	checkEvery = 3
+	// compareEvery is the number of reviews from one comparison with the primary's settings to the next.
+	compareEvery = 5 * checkEvery
+)
+
+// checks has a query for each warning. Its first column fills the warning, unless there is no row.
+var checks = []struct{ query, warning string }{
+	{`SELECT name FROM pg_settings WHERE name IN ('fsync', 'full_page_writes') AND setting = 'off'`,
+		"a crash of this machine can lose or damage data: turn on %s"},
+	{`SELECT subname FROM pg_subscription WHERE NOT pg_is_in_recovery() AND subenabled
+		AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')`,
+		"rows of the subscription %s do not wait for the quorum, and a failover can lose them: " +
+			"run ALTER SUBSCRIPTION with SET (synchronous_commit = on)"},
+	{`SELECT current_setting('recovery_min_apply_delay') WHERE current_setting('recovery_min_apply_delay') <> '0'`,
+		delayWarning},
+	{`SELECT 'paused' WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END`,
+		"the replay of WAL is %s, which makes a failover slow"},
+	{`SELECT last_failed_wal FROM pg_stat_archiver WHERE NOT pg_is_in_recovery()
+		AND last_failed_time > greatest(last_archived_time, pg_postmaster_start_time())`,
+		"archiving fails for the WAL file %s: see the log of PostgreSQL"},
+	{`SELECT name FROM pg_settings WHERE pending_restart AND source NOT IN ('command line', 'override')`,
+		"the new value of %s awaits a restart of PostgreSQL"},
+	{`SELECT current_setting('max_connections') FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'
+		HAVING count(*) >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int`,
+		"PostgreSQL refuses new clients: they use all of max_connections = %s"},
+}
+
+const delayWarning = "the replay of WAL is delayed by %s: the node ends that delay if a failover needs it"
+
+// sharedSettings lists the settings that change what a server does for clients after a failover.
+const sharedSettings = `SELECT name, setting FROM pg_settings WHERE name IN ('wal_level', 'archive_mode',
+	'archive_command', 'archive_library', 'ssl', 'max_connections', 'max_worker_processes', 'max_wal_senders',
+	'max_prepared_transactions', 'max_locks_per_transaction', 'max_replication_slots', 'track_commit_timestamp',
+	'sync_replication_slots', 'wal_keep_size', 'password_encryption', 'TimeZone', 'DateStyle') ORDER BY 1`
+
+// review looks after the log and the slots, and collects the warnings.
+func (m *monitor) review(ctx context.Context) {
+	s, now, p := m.db.server, m.db.look(), m.db.server.current()
+	var warnings []string
+	if err := rotateLog(s.path(logFile), maxLogBytes); err != nil {
+		warnings = append(warnings, "cannot rotate the log of PostgreSQL: "+err.Error())
+	}
+	if s.status(p) == "ready" {
+		if now.primacy != nil && now.phase != serving {
+			return
+		}
+		aboutSlots, slotErr := m.tendSlots(ctx, now, p.launch)
+		if m.reviews++; m.reviews%checkEvery != 1 {
+			return
+		}
+		found, err := m.check(ctx, now, p.launch)
+		if err = cmp.Or(err, slotErr); errors.Is(err, context.DeadlineExceeded) {
+			return // a checkpoint takes its time
+		}
+		if (pgwire.Code(err) != "" || pgwire.Unauthorized(err)) && s.status(p) == "ready" {
+			found = append(found, "PostgreSQL refuses a query of its node: "+err.Error())
+		}
+		warnings = slices.Concat(warnings, found, aboutSlots)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.warnings = warnings
+}
+
+func (m *monitor) check(ctx context.Context, now standing, l launch) (warnings []string, _ error) {
+	for _, c := range checks {
+		rows, err := m.db.chores.query(ctx, reviewPatience, c.query)
+		if err != nil {
+			return warnings, err
+		}
+		if c.warning == delayWarning {
+			m.delayed.Store(len(rows) > 0)
+		}
+		if len(rows) > 0 {
+			warnings = append(warnings, fmt.Sprintf(c.warning, strings.Join(slices.Concat(rows...), ", ")))
+		}
+	}
+	for _, p := range l.raised() {
+		warnings = append(warnings, fmt.Sprintf("%s is %s instead of %s, because a primary had that much: configure the "+
+			"same on all nodes, and restart them", p.name, p.value, l.configured[p.name]))
+	}
+	if !now.target.named() || !m.db.server.cfg.TrustListener {
+		m.differences = nil
+	} else if m.reviews%compareEvery == 1+checkEvery || len(m.differences) > 0 {
+		m.differences = m.compare(now.target)
+	}
+	if len(m.differences) > 0 {
+		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(m.differences, ", "))
+	}
+	return warnings, nil
+}
+
+// compare returns the shared settings that differ on the primary. If a server does not answer, there are none.
+func (m *monitor) compare(t target) (names []string) {
+	ctx, cancel := context.WithTimeout(t.current, reviewPatience)
+	defer cancel()
+	own, err := m.db.chores.query(ctx, reviewPatience, sharedSettings)
+	if err != nil {
+		return nil
+	}
+	conn, err := m.db.server.dialPeer(ctx, t.peer())
+	if err != nil {
+		return nil
+	}
+	primary, err := pgwire.Start(ctx, conn, replicationRole, "postgres")
+	if err != nil {
+		return nil
+	}
+	defer primary.Close()
+	theirs, _ := primary.Query(ctx, sharedSettings)
+	for _, row := range theirs {
+		if len(row) > 0 && !slices.ContainsFunc(own, func(r []string) bool { return slices.Equal(r, row) }) {
+			names = append(names, row[0])
+		}
+	}
+	return names
+}

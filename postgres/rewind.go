@@ -1,0 +1,81 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// rewind makes the data match a primary. pg_rewind copies what differs. cut is called before the data changes.
+func (st *store) rewind(from *source, cut func() error) (err error) {
+	if err := from.checkpoint(); err != nil {
+		return err
+	}
+	own, err := st.saveBelongings()
+	if err != nil {
+		return err
+	}
+	if err := cut(); err != nil {
+		return err
+	}
+	if control, err := readControlHead(st.path(dataDir)); err != nil || !control.clean() {
+		return errors.Join(errors.New("PostgreSQL has not shut down cleanly, which pg_rewind needs"), err)
+	}
+	dir := st.path(rewindDir)
+	if err := os.RemoveAll(dir); err != nil { // left by an attempt before the last copy
+		return err
+	}
+	defer func() { err = errors.Join(err, st.reload()) }()
+	if err := rename(st.path(dataDir), dir); err != nil {
+		return err
+	}
+	for name := range own.Files { // pg_rewind fails on a key that it cannot write
+		if filepath.Ext(name) != ".conf" || own.Files[name].Link != "" {
+			_ = os.Remove(filepath.Join(dir, name))
+		}
+	}
+	out, failed := st.command(from.target.current, "pg_rewind", "-D", dir, "--source-server="+from.conninfo,
+		"--no-sync").CombinedOutput()
+	if failed != nil {
+		if failed = fmt.Errorf("pg_rewind: %w", commandError(out, failed)); !untouched(string(out)) {
+			return failed
+		}
+	}
+	if err := own.restore(dir, st.account); err != nil {
+		return err
+	}
+	if exists(filepath.Join(dir, labelFile)) { // otherwise pg_rewind has changed nothing
+		if err := errors.Join(st.setRejoinSource(from.target.epoch()), dropArchiveOrders(dir),
+			st.editOrigin(func(o *origin) { o.Separate = false })); err != nil {
+			return err
+		}
+	}
+	if err := st.syncData(context.Background(), dir); err != nil {
+		return err
+	}
+	if err := rename(dir, st.path(dataDir)); err != nil {
+		return err
+	}
+	return errors.Join(failed, removeFile(st.path(belongingsFile)))
+}
+
+// untouched reports whether pg_rewind, which runs in the locale C, has certainly failed before any change.
+func untouched(out string) bool {
+	return !strings.Contains(out, "rewinding from") &&
+		(strings.Contains(out, "connection to server") || strings.Contains(out, "could not find"))
+}
+
+// consistentAt reports whether a server that has replayed its WAL up to a position has consistent data.
+func (s *server) consistentAt(ctx context.Context, replayed protocol.LSN) bool {
+	if replayed == 0 {
+		return false
+	}
+	fields, _ := s.control(ctx, s.path(dataDir)) // after an error, the next look decides
+	needed := lsnOrZero(fields["Minimum recovery ending location"])
+	return needed != 0 && replayed >= needed
+}

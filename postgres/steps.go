@@ -1,0 +1,147 @@
+package postgres
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// act takes a step.
+func (f *follower) act(next step, r round) error {
+	t := r.standing.target
+	switch next {
+	case keep:
+		f.server.stop(fastShutdown, shutdownLimit)
+	case start:
+		return f.start(r, false)
+	case admit:
+		return f.store.endRejoin()
+	case connect:
+		if !r.rejoining {
+			f.server.spoolUnarchived(t.current)
+		}
+		if !f.relay.follow(t.epoch(), t.peer(), !r.rejoining) {
+			return fmt.Errorf("epoch %d is fenced", t.epoch())
+		}
+	case unblock:
+		f.continueReplay(r)
+	case renew:
+		if !r.limited { // a replay that has stopped has no new checkpoint
+			_, _ = f.chores.query(t.current, shutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
+		}
+		if !t.named() {
+			return nil
+		}
+		fallthrough
+	case restart:
+		f.log.Info("restarting PostgreSQL", "in_advance", next == renew, "limits_too_low", r.limited, "hangs", r.hangs,
+			"timelines_without_records", r.unwanted, "fruitless_connections", r.fruitless)
+		f.tried.restarts++
+		f.server.stop(fastShutdown, shutdownLimit)
+		return f.start(r, r.delayed && next == restart)
+	case rewind, copyAgain:
+		return f.replace(next, r)
+	}
+	return nil
+}
+
+// start starts the server. After a crash it first returns that error, so that attempts slow down.
+func (f *follower) start(r round, undelayed bool) error {
+	if crash := f.look().crash; errors.Is(crash, errEnded) && !errors.Is(crash, f.reported) {
+		f.reported = crash
+		f.tried.crashes++
+		return crash
+	}
+	f.worked, f.limitedSince = time.Now(), time.Time{}
+	l := launch{quorum: r.standing.quorum, undelayed: undelayed}
+	if err := f.store.startReplica(f.ctx, l, r.unwanted); err != nil {
+		return fmt.Errorf("start PostgreSQL: %w", err)
+	}
+	f.log.Info("started PostgreSQL as a replica")
+	return nil
+}
+
+// continueReplay ends what holds up the replay. Meanwhile, PostgreSQL connects to no other primary.
+func (f *follower) continueReplay(r round) {
+	if r.stalled < unblockEvery { // most replicas need no help
+		f.unblocker = unblocker{}
+		return
+	}
+	f.unblocker.unblock(f.ctx, f.quick)
+	rows, _ := f.quick.query(f.ctx, quickPatience, "SELECT pg_get_wal_replay_pause_state()") // unblock handles errors
+	p := f.server.current()
+	if len(rows) == 1 && rows[0][0] == "paused" && p != nil && !f.server.limited(f.ctx, p.launch) {
+		f.log.Warn("continuing the replay of WAL, which somebody has paused, to follow another primary")
+		_, _ = f.quick.query(f.ctx, quickPatience, "SELECT pg_wal_replay_resume()")
+	}
+}
+
+// replace rewinds or copies the data. It is the only place where this engine destroys any.
+func (f *follower) replace(how step, r round) error {
+	t, began := r.standing.target, time.Now()
+	source, err := openSource(f.server, t)
+	if err != nil {
+		return err
+	}
+	defer source.close()
+	system, err := source.awaitIdentity()
+	if err != nil {
+		return err
+	}
+	data := f.store.look()
+	if f.object(data.objectToReplacing(how, r.end, system)) {
+		return nil
+	}
+	f.disconnect()
+	f.server.spoolUnarchived(t.current)
+	had := cmp.Or(r.end.Timeline, unknownTimeline)
+	if data.state == noData {
+		had = 0
+	}
+	cut := func() error { return f.startCutting(t, had) }
+	defer f.update(func() { f.cutting = 0 })
+	if how == rewind {
+		f.log.Info("this node has WAL that the primary does not have, and that was never acknowledged",
+			"from", formatLSN(t.Lineage.CommonPrefix(r.end.own())), "to", formatLSN(r.end.LSN), "primary", t.Primary)
+		f.tried.rewinds++
+		if err := f.store.rewind(source, cut); err != nil {
+			return err
+		}
+		f.log.Info("rewound the data to match the primary", "primary", t.Primary, "epoch", t.epoch(), "took",
+			time.Since(began))
+		return nil
+	}
+	if r.usable {
+		f.log.Warn("this replica cannot follow; it keeps its data until a new copy is complete", "refusal", r.refusal)
+	}
+	if err := f.store.copy(source, cut); err != nil {
+		return fmt.Errorf("copy the data of node %d at %s: %w", t.Primary, t.Address, err)
+	}
+	f.tried = attempts{}
+	f.log.Info("copied the data of the primary", "primary", t.Primary, "epoch", t.epoch(), "took", time.Since(began))
+	return nil
+}
+
+// startCutting announces that the data is about to change to follow t, and stops the server. It fails if a
+// later epoch is fenced, and a later Fence fails until the change is over. had is the last timeline of which
+// this node has a record.
+func (f *follower) startCutting(t target, had protocol.Epoch) (err error) {
+	f.update(func() {
+		if f.fence > t.epoch() || !t.named() {
+			err = fmt.Errorf("epoch %d is over", t.epoch())
+			return
+		}
+		f.cutting, f.cuts = t.epoch(), f.cuts+1
+	})
+	if err == nil {
+		err = f.store.startRejoin(had)
+	}
+	if err == nil {
+		f.server.stop(fastShutdown, shutdownLimit)
+		err = errors.Join(f.store.updateRejoin(f.look().target), f.server.stopLeftover())
+	}
+	return err
+}

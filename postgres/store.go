@@ -1,0 +1,148 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"sync"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// hadDataFile exists if this node has had data, which a quorum may rely on.
+	hadDataFile = "had-data"
+	// newDataDir is where data is created or copied to before it becomes dataDir.
+	newDataDir = "data.new"
+	// rewindDir is dataDir while pg_rewind changes it. If that does not finish, no server can use it.
+	rewindDir = "data.rewind"
+)
+
+// dataState tells whether a node has a database.
+type dataState int
+
+const (
+	noData   dataState = iota // and no quorum relies on any
+	lostData                  // it has had one
+	hasData
+)
+
+// holding describes the data of a node.
+type holding struct {
+	state  dataState
+	system string // of the data, or of what a rewind has left of it
+	origin origin
+	rejoin *rejoin                // not nil: the data is being replaced
+	copy   *failover.CopyProgress // not nil: a copy is under way
+}
+
+// store owns the data directory of a server: it creates, adopts, rewinds and replaces it. Only one
+// goroutine at a time may do any of that.
+type store struct {
+	*server
+	wal *walTracker
+
+	saving  sync.Mutex // held while the origin or the rejoin changes with its file
+	guard   sync.Mutex
+	holding holding
+}
+
+// openStore completes what a crash has interrupted, and adopts the data that the configuration names.
+func openStore(ctx context.Context, s *server) (*store, error) {
+	st := &store{server: s, wal: &walTracker{data: s.path(dataDir)}}
+	if err := errors.Join(st.finish(), st.reload()); err != nil {
+		return nil, err
+	}
+	switch h := st.look(); {
+	case s.cfg.Adopt == "":
+	case h.state == noData && !h.origin.Discarded:
+		if err := st.adopt(ctx); err != nil {
+			return nil, fmt.Errorf("adopt the data in %s: %w", s.cfg.Adopt, err)
+		}
+	case exists(filepath.Join(s.cfg.Adopt, "PG_VERSION")):
+		s.cfg.Logger.Warn("this node has had data, so it leaves the directory to adopt as it is", "directory", s.cfg.Adopt)
+	}
+	if s.hasData() {
+		return st, s.checkVersion(s.path(dataDir))
+	}
+	return st, nil
+}
+
+func (st *store) look() holding {
+	st.guard.Lock()
+	defer st.guard.Unlock()
+	return st.holding
+}
+
+func (st *store) update(change func(*holding)) {
+	st.guard.Lock()
+	defer st.guard.Unlock()
+	change(&st.holding)
+}
+
+// reload reads the holding from the files, after directories have moved.
+func (st *store) reload() error {
+	st.saving.Lock()
+	defer st.saving.Unlock()
+	st.wal.reset()
+	var h holding
+	err := errors.Join(st.load(originFile, &h.origin), st.load(rejoinFile, &h.rejoin))
+	switch had := exists(st.path(hadDataFile)); {
+	case st.hasData():
+		control, unreadable := readControlHead(st.path(dataDir))
+		h.state, h.system, err = hasData, control.system, errors.Join(err, unreadable)
+		if !had { // from now on this node must never count as one without data
+			err = errors.Join(err, st.account.writeFile(st.path(hadDataFile), nil))
+		}
+	case had:
+		control, _ := readControlHead(st.path(rewindDir)) // there may be nothing left
+		h.state, h.system, h.origin = lostData, control.system, origin{}
+	}
+	st.update(func(old *holding) { *old = h })
+	return err
+}
+
+// startReplica starts the server as a replica. It first removes the files of timelines without records
+// that are not wanted.
+func (st *store) startReplica(ctx context.Context, l launch, unwanted []protocol.Epoch) error {
+	if err := errors.Join(st.stopLeftover(), st.save(quorumFile, l.quorum)); err != nil {
+		return err
+	}
+	if st.look().rejoin == nil {
+		if err := st.tidyWAL(unwanted); err != nil {
+			return err
+		}
+	}
+	return st.start(ctx, l)
+}
+
+// tidyWAL removes files of timelines without records. The end of the WAL stays where it is.
+func (st *store) tidyWAL(unwanted []protocol.Epoch) error {
+	end, err := st.wal.end()
+	if err != nil {
+		return err
+	}
+	st.wal.mu.Lock() // a reader must not miss a file that moves
+	defer st.wal.mu.Unlock()
+	w := st.wal.dir
+	if err := w.dropPartialSegments(end); err != nil {
+		return err
+	}
+	for _, timeline := range unwanted {
+		if timeline <= end.Timeline {
+			return fmt.Errorf("timeline %d has got records meanwhile", timeline)
+		}
+		// If its first file is left, that has all WAL before the fork, and the parent's file may have less.
+		if first := w.file(timeline, end.LSN-1); exists(first) {
+			if err := rename(first, w.file(end.Timeline, end.LSN-1)); err != nil {
+				return err
+			}
+		}
+		if err := w.remove([]protocol.Epoch{timeline}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,46 @@
+package postgres
+
+import (
+	"context"
+	"syscall"
+	"time"
+)
+
+const (
+	// unblockEvery is the time between two searches for queries that hold up the replay.
+	unblockEvery = 25 * time.Millisecond
+	// blindPatience is how long such searches may fail before all clients are disconnected.
+	blindPatience = 2 * time.Second
+)
+
+// replayWaits is an SQL condition: the replay of WAL waits for a client. Locks and pinned buffers are
+// ordinary kinds of waiting, but the process that replays WAL waits for them only because of a client.
+const replayWaits = `EXISTS (SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' AND
+	(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))`
+
+// unblocker removes what holds up the replay of WAL. Until the replay continues, a replica cannot be
+// promoted, and cannot follow a new primary either.
+type unblocker struct {
+	blind time.Time // since when the server has not said what it waits for
+}
+
+// unblock ends the transactions that the replay waits for. If the server does not say whether there
+// are any, signals end all sessions.
+func (u *unblocker) unblock(ctx context.Context, quick *session) {
+	s := quick.server
+	rows, err := quick.query(ctx, quickPatience, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND xact_start IS NOT NULL AND `+replayWaits)
+	if len(rows) > 0 {
+		s.cfg.Logger.Warn("ended transactions on this replica that held up the replay of WAL", "number", len(rows))
+	}
+	switch {
+	case err == nil || ctx.Err() != nil || !s.ready():
+		u.blind = time.Time{}
+	case u.blind.IsZero():
+		u.blind = time.Now()
+	case time.Since(u.blind) > blindPatience:
+		u.blind = time.Time{}
+		s.cfg.Logger.Warn("ending all sessions on this replica, which may hold up the replay of WAL", "reason", err)
+		signalAll(clientProcesses(s.path(dataDir)), syscall.SIGTERM)
+	}
+}

@@ -1,0 +1,81 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/failover"
+)
+
+// The steps of the guide lead from the installed major version to the one under test.
+func TestMajorUpgrade(t *testing.T) {
+	next := emptyCluster(t)
+	t.Setenv("AIONDB_TEST_PG_BIN", "")
+	from, _, _ := version(emptyCluster(t).bin)
+	s, err := newServer(Config{Bin: next.bin})
+	if check(t, err); s.major <= from || from >= 17 {
+		t.Skip("needs PostgreSQL 15 or 16, and a later version: make postgres-short")
+	}
+	c := workingCluster(t, "")
+	check(t, errors.Join(c.nodes[1].Close(), c.nodes[2].Close(), c.nodes[0].Demote(c.within(),
+		failover.Demotion{Epoch: 2}),
+		c.nodes[0].Close()))
+	work := c.makeDir("work")
+	data := filepath.Join(work, "new")
+	for _, args := range [][]string{
+		{"initdb", "-D", data, "-U", AdminRole, "--encoding=UTF8", "--locale=C", "--lc-ctype=C.UTF-8", "--data-checksums",
+			"--wal-segsize=4", "--no-sync"},
+		{"pg_upgrade", "-b", c.bin, "-d", c.nodes[0].server.path(dataDir), "-D", data, "-U", AdminRole, "--no-sync"},
+	} {
+		cmd := s.command(t.Context(), args[0], args[1:]...)
+		cmd.Dir = work
+		if out, err := cmd.CombinedOutput(); err != nil {
+			t.Fatalf("%s: %v\n%s", args[0], err, out)
+		}
+	}
+	next.nodes = append(next.nodes, next.open(1, func(cfg *Config) { cfg.Adopt = data }), next.open(2, nil))
+	next.must(next.elect(2, 1, 2), "INSERT INTO t VALUES (2)")
+	next.untilRows(2, "2")
+}
+
+// A backup of a cluster is restored to a point after a failover, and becomes a new cluster.
+func TestPointInTimeRestore(t *testing.T) {
+	c := workingCluster(t, "archive_mode = on\narchive_command = 'mkdir -p ../../2/archive && cp %p ../../2/archive/%f'")
+	s, backup := c.nodes[0].server, c.makeDir("backup")
+	run := func(name string, args ...string) {
+		t.Helper()
+		_, err := s.run(c.within(), name, args...)
+		check(t, err)
+	}
+	run("pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole, "-D", backup, "-c", "fast", "-N")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.kill(1)
+	primary := c.elect(5, 2, 3)
+	c.must(primary, "INSERT INTO t VALUES (3)")
+	c.must(primary, "SELECT pg_create_restore_point('before'); DROP TABLE t")
+	archive := c.nodes[1].server.path("archive")
+	last := filepath.Join(archive, c.switchWAL(primary))
+	c.untilAnswer(primary, "SELECT last_archived_wal FROM pg_stat_archiver", filepath.Base(last))
+	check(t, errors.Join(c.nodes[1].Close(), c.nodes[2].Close()))
+
+	check(t, s.account.writeFile(filepath.Join(backup, "recovery.signal"), nil))
+	check(t, s.account.writeFile(filepath.Join(backup, "postgresql.auto.conf"), []byte("restore_command = 'cp "+archive+
+		"/%f %p'\nrecovery_target_name = before\nrecovery_target_action = promote\narchive_mode = off\n")))
+	run("pg_ctl", "start", "-D", backup, "-l", backup+"/log", "-o", "-c listen_addresses= -k "+backup)
+	defer s.run(context.Background(), "pg_ctl", "stop", "-D", backup, "-m", "immediate")
+	c.until("the end of the restore", func() error {
+		if control, err := readControlHead(backup); err != nil || control.state != inProduction {
+			return errors.New(lastComplaint(backup + "/log"))
+		}
+		return nil
+	})
+	run("pg_ctl", "stop", "-D", backup)
+
+	next := emptyCluster(t)
+	next.nodes = append(next.nodes, next.open(1, func(cfg *Config) { cfg.Adopt = backup }), next.open(2, nil))
+	next.must(next.elect(7, 1, 2), "INSERT INTO t VALUES (4)")
+	next.untilRows(2, "4")
+}
