@@ -167,3 +167,20 @@ func TestOwnVoteIsOnlyThatOfACandidate(t *testing.T) {
 		}
 	})
 }
+
+func TestShortLogNeitherGetsNorAsksForVotes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		addr, inner := raft.NewInmemTransport("")
+		inner.Connect(addr, inner)
+		trans := NewTransport(inner, Options{Local: 1, Committed: func() uint64 { return 1 }})
+		trans.serve(new(raft.Raft))
+		defer trans.Close()
+		for to, from := range map[raft.ServerAddress]Inner{addr: inner, "nobody": trans} {
+			vote := from.RequestVote("", to, new(raft.RequestVoteRequest), new(raft.RequestVoteResponse))
+			pre := from.RequestPreVote("", to, new(raft.RequestPreVoteRequest), new(raft.RequestPreVoteResponse))
+			if !errors.Is(vote, errShortLog) || !errors.Is(pre, errShortLog) {
+				t.Errorf("from %T: %v; %v", from, vote, pre)
+			}
+		}
+	})
+}

@@ -3,24 +3,19 @@ package mutants
 import (
 	"encoding/json"
 	"flag"
+	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 )
 
 var mutate = flag.Bool("mutate", false, "run the test of each condition without the condition")
-
-const root = "../../.."
-
-type condition struct {
-	dir, function, code, mutant string
-	testDir, test               string
-}
 
 func check(t *testing.T, err error) {
 	t.Helper()
@@ -29,105 +24,142 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// function is where a function is declared.
-type function struct {
-	file, text string
-	from, to   int
+func read(t *testing.T, file string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	check(t, err)
+	return string(text)
 }
 
-// index has the functions of each directory that was asked for, by name.
-type index map[string]map[string][]function
+// body is the body of a function, with its braces.
+type body struct {
+	file, text string
+	offset     int
+	void       bool
+}
 
-func (x index) find(t *testing.T, dir, name string) []function {
-	if x[dir] == nil {
-		x[dir] = map[string][]function{}
-		files, err := filepath.Glob(filepath.Join(root, dir, "*.go"))
+// bodies returns those of the functions and methods in a directory, by name.
+func bodies(t *testing.T, dir string) map[string][]body {
+	all := map[string][]body{}
+	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	check(t, err)
+	for _, file := range files {
+		text := read(t, file)
+		parsed, err := parser.ParseFile(token.NewFileSet(), file, text, 0)
 		check(t, err)
-		for _, file := range files {
-			text, err := os.ReadFile(file)
-			check(t, err)
-			parsed, err := parser.ParseFile(token.NewFileSet(), file, text, 0)
-			check(t, err)
-			for _, d := range parsed.Decls {
-				if f, is := d.(*ast.FuncDecl); is {
-					x[dir][f.Name.Name] = append(x[dir][f.Name.Name],
-						function{file, string(text), int(f.Pos() - parsed.FileStart), int(f.End() - parsed.FileStart)})
-				}
+		for _, d := range parsed.Decls {
+			if f, is := d.(*ast.FuncDecl); is {
+				from, to := int(f.Body.Pos()-parsed.FileStart), int(f.Body.End()-parsed.FileStart)
+				all[f.Name.Name] = append(all[f.Name.Name], body{file, text[from:to], from, f.Type.Results == nil})
 			}
 		}
 	}
-	return x[dir][name]
+	return all
 }
 
-func parse(t *testing.T, dir string, lines []string) condition {
-	if len(lines) < 3 || len(strings.Fields(lines[1])) < 2 {
-		t.Fatalf("%q is incomplete: see doc.go", lines)
+// mutant is a function without one condition.
+type mutant struct {
+	name, test string
+	body
+}
+
+func parse(t *testing.T, paragraph string, functions map[string][]body) mutant {
+	lines := strings.Split(paragraph, "\n")
+	if len(lines) < 3 {
+		t.Fatalf("%q is incomplete: see doc.go", paragraph)
 	}
-	words := append(strings.Fields(lines[1]), dir)
-	c := condition{dir: dir, function: words[0], test: words[1], testDir: words[2],
-		code: strings.TrimPrefix(lines[2], "- ")}
-	c.mutant = "(false && (" + c.code + "))"
+	function, test, _ := strings.Cut(lines[1], " ")
+	code := strings.TrimPrefix(lines[2], "- ")
+	replacement := "(false && (" + code + "))"
 	if len(lines) > 3 {
-		c.mutant = strings.TrimPrefix(lines[3], "+")
+		replacement = strings.TrimPrefix(lines[3], "+")
 	}
-	return c
-}
-
-// removed returns the file of c, and its text without c.
-func (c condition) removed(t *testing.T, x index) (file, text string) {
-	found := 0
-	for _, f := range x.find(t, c.dir, c.function) {
-		if n := strings.Count(f.text[f.from:f.to], c.code); n > 0 && !strings.HasSuffix(f.file, "_test.go") {
-			found += n
-			file, text = f.file, f.text[:f.from]+strings.Replace(f.text[f.from:], c.code, c.mutant, 1)
+	m, found := mutant{name: lines[0], test: test}, 0
+	for _, b := range functions[function] {
+		if n := strings.Count(b.text, code); n > 0 && !strings.HasSuffix(b.file, "_test.go") {
+			b.text = strings.Replace(b.text, code, replacement, 1)
+			m.body, found = b, found+n
 		}
 	}
 	if found != 1 {
-		t.Fatalf("%s has %q %d times, want once: if the code has moved, update testdata", c.function, c.code, found)
+		t.Errorf("%s: %s has %q %d times, want once: if it has moved, update testdata", m.name, function, code, found)
 	}
-	return file, text
+	if functions[test] == nil {
+		t.Errorf("%s: there is no %s", m.name, test)
+	}
+	return m
 }
 
-// mustFail runs the test of c with text in place of file.
-func (c condition) mustFail(t *testing.T, file, text string) {
-	dir := t.TempDir()
-	overlay, err := json.Marshal(map[string]any{"Replace": map[string]string{file: dir + "/mutant.go"}})
-	check(t, err)
-	check(t, os.WriteFile(dir+"/mutant.go", []byte(text), 0o600))
-	check(t, os.WriteFile(dir+"/overlay.json", overlay, 0o600))
-	out, _ := exec.CommandContext(t.Context(), "go", "test", "-overlay", dir+"/overlay.json", "-vet=off", "-failfast",
-		"-timeout=1m", "-v", "-run=^"+c.test+"$", filepath.Join(root, c.testDir)).CombinedOutput()
-	has := func(s string) bool { return strings.Contains(string(out), s) }
-	if failed := has("--- FAIL") || has("\npanic: ") && !has("test timed out"); !failed {
-		t.Errorf("%s does not fail without it:\n%s", c.test, out[max(0, len(out)-500):])
+// build compiles the tests of a package once for all mutants. Each function begins with its mutated bodies,
+// and the variable MUTANT chooses one.
+func build(t *testing.T, dir string, all []mutant) (program string) {
+	texts := map[string]string{
+		dir + "/mutant.go": "package " + filepath.Base(dir) + `; import "os"; var chosenMutant = os.Getenv("MUTANT")`}
+	for _, m := range slices.SortedFunc(slices.Values(all), func(a, b mutant) int { return b.offset - a.offset }) {
+		if texts[m.file] == "" {
+			texts[m.file] = read(t, m.file)
+		}
+		if m.void {
+			m.text += "; return"
+		}
+		text, at := texts[m.file], m.offset+len("{")
+		texts[m.file] = fmt.Sprintf("%s if chosenMutant == %q { %s }; %s", text[:at], m.name, m.text, text[at:])
 	}
+	out, replace := t.TempDir(), map[string]string{}
+	for file, text := range texts {
+		replace[file] = filepath.Join(out, filepath.Base(file))
+		check(t, os.WriteFile(replace[file], []byte(text), 0o600))
+	}
+	overlay, err := json.Marshal(map[string]any{"Replace": replace})
+	check(t, err)
+	check(t, os.WriteFile(out+"/overlay.json", overlay, 0o600))
+	cmd := exec.Command("go", "test", "-overlay", out+"/overlay.json", "-vet=off", "-c", "-o", out+"/test", dir)
+	cmd.Stderr = t.Output()
+	check(t, cmd.Run())
+	return out + "/test"
 }
 
 // Without -mutate, this checks only that each condition and its test are still there.
 func TestSafetyConditions(t *testing.T) {
 	lists, err := filepath.Glob("testdata/*.txt")
 	check(t, err)
-	x := index{}
 	for _, list := range lists {
-		text, err := os.ReadFile(list)
-		check(t, err)
-		paragraphs := strings.Split(strings.TrimSpace(string(text)), "\n\n")
-		dir := paragraphs[0]
+		paragraphs := strings.Split(strings.TrimSpace(read(t, list)), "\n\n")
+		dir := filepath.Join("../../..", paragraphs[0])
+		functions := bodies(t, dir)
+		var all []mutant
 		for _, paragraph := range paragraphs[1:] {
-			lines := strings.Split(paragraph, "\n")
-			t.Run(filepath.Base(dir)+": "+lines[0], func(t *testing.T) {
-				c := parse(t, dir, lines)
-				if len(x.find(t, c.testDir, c.test)) == 0 {
-					t.Fatalf("%s has no %s", c.testDir, c.test)
-				}
-				if file, text := c.removed(t, x); *mutate {
-					c.mustFail(t, file, text)
-				}
-			})
+			all = append(all, parse(t, paragraph, functions))
 		}
-		t.Logf("%s: %d conditions", dir, len(paragraphs)-1)
+		t.Logf("%s: %d conditions", paragraphs[0], len(all))
+		if !*mutate {
+			t.Log("left out: the runs without each safety condition: make mutants")
+		} else if !slices.ContainsFunc(all, func(m mutant) bool { return m.file == "" }) {
+			t.Run(filepath.Base(dir), func(t *testing.T) { kill(t, dir, all) })
+		}
 	}
-	if !*mutate {
-		t.Log("left out: the runs without each safety condition take minutes: make mutants")
+}
+
+// kill expects that the test of each mutant passes without it, and fails with it.
+func kill(t *testing.T, dir string, all []mutant) {
+	program, passes := build(t, dir, all), map[string]bool{}
+	run := func(test, mutant string) (string, error) {
+		cmd := exec.CommandContext(t.Context(), program, "-test.timeout=30s", "-test.failfast", "-test.run=^"+test+"$")
+		cmd.Dir, cmd.Env = dir, append(os.Environ(), "MUTANT="+mutant, "TMPDIR="+filepath.Dir(program))
+		out, err := cmd.CombinedOutput()
+		return string(out), err
+	}
+	for _, m := range all {
+		t.Run(m.name, func(t *testing.T) {
+			if !passes[m.test] {
+				if out, err := run(m.test, ""); err != nil {
+					t.Fatalf("%s fails anyway: %v\n%s", m.test, err, out)
+				}
+				passes[m.test] = true
+			}
+			if out, err := run(m.test, m.name); err == nil || strings.Contains(out, "test timed out") {
+				t.Errorf("%s does not fail without it: %.100s", m.test, out)
+			}
+		})
 	}
 }

@@ -40,7 +40,8 @@ func rustItems(t *testing.T, version, crate string) (items, closed []string) {
 			return err
 		}
 		text, _, _ := strings.Cut(read(t, dir, file), `id="synthetic-implementations"`)
-		if strings.Contains(text, "<title>Redirection") { // from a private module
+		// Without its own source, the page is a redirection, or a type of AionDB for which tests use a stand-in.
+		if head, _, _ := strings.Cut(text, "<pre"); !strings.Contains(head, "/src/"+filepath.Base(dir)+"/") {
 			return nil
 		}
 		items = append(items, page)

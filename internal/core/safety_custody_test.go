@@ -1,0 +1,239 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// holds gives the node's database other contents, and waits until the node has read them.
+func (h *host) holds(contents failover.Contents, at protocol.Position) {
+	h.contents.Store(&contents)
+	h.position.Store(&at)
+	time.Sleep(time.Second)
+}
+
+var foreignData = failover.Contents{Foreign: "promoted by hand"}
+
+// grantsBallots makes the node grant each ballot, without a promise.
+func (h *host) grantsBallots() {
+	h.answer.Store(new(answerer(func(m protocol.Message) (protocol.Message, error) {
+		if _, is := m.(protocol.BallotRequest); is {
+			at, err := h.Position(context.Background())
+			return protocol.BallotAnswer{Refusal: protocol.BallotGranted, Position: at}, err
+		}
+		return h.HandleMessage(context.Background(), h.id, m)
+	})))
+}
+
+func TestUnfitDatabaseCountsNowhere(t *testing.T) {
+	for why, contents := range map[string]failover.Contents{"promoted by hand": foreignData, "lacks writes": {}} {
+		inRig(t, func(r *rig) {
+			ctx, h, at := r.Context(), r.third, *r.end.Load()
+			next, ballot := at.Timeline+1, protocol.BallotRequest{Epoch: at.Timeline + 1, Position: at}
+			at.LSN--
+			h.holds(contents, at)
+			_, err := h.Custodian.Candidate(ctx, next, at)
+			r.refused(err, why)
+			r.refused(h.Custodian.Fork(ctx, protocol.Fork{Epoch: next, NodeID: h.id, Parent: at.Timeline, LSN: at.LSN}), why)
+			h.grantsBallots()
+			_, err = r.replica.Custodian.Call(ctx, h.id, ballot)
+			r.refused(err, why)
+		})
+	}
+}
+
+func TestForkChecksItsVotersAgain(t *testing.T) {
+	inRig(t, func(r *rig) {
+		ctx, c, at := r.Context(), r.primary.Custodian, *r.end.Load()
+		fork := protocol.Fork{Epoch: at.Timeline + 1, NodeID: r.primary.id, Parent: at.Timeline, LSN: at.LSN}
+		_, err := c.Candidate(ctx, fork.Epoch, at)
+		r.must(err)
+		r.third.grantsBallots()
+		_, err = c.Call(ctx, r.third.id, protocol.BallotRequest{Epoch: fork.Epoch, Position: at})
+		r.must(err)
+		at.LSN++
+		remembers := r.replica.introduction()
+		remembers.Custody.Marks[r.third.id] = custody.Mark{Position: at}
+		c.learn(r.replica.id, remembers)
+		r.refused(c.Fork(ctx, fork), "lacks writes")
+	})
+}
+
+func TestFirstPrimaryHearsEveryDatabase(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.replica.stop()
+		r.replica.memo, r.replica.config.Others = Memo{}, func() ids { return nil }
+		r.replica.position.Store(&protocol.Position{})
+		r.must(r.replica.start())
+		_, err := r.replica.Custodian.Candidate(r.Context(), 1, protocol.Position{})
+		r.refused(err, "have not said")
+	})
+}
+
+func TestForeignDataNeitherFollowsNorKeepsUp(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h, foreign := r.third, protocol.Position{Timeline: 77, LSN: 99}
+		h.holds(failover.Contents{}, foreign)
+		r.refused(h.Custodian.Follow(r.Context(), failover.Demotion{Primary: r.primary.id}), "not the cluster's")
+		if at := r.primary.positions(ids{h.id})[h.id]; at.LSN != 0 {
+			r.Errorf("it reports the position %v", at)
+		}
+		if h.introduction().Custody.Marks[h.id].Position == foreign {
+			r.Error("it has confirmed that position")
+		}
+	})
+}
+
+func TestNodeRemembersWhatItHasConfirmed(t *testing.T) {
+	for _, by := range []string{"its memo", "another node"} {
+		inRig(t, func(r *rig) {
+			h, at := r.third, *r.end.Load()
+			if by == "its memo" {
+				r.must(h.Custodian.save(func(*Memo) {}))
+				h.config.Others = func() ids { return nil }
+			} else {
+				r.replica.introduce(time.Second)
+			}
+			h.stop()
+			h.position.Store(&protocol.Position{})
+			r.must(h.start())
+			if got := h.introduction().Custody.Marks[h.id].Position; got != at || h.Custodian.committed() == 0 {
+				r.Errorf("by %s: position %v, want %v; committed %d", by, got, at, h.Custodian.committed())
+			}
+			_, wire := raft.NewInmemTransport("")
+			wire.Connect("", h.wire)
+			r.refused(wire.RequestVote("", "", new(raft.RequestVoteRequest), new(raft.RequestVoteResponse)), "committed")
+		})
+	}
+}
+
+func TestNodesOfAnotherClusterAreStrangers(t *testing.T) {
+	inRig(t, func(r *rig) {
+		stranger := r.replica.introduction()
+		stranger.Cluster, stranger.Custody.Committed = "other", 999
+		if r.third.Custodian.learn(r.replica.id, stranger); r.third.Custodian.committed() == 999 {
+			r.Error("it has learned from a stranger")
+		}
+		for _, h := range []*host{r.primary, r.replica, r.blank} {
+			h.says(stranger)
+		}
+		_, err := r.third.introduceTo(r.Context(), r.replica.id)
+		r.refused(err, "another cluster")
+		r.refused(r.third.heartbeat(r.replica), "removed")
+		r.refused(r.third.start(), "another cluster")
+	})
+	inRig(t, func(r *rig) {
+		r.primary.introduce(time.Second)
+		r.commit(factCommand(clusterKey, "other"))
+		r.must(r.third.Custodian.settleCluster())
+		r.refused(r.third.heartbeat(r.primary), "does not take part")
+	})
+}
+
+func TestExpectedNodeFoundsNoCluster(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.blank.stop()
+		r.blank.twin, r.blank.config.Nodes = true, []string{"n4:1"}
+		r.must(r.blank.start())
+		if r.blank.Waiting() == "" {
+			r.Error("it has begun a cluster of its own")
+		}
+	})
+}
+
+func TestCopiedDirectoryStops(t *testing.T) {
+	inRig(t, func(r *rig) {
+		copied := r.third.memo
+		r.must(r.third.start())
+		r.replica.introduce(time.Second)
+		r.third.memo = copied
+		r.refused(r.third.start(), "old copy")
+	})
+	for _, reachable := range []bool{true, false} {
+		inRig(t, func(r *rig) {
+			h := r.third
+			h.twin, h.config.Address = true, "elsewhere:1"
+			if reachable {
+				r.refused(h.start(), "clone")
+				return
+			}
+			var connected atomic.Bool
+			h.config.Others = func() ids { return map[bool]ids{true: {r.replica.id}}[connected.Load()] }
+			r.must(h.start())
+			connected.Store(true)
+			h.tasks.Go(h.watchDismissal)
+			time.Sleep(time.Second)
+			r.refused(errors.New(h.Waiting()), "clone")
+		})
+	}
+}
+
+func TestLaterRecoveryWins(t *testing.T) {
+	inRig(t, func(r *rig) {
+		recovery := custody.Recovery{Node: r.replica.id, At: time.Now(), Index: 999}
+		r.must(r.replica.amend(func(i *Identity) { i.Recovery = recovery }))
+		r.refused(r.third.dismissed(r.third.introduce(time.Second)), "removed")
+		lost := r.primary.introduction()
+		lost.Seats[r.replica.id] = seat{Revision: 9999}
+		r.must(r.replica.dismissed(map[protocol.NodeID]introduction{r.primary.id: lost}))
+
+		_, err := Survey{Node: 1}.Ask(r.Context(), r.blank, 1, map[protocol.NodeID]custody.View{})
+		r.refused(err, "a copy")
+	})
+}
+
+func TestPermitCoversWhatTheOperatorSaw(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h, at := r.third, *r.end.Load()
+		r.refused(h.Custodian.Permit(r.Context(), h.id, fsm.Mark{}), "is primary")
+		r.refused(h.Custodian.Permit(r.Context(), 4, fsm.Mark{}), "not a voter")
+		for name, p := range map[string]fsm.Permit{
+			"valid":         {After: at.Timeline, Position: at},
+			"expired":       {After: at.Timeline, Position: at, Expires: time.Now()},
+			"for more data": {After: at.Timeline, Position: protocol.Position{Timeline: at.Timeline, LSN: at.LSN + 1}},
+		} {
+			p.NodeID = h.id
+			r.commit(fsm.PermitCommand(p))
+			if got := (permitted{cluster{h.FSM}, h.Custodian}).Rules().Permit; (got.Node == h.id) != (name == "valid") {
+				r.Errorf("%s: the driver gets %+v", name, got)
+			}
+		}
+		r.commit(fsm.PermitCommand(fsm.Permit{NodeID: h.id, After: at.Timeline - 1}))
+		if p := h.Custodian.PendingPermit(); p != nil {
+			r.Errorf("%+v is in force after a later promotion", p)
+		}
+	})
+}
+
+func TestDiscardTakesOnlyWhatWasOrdered(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h, at, later := r.third, *r.end.Load(), time.Now().Add(time.Hour)
+		r.refused(r.primary.Custodian.Discard(r.Context(), h.id, fsm.Mark{}), "nothing is discarded")
+		after := func(what string, order discardOrder, want int) {
+			r.commit(factCommand(numberedKey(discardPrefix, h.id), order))
+			if what == "cut off" {
+				r.primary.says(introduction{})
+			}
+			if _ = h.Custodian.discard(); h.discards != want {
+				r.Fatalf("%s: %d discards, want %d", what, h.discards, want)
+			}
+		}
+		after("the cluster's data", discardOrder{Position: at, Expires: later}, 0)
+		h.holds(foreignData, at)
+		after("another database", discardOrder{Database: "x", Position: at, Expires: later}, 0)
+		after("another position", discardOrder{Expires: later}, 0)
+		after("expired", discardOrder{Position: at}, 0)
+		after("valid", discardOrder{Position: at, Expires: later}, 1)
+		after("cut off", discardOrder{Position: at, Expires: later}, 1)
+	})
+}
