@@ -326,8 +326,8 @@ func TestIssue503LeaderWithHungDisk(t *testing.T) {
 			t.Error(err)
 		}
 		for _, send := range []func() error{
-			func() error { return leader.trans.RequestVote("", "", nil, nil) },
-			func() error { return leader.trans.RequestPreVote("", "", nil, nil) },
+			func() error { return leader.trans.RequestVote("", "", new(raft.RequestVoteRequest), nil) },
+			func() error { return leader.trans.RequestPreVote("", "", new(raft.RequestPreVoteRequest), nil) },
 			func() error { return leader.trans.AppendEntries("", "", &raft.AppendEntriesRequest{}, nil) },
 		} {
 			if err := send(); !errors.Is(err, failover.ErrStalled) {

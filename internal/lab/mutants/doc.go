@@ -4,7 +4,7 @@
 // A file in testdata begins with the directory of a package. Each paragraph after it is a condition:
 //
 //	what the condition ensures
-//	FUNCTION TEST
+//	FUNCTION TEST [DIRECTORY of the test]
 //	- code that occurs once in the function
 //	+ its replacement; without this line, the code is an expression that becomes false
 package mutants

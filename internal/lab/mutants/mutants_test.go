@@ -17,6 +17,8 @@ import (
 
 var mutate = flag.Bool("mutate", false, "run the test of each condition without the condition")
 
+const root = "../../.."
+
 func check(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -59,22 +61,28 @@ func bodies(t *testing.T, dir string) map[string][]body {
 
 // mutant is a function without one condition.
 type mutant struct {
-	name, test string
+	name, test, testDir string
 	body
 }
 
-func parse(t *testing.T, paragraph string, functions map[string][]body) mutant {
+func parse(t *testing.T, paragraph, dir string, functions map[string][]body) mutant {
 	lines := strings.Split(paragraph, "\n")
 	if len(lines) < 3 {
 		t.Fatalf("%q is incomplete: see doc.go", paragraph)
 	}
 	function, test, _ := strings.Cut(lines[1], " ")
+	tests := functions
+	test, elsewhere, _ := strings.Cut(test, " ")
+	if elsewhere != "" {
+		dir = filepath.Join(root, elsewhere)
+		tests = bodies(t, dir)
+	}
 	code := strings.TrimPrefix(lines[2], "- ")
 	replacement := "(false && (" + code + "))"
 	if len(lines) > 3 {
 		replacement = strings.TrimPrefix(lines[3], "+")
 	}
-	m, found := mutant{name: lines[0], test: test}, 0
+	m, found := mutant{name: lines[0], test: test, testDir: dir}, 0
 	for _, b := range functions[function] {
 		if n := strings.Count(b.text, code); n > 0 && !strings.HasSuffix(b.file, "_test.go") {
 			b.text = strings.Replace(b.text, code, replacement, 1)
@@ -84,7 +92,7 @@ func parse(t *testing.T, paragraph string, functions map[string][]body) mutant {
 	if found != 1 {
 		t.Errorf("%s: %s has %q %d times, want once: if it has moved, update testdata", m.name, function, code, found)
 	}
-	if functions[test] == nil {
+	if tests[test] == nil {
 		t.Errorf("%s: there is no %s", m.name, test)
 	}
 	return m
@@ -92,7 +100,7 @@ func parse(t *testing.T, paragraph string, functions map[string][]body) mutant {
 
 // build compiles the tests of a package once for all mutants. Each function begins with its mutated bodies,
 // and the variable MUTANT chooses one.
-func build(t *testing.T, dir string, all []mutant) (program string) {
+func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
 	texts := map[string]string{
 		dir + "/mutant.go": "package " + filepath.Base(dir) + `; import "os"; var chosenMutant = os.Getenv("MUTANT")`}
 	for _, m := range slices.SortedFunc(slices.Values(all), func(a, b mutant) int { return b.offset - a.offset }) {
@@ -113,7 +121,7 @@ func build(t *testing.T, dir string, all []mutant) (program string) {
 	overlay, err := json.Marshal(map[string]any{"Replace": replace})
 	check(t, err)
 	check(t, os.WriteFile(out+"/overlay.json", overlay, 0o600))
-	cmd := exec.Command("go", "test", "-overlay", out+"/overlay.json", "-vet=off", "-c", "-o", out+"/test", dir)
+	cmd := exec.Command("go", "test", "-overlay", out+"/overlay.json", "-vet=off", "-c", "-o", out+"/test", testDir)
 	cmd.Stderr = t.Output()
 	check(t, cmd.Run())
 	return out + "/test"
@@ -125,27 +133,30 @@ func TestSafetyConditions(t *testing.T) {
 	check(t, err)
 	for _, list := range lists {
 		paragraphs := strings.Split(strings.TrimSpace(read(t, list)), "\n\n")
-		dir := filepath.Join("../../..", paragraphs[0])
+		dir := filepath.Join(root, paragraphs[0])
 		functions := bodies(t, dir)
-		var all []mutant
+		byTestDir := map[string][]mutant{}
 		for _, paragraph := range paragraphs[1:] {
-			all = append(all, parse(t, paragraph, functions))
+			if m := parse(t, paragraph, dir, functions); *mutate && m.file != "" {
+				byTestDir[m.testDir] = append(byTestDir[m.testDir], m)
+			}
 		}
-		t.Logf("%s: %d conditions", paragraphs[0], len(all))
-		if !*mutate {
-			t.Log("left out: the runs without each safety condition: make mutants")
-		} else if !slices.ContainsFunc(all, func(m mutant) bool { return m.file == "" }) {
-			t.Run(filepath.Base(dir), func(t *testing.T) { kill(t, dir, all) })
+		t.Logf("%s: %d conditions", list, len(paragraphs)-1)
+		for testDir, all := range byTestDir {
+			t.Run(filepath.Base(list), func(t *testing.T) { kill(t, dir, testDir, all) })
 		}
+	}
+	if !*mutate {
+		t.Log("left out: the runs without each safety condition: make mutants")
 	}
 }
 
 // kill expects that the test of each mutant passes without it, and fails with it.
-func kill(t *testing.T, dir string, all []mutant) {
-	program, passes := build(t, dir, all), map[string]bool{}
+func kill(t *testing.T, dir, testDir string, all []mutant) {
+	program, passes := build(t, dir, testDir, all), map[string]bool{}
 	run := func(test, mutant string) (string, error) {
-		cmd := exec.CommandContext(t.Context(), program, "-test.timeout=30s", "-test.failfast", "-test.run=^"+test+"$")
-		cmd.Dir, cmd.Env = dir, append(os.Environ(), "MUTANT="+mutant, "TMPDIR="+filepath.Dir(program))
+		cmd := exec.CommandContext(t.Context(), program, "-test.timeout=2m", "-test.failfast", "-test.run=^"+test+"$")
+		cmd.Dir, cmd.Env = testDir, append(os.Environ(), "MUTANT="+mutant, "TMPDIR="+filepath.Dir(program))
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
