@@ -103,7 +103,7 @@ picture: build ## record the demo as docs/demo.svg for the README
 
 # Packages whose tests start clusters of real processes. They run alone, because other tests would
 # delay heartbeats.
-PROCESSES := /internal/e2e$$|/postgres$$|/aiondb$$
+PROCESSES := /internal/e2e$$|/postgres$$|/aiondb$$|/aiontest$$
 TEST_TIMEOUT := 30m
 # Packages whose tests use the clock of testing/synctest. The race detector may crash when two
 # goroutines of such a test read timers at once (golang/go issue 78156), so they get one processor.
