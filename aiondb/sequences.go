@@ -32,10 +32,7 @@ func (c *control) advanceSequences(ctx context.Context, log hclog.Logger) error 
 	var serials []serial
 	for _, row := range rows {
 		s := serial{table: identifier(row[0]) + "." + identifier(row[1]), column: identifier(row[2])}
-		s.sequence = "pg_get_serial_sequence(" + literal(s.table) + ", " + literal(row[2]) + ")"
-		if match := plainDefault.FindStringSubmatch(row[3]); match != nil {
-			s.sequence = "coalesce(" + s.sequence + ", " + match[1] + ")"
-		}
+		s.sequence = c.sequenceOf(ctx, s.table, row[2], row[3])
 		serials = append(serials, s)
 	}
 	// Each transaction costs a sync, so all sequences share one unless that fails.
@@ -50,6 +47,19 @@ func (c *control) advanceSequences(ctx context.Context, log hclog.Logger) error 
 		}
 	}
 	return nil
+}
+
+// sequenceOf returns the name of a column's sequence as a literal, which is all that nextval accepts. It is empty if the
+// server does not tell.
+func (c *control) sequenceOf(ctx context.Context, table, column, columnDefault string) string {
+	if match := plainDefault.FindStringSubmatch(columnDefault); match != nil {
+		return match[1]
+	}
+	names, err := c.query(ctx, "SELECT pg_get_serial_sequence("+literal(table)+", "+literal(column)+")")
+	if err != nil || len(names) == 0 {
+		return literal("")
+	}
+	return literal(names[0][0])
 }
 
 func (c *control) advance(ctx context.Context, serials []serial, log hclog.Logger) error {

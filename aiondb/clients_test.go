@@ -1,0 +1,72 @@
+package aiondb
+
+import (
+	"crypto/x509"
+	"encoding/pem"
+	"net"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
+)
+
+func (g *group) tryConnect(options string, change func(*pgconn.Config)) error {
+	cfg, err := pgconn.ParseConfig(aiontest.ConnString(g.addrs[0]) + "?" + options)
+	g.Must(err)
+	if change != nil {
+		change(cfg)
+	}
+	conn, err := pgconn.ConnectConfig(g.Context(), cfg)
+	if err == nil {
+		conn.Close(g.Context())
+	}
+	return err
+}
+
+func TestGateTerminatesTLS(t *testing.T) {
+	https := httptest.NewTLSServer(nil) // for its certificate
+	https.Close()
+	g, file := newGroup(t, 1), filepath.Join(t.TempDir(), "both.pem")
+	key, err := x509.MarshalPKCS8PrivateKey(https.TLS.Certificates[0].PrivateKey)
+	g.Must(err)
+	g.Must(os.WriteFile(file, append(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: https.Certificate().Raw})...), 0o600))
+	env := aiontest.Environ(tlsPrefix+"MODE=require", tlsPrefix+"CERT_PATH="+file, tlsPrefix+"KEY_PATH="+file)
+	g.tune = func(c *Config) { c.Environ = env }
+	g.begin(1)
+	g.Must(g.tryConnect("sslmode=verify-full&sslrootcert="+file, nil))
+	wantError(t, g.tryConnect("sslmode=disable", nil), "requires TLS")
+	g.Stop(1)
+	env = append(env, tlsPrefix+"CLIENT_CA_PATH="+file)
+	g.Start(1)
+	g.Promote(1)
+	wantError(t, g.tryConnect("sslmode=require", nil), "")
+}
+
+func TestClientsAtTheGate(t *testing.T) {
+	g := newGroup(t, 1)
+	c := g.begin(1)
+	ctx := g.Context()
+	if err := c.CancelRequest(ctx); err != nil || ctx.Err() != nil {
+		t.Errorf("a cancel request hangs: %v", err)
+	}
+	login := g.DBs[1].mirror.Summary().Login
+	wantError(t, g.tryConnect("user="+strings.ToUpper(login.User)+"&password="+login.Password, nil), "reserved")
+	wantError(t, g.tryConnect("replication=true", nil), "own replication")
+	if !manyLoopbacks {
+		return
+	}
+	guesser := func(cfg *pgconn.Config) {
+		cfg.DialFunc = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 9)}}).DialContext
+	}
+	for range 6 {
+		wantError(t, g.tryConnect("sslmode=disable&password=wrong", guesser), "SQLSTATE 28")
+	}
+	wantError(t, g.tryConnect("sslmode=disable", guesser), "SQLSTATE 28")
+	g.Must(g.tryConnect("sslmode=disable", nil))
+}

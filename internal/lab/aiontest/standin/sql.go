@@ -1,0 +1,198 @@
+package main
+
+import (
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/aionfiles"
+)
+
+// statements has the forms that the stand-in knows, by name.
+var statements = map[string]*regexp.Regexp{
+	"insert":  regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)( ON CONFLICT.*)?$`),
+	"select":  regexp.MustCompile(`^SELECT ([\w, ]+) FROM (?:public\.)?(\w+)(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
+	"create":  regexp.MustCompile(`^CREATE TABLE (IF NOT EXISTS )?(\w+) \((.*)\)$`),
+	"alter":   regexp.MustCompile(`^ALTER TABLE (\w+) ADD COLUMN (\w+)`),
+	"role":    regexp.MustCompile(`^(?:CREATE|ALTER) ROLE (\w+) .*PASSWORD (.*)$`),
+	"label":   regexp.MustCompile(`^CREATE \w+ LABEL (\w+) ON (\w+)`),
+	"match":   regexp.MustCompile(`^MATCH .*\[:(\w+)\]`),
+	"roles":   regexp.MustCompile(`^SELECT rolname FROM pg_roles WHERE rolcanlogin$`),
+	"serials": regexp.MustCompile(`^SELECT .* FROM information_schema\.columns `),
+	"nextval": regexp.MustCompile(`^SELECT nextval\('(\w+)'`),
+	"setval":  regexp.MustCompile(`^SELECT setval\('(\w+)'`),
+	"control": regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK TO|ROLLBACK|SAVEPOINT|CHECKPOINT|SET default_transaction_read)`),
+}
+
+// execute returns the rows of a statement, or the SQLSTATE of its error. The caller holds mu.
+func (s *session) execute(statement string) (rows [][]string, state string) {
+	for name, form := range statements {
+		if m := form.FindStringSubmatch(strings.ReplaceAll(statement, `"`, "")); m == nil {
+			continue
+		} else if name == "control" {
+			return nil, s.control(m[1])
+		} else if rows, state, known := s.query(name, m); known {
+			return rows, state
+		} else {
+			return nil, s.change(name, m)
+		}
+	}
+	return nil, "42601"
+}
+
+func (s *session) control(word string) (state string) {
+	switch word {
+	case "BEGIN", "COMMIT":
+		s.explicit = word == "BEGIN"
+	case "ROLLBACK":
+		s.rollBack()
+	case "ROLLBACK TO":
+		clear(s.open.rows)
+	case "SET default_transaction_read":
+		s.readOnly = true
+	case "CHECKPOINT":
+		if s.active > 0 {
+			return "XX000"
+		}
+		s.checkpoint()
+	}
+	return ""
+}
+
+func (s *session) rollBack() {
+	if s.open.id != 0 {
+		must(s.rowLog.Append(aionfiles.Abort, s.open.id, nil))
+	}
+	s.open.rows, s.open.catalog, s.explicit = nil, nil, false
+}
+
+// under returns the entries with a prefix, without it.
+func (e entries) under(prefix string) entries {
+	found := entries{}
+	for key, values := range e {
+		if rest, ok := strings.CutPrefix(key, prefix); ok {
+			found[rest] = values
+		}
+	}
+	return found
+}
+
+func unquote(s string) string { return strings.ReplaceAll(strings.Trim(s, "'"), "''", "'") }
+
+func (s *session) query(name string, m []string) (rows [][]string, state string, known bool) {
+	switch name {
+	case "select":
+		rows, state = s.selectRows(m[2], strings.Split(m[1], ", "), m[3], unquote(m[4]))
+	case "match":
+		if label := s.catalog["label "+m[1]]; label != nil && !s.staleEdges {
+			rows, state = s.selectRows(label[0], []string{"source_id"}, "", "")
+		}
+	case "roles":
+		for role := range s.catalog.under("role ") {
+			rows = append(rows, []string{role})
+		}
+	case "serials":
+		for table := range s.catalog.under("sequence ") {
+			rows = append(rows, []string{"public", table, s.catalog["table "+table][0], "nextval('" + table + "')"})
+		}
+	case "nextval":
+		rows = [][]string{{s.next(m[1]), s.next(m[1])}}
+	default:
+		return nil, "", false
+	}
+	return rows, state, true
+}
+
+// selectRows can compare only the first column, which is the key.
+func (s *session) selectRows(table string, wanted []string, where, key string) (rows [][]string, state string) {
+	columns, found := s.catalog["table "+table], entries{}
+	if where == "" {
+		found = s.rows.under(table + "/")
+	} else if values := s.rows[table+"/"+key]; values != nil {
+		found[key] = values
+	}
+	if slices.ContainsFunc(wanted, func(column string) bool { return !slices.Contains(columns, column) }) {
+		return nil, "42P01"
+	}
+	for _, values := range found {
+		values = append(slices.Clone(values), make([]string, len(columns))...)
+		var row []string
+		for _, column := range wanted {
+			row = append(row, values[slices.Index(columns, column)])
+		}
+		rows = append(rows, row)
+	}
+	return rows, ""
+}
+
+func (s *session) next(table string) string {
+	key := "sequence " + table
+	last, _ := strconv.Atoi(slices.Concat(s.open.catalog[key], s.catalog[key])[0])
+	s.open.catalog[key] = []string{strconv.Itoa(last + 1)}
+	return strconv.Itoa(last + 1)
+}
+
+func (s *session) change(name string, m []string) (state string) {
+	if s.readOnly {
+		return "55000"
+	}
+	switch name {
+	case "insert":
+		return s.insert(m[1], strings.Split(m[2], ", "), strings.Split(m[3], "), ("), m[4] != "")
+	case "create":
+		if s.catalog["table "+m[2]] != nil {
+			return map[bool]string{true: "42P07"}[m[1] == ""]
+		}
+		var columns []string
+		for column := range strings.SplitSeq(m[3], ", ") {
+			columns = append(columns, strings.Fields(column)[0])
+		}
+		if s.define(m[2], columns); strings.Contains(m[3], "SERIAL") || strings.Contains(m[3], "IDENTITY") {
+			s.open.catalog["sequence "+m[2]] = []string{"0"}
+		}
+	case "alter":
+		s.define(m[1], append(slices.Clone(s.catalog["table "+m[1]]), m[2]))
+	case "role", "label":
+		s.open.catalog[name+" "+m[1]], s.labelled = []string{unquote(m[2])}, s.labelled || name == "label"
+	case "setval":
+		last := 0
+		for key := range s.rows.under(m[1] + "/") {
+			id, _ := strconv.Atoi(key)
+			last = max(last, id)
+		}
+		s.open.catalog["sequence "+m[1]] = []string{strconv.Itoa(last)}
+	}
+	return ""
+}
+
+// define stores the columns of a table in both logs.
+func (s *session) define(table string, columns []string) {
+	s.write(s.open, "table "+table, columns)
+	s.open.catalog["table "+table] = columns
+}
+
+func (s *session) insert(table string, given, tuples []string, replace bool) (state string) {
+	columns := s.catalog["table "+table]
+	if columns == nil {
+		return "42P01"
+	}
+	if !slices.Equal(columns, s.rows["table "+table]) {
+		return "XX000"
+	}
+	s.open.direct = !s.explicit
+	for _, tuple := range tuples {
+		row := make([]string, len(columns))
+		for i, value := range strings.SplitN(tuple, ", ", len(given)) {
+			row[slices.Index(columns, given[i])] = unquote(value)
+		}
+		if given[0] != columns[0] {
+			row[0] = s.next(table)
+		}
+		if s.rows[table+"/"+row[0]] != nil && !replace {
+			return "23505"
+		}
+		s.write(s.open, table+"/"+row[0], row)
+	}
+	return ""
+}
