@@ -81,7 +81,7 @@ func TestChangesFromOutsideAreKept(t *testing.T) {
 func TestTwoAdoptedDatabases(t *testing.T) {
 	g, one, other := newGroup(t, 3), t.TempDir(), t.TempDir()
 	alone(t, one, table)
-	alone(t, other, table)
+	alone(t, other, table, insert(2, 1))
 	g.tune = func(c *Config) { c.Adopt = []string{one, one, other}[c.NodeID-1] }
 	g.Start(1, 2, 3)
 	g.promote(1).Do(insert(1, 1))
