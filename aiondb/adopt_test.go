@@ -73,7 +73,8 @@ func TestChangesFromOutsideAreKept(t *testing.T) {
 	wantError(t, err, files)
 	g.Stop(2)
 	wantError(t, g.TryStart(2), "changed outside the cluster")
-	if got := append(alone(t, home, "SELECT n FROM t"), alone(t, files, "SELECT n FROM t")...); fmt.Sprint(got) != "[2 1 3]" {
+	got := append(alone(t, home, "SELECT n FROM t"), alone(t, files, "SELECT n FROM t")...)
+	if fmt.Sprint(got) != "[2 1 3]" {
 		t.Errorf("kept: %v", got)
 	}
 }

@@ -298,3 +298,17 @@ func TestWritesStopBeforeNoServerCouldStart(t *testing.T) {
 	wantError(t, err, "55000")
 	c.Want("SELECT n FROM t", "1")
 }
+
+// Demote ends a server when the node follows another. Promote does not rely on that.
+func TestServerWithOldData(t *testing.T) {
+	g := newGroup(t, 3)
+	g.begin(1, 2)
+	g.Level(1, 2)
+	g.Fence()
+	old := g.DBs[1].server
+	g.DBs[1].server = nil
+	g.promote(2).Do(insert(1, 1))
+	g.Level(2, 1)
+	g.DBs[1].server = old
+	g.promote(1).Want("SELECT n FROM t", "1")
+}

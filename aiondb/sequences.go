@@ -49,8 +49,8 @@ func (c *control) advanceSequences(ctx context.Context, log hclog.Logger) error 
 	return nil
 }
 
-// sequenceOf returns the name of a column's sequence as a literal, which is all that nextval accepts. It is empty if the
-// server does not tell.
+// sequenceOf returns the name of a column's sequence as a literal, which is all that nextval accepts. It is empty
+// if the server does not tell.
 func (c *control) sequenceOf(ctx context.Context, table, column, columnDefault string) string {
 	if match := plainDefault.FindStringSubmatch(columnDefault); match != nil {
 		return match[1]

@@ -59,7 +59,8 @@ func (c *cluster) update(ctx context.Context, megabytes int) (diskMB float64, er
 	var samples []float64
 	for i := range megabytes * perMB {
 		id := i * batchRows % rows
-		if err := run(ctx, conn, fmt.Sprint("UPDATE bench SET n = n + 1 WHERE id >= # AND id < ", id+batchRows), id); err != nil {
+		batch := fmt.Sprint("UPDATE bench SET n = n + 1 WHERE id >= # AND id < ", id+batchRows)
+		if err := run(ctx, conn, batch, id); err != nil {
 			return 0, err
 		}
 		if i%perMB == 0 && megabytes-i/perMB <= windowMB {

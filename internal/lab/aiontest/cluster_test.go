@@ -33,7 +33,8 @@ func tool(t *testing.T) string {
 
 // linkedServer returns a server that calls the C library, and the variable by which it finds that.
 func linkedServer(t *testing.T) (bin, variable string) {
-	library := Build(t, "libaiondb_ha.so", "go", "build", "-buildmode=c-shared", "github.com/aiondb/aiondb-ha/capi")
+	library := Build(t, "libaiondb_ha.so", "go", "build", "-trimpath", "-buildmode=c-shared",
+		"github.com/aiondb/aiondb-ha/capi")
 	if bin = os.Getenv("AIONDB_LINKED_BIN"); bin == "" {
 		t.Log("left out: an AionDB server that links the node, in favor of a C program; set AIONDB_LINKED_BIN")
 		bin = Build(t, "linked", "cc", fmt.Sprintf("-DSERVER=%q", Server(t)), "-I../../../capi", "testdata/linked.c", library)
@@ -173,7 +174,7 @@ func TestAionDBThereAndBack(t *testing.T) {
 		added, err := c.Join()
 		c.must(err)
 		w := StartWorkload(t, c.hosts())
-		c.must(errors.Join(c.Start(added.ID), c.AddMember(c.ctx(), added.ID)))
+		c.must(c.AddMember(c.ctx(), added.ID))
 		c.switchOver(added.ID)
 		w.Progress(0)
 		c.terminate(added.ID)
@@ -211,7 +212,9 @@ func TestLinkedServerThatCannotStart(t *testing.T) {
 	c := newCluster(t, true)
 	c.env = []string{"AIONDB_PGWIRE_MAX_CONNECTIONS=many", "AIONDB_HA_CLUSTER_NODES=" + c.Node(1).Addr}
 	c.must(c.Start(1))
-	c.must(c.WaitExit(c.ctx(), 1))
+	if err := c.WaitExit(c.ctx(), 1); fmt.Sprint(err) != "exit status 1" {
+		t.Fatal(err)
+	}
 	c.Excuse(1)
 	c.must(c.Start(1))
 	c.must(c.Wait(c.ctx(), "the cause", func(all []localcluster.Status) bool {

@@ -28,9 +28,10 @@ type job struct {
 func transfer(name string) job {
 	a, b := name+"_from", name+"_to"
 	return job{
-		setup:      []string{"CREATE TABLE " + a + " (n INT PRIMARY KEY)", "CREATE TABLE " + b + " (n INT PRIMARY KEY)"},
-		statements: []string{"BEGIN", "INSERT INTO " + a + " (n) VALUES (#)", "INSERT INTO " + b + " (n) VALUES (#)", "COMMIT"},
-		queries:    []string{"SELECT n FROM " + a, "SELECT n FROM " + b},
+		setup: []string{"CREATE TABLE " + a + " (n INT PRIMARY KEY)", "CREATE TABLE " + b + " (n INT PRIMARY KEY)"},
+		statements: []string{"BEGIN", "INSERT INTO " + a + " (n) VALUES (#)", "INSERT INTO " + b + " (n) VALUES (#)",
+			"COMMIT"},
+		queries: []string{"SELECT n FROM " + a, "SELECT n FROM " + b},
 	}
 }
 

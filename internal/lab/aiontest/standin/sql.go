@@ -22,7 +22,7 @@ var statements = map[string]*regexp.Regexp{
 	"serials": regexp.MustCompile(`^SELECT .* FROM information_schema\.columns `),
 	"nextval": regexp.MustCompile(`^SELECT nextval\('(\w+)'`),
 	"setval":  regexp.MustCompile(`^SELECT setval\('(\w+)'`),
-	"control": regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK TO|ROLLBACK|SAVEPOINT|CHECKPOINT|SET default_transaction_read)`),
+	"control": regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK TO|ROLLBACK|SAVEPOINT|CHECKPOINT|SET default_transaction)`),
 }
 
 // execute returns the rows of a statement, or the SQLSTATE of its error. The caller holds mu.
@@ -49,7 +49,7 @@ func (s *session) control(word string) (state string) {
 		s.rollBack()
 	case "ROLLBACK TO":
 		clear(s.open.rows)
-	case "SET default_transaction_read":
+	case "SET default_transaction":
 		s.readOnly = true
 	case "CHECKPOINT":
 		if s.active > 0 {
