@@ -273,10 +273,10 @@ postgres-adoptions: ## adopt a PostgreSQL server ADOPTIONS=100 times, with a kil
 PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
 
 .PHONY: postgres-versions postgres-short
-postgres-versions: ## run the tests of the PostgreSQL engine with each directory of programs in PGBINS
+postgres-versions: bin/testreport ## run the tests of the PostgreSQL engine with each directory of programs in PGBINS
 	@test -n "$(PGBINS)" || { echo "name the directories of PostgreSQL's programs with PGBINS=..." >&2; exit 1; }
 	@for bin in $(PGBINS); do $$bin/postgres --version && \
-		AIONDB_TEST_PG_BIN=$$bin $(GO) test -count=1 -timeout 30m -run '$(PGTESTS)' ./postgres $(TESTFLAGS) || exit 1; done
+		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres || exit 1; done
 
 postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|MajorUpgrade
 postgres-short: postgres-versions ## the same for the tests that depend most on the version
