@@ -89,7 +89,7 @@ func (d *Driver) perform(action machine.Action) {
 					return nil, err
 				}
 			}
-			return machine.LeadershipOffered{Attempt: a.Attempt}, d.cfg.Raft.Transfer(ctx, to)
+			return machine.LeadershipOffered{Attempt: a.Attempt}, d.transfer(ctx, to)
 		})
 	case machine.NewTerm:
 		d.attempt(d.times.Load().StepDownTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {

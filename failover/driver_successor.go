@@ -14,7 +14,7 @@ import (
 // replica, or else a reachable voter. NoNode leaves the choice to Raft. Nodes that must not
 // become primary are never chosen.
 func (d *Driver) successor() (protocol.NodeID, error) {
-	candidates := d.candidates()
+	candidates := d.untried(d.candidates())
 	if len(candidates) == 0 {
 		return protocol.NoNode, errors.New("no other voter may become primary")
 	}
@@ -32,6 +32,35 @@ func (d *Driver) successor() (protocol.NodeID, error) {
 		return protocol.NoNode, nil // every other voter is a candidate
 	}
 	return candidates[0], nil
+}
+
+// transfer offers leadership to a node, and notes whether it has taken over.
+func (d *Driver) transfer(ctx context.Context, to protocol.NodeID) error {
+	err := d.cfg.Raft.Transfer(ctx, to)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if err == nil {
+		d.declined = nil
+	} else if !slices.Contains(d.declined, to) {
+		d.declined = append(d.declined, to)
+	}
+	return err
+}
+
+// untried returns the reachable candidates that have not declined an offer, or all if none is left. Gossip can name
+// as the best replica a node that has lost its state directory, and so never takes over.
+func (d *Driver) untried(candidates []protocol.NodeID) []protocol.NodeID {
+	reachable := d.reachable()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	left := slices.DeleteFunc(slices.Clone(candidates), func(id protocol.NodeID) bool {
+		return slices.Contains(d.declined, id) || !slices.Contains(reachable, id)
+	})
+	if len(d.declined) == 0 || len(left) == 0 {
+		d.declined = nil
+		return candidates
+	}
+	return left
 }
 
 // candidates returns the other voters that may become primary.

@@ -71,6 +71,9 @@ func (c *Custodian) successor(epoch protocol.Epoch, copies map[protocol.NodeID]c
 	f, _, _ := c.facts(epoch)
 	rules := cluster{c.node.FSM}.Rules()
 	for _, id := range slices.Sorted(maps.Keys(copies)) {
+		if !c.node.member.last(id).Joined {
+			continue
+		}
 		eligible := rules.Permit.Permits(id, f.LastEpoch()) || !rules.Paused && !rules.WriteSet.Lacks(id)
 		if eligible && !slices.Contains(rules.Maintenance, id) && f.Candidate(id, copies[id]) == nil &&
 			(best == protocol.NoNode || copies[id].Position.Compare(copies[best].Position) > 0) {

@@ -82,3 +82,20 @@ func TestForeignDirectoryIsRefused(t *testing.T) {
 		}
 	})
 }
+
+// The best replica has its database, and has lost its state directory. A witness that leads turns to the other one.
+func TestWitnessPassesOverNodeWithoutState(t *testing.T) {
+	withClusterOf(t, 3, Options{witness: 3}, func(t *testing.T, s *testCluster) {
+		s.settledOn(s.primaryAfter(0, 10*time.Second))
+		time.Sleep(time.Second)
+		s.crash(2)
+		s.rule(command.KvWrite{Key: []byte("only the witness can lead"), Value: []byte("v")}, nil)
+		s.crash(1)
+		data := s.wipe(1).wal
+		s.machine(1).wal = data
+		s.restart(1, 2)
+		if p := s.primaryAfter(0, 20*time.Second); p.id != 2 {
+			t.Errorf("node %d is primary", p.id)
+		}
+	})
+}

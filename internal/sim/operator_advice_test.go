@@ -108,7 +108,7 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 	case says("`aiondb-ha node replace #`"):
 		o.run("node replace", id)
 	case says("`aiondb-ha node discard #`") && o.identified:
-		if foreign || !says("different databases") {
+		if id == o.unwanted || !says("different databases") {
 			o.run("node discard", id)
 		}
 	case says("`aiondb-ha node discard #`"): // which answers that the files have to be moved

@@ -75,6 +75,7 @@ func (o *operator) firstStart(protocol.NodeID) {
 	o.alter(holders[0], func(d *contents) { d.wal = adopted })
 	o.acks = append(o.acks, ack{mark{1, adopted.end(), adopted.sum(adopted.end())}, time.Now()})
 	if o.identified && o.coin() {
+		o.unwanted = holders[1]
 		o.kept[holders[1]] = foreignLog(1, 8, pick(o, 10, 400))
 		o.alter(holders[1], func(d *contents) { d.wal = foreignLog(1, 8, len(o.kept[holders[1]].records)) })
 	}

@@ -20,13 +20,14 @@ var operatorSeeds = flag.Int("sim.operators", fewer(60), "how many seeds TestOpe
 // acknowledged write that is missing in the end needs an excuse.
 type operator struct {
 	*cluster
-	rng     *rand.Rand
-	without int                        // the rule of docs/disks.md that is switched off; 0: none
-	foreign []contents                 // the disks of another cluster, by node
-	refused map[protocol.NodeID]error  // why nodes did not start
-	kept    map[protocol.NodeID]wal    // data that only an order may discard
-	lost    map[protocol.NodeID]bool   // nodes that are not started again
-	repairs map[protocol.NodeID]func() // put a removed file back
+	rng      *rand.Rand
+	without  int                        // the rule of docs/disks.md that is switched off; 0: none
+	foreign  []contents                 // the disks of another cluster, by node
+	refused  map[protocol.NodeID]error  // why nodes did not start
+	kept     map[protocol.NodeID]wal    // data that only an order may discard
+	unwanted protocol.NodeID            // has the wrong one of two databases at the first start
+	lost     map[protocol.NodeID]bool   // nodes that are not started again
+	repairs  map[protocol.NodeID]func() // put a removed file back
 
 	mu      sync.Mutex
 	acks    []ack
