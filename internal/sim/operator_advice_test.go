@@ -63,7 +63,9 @@ func (o *operator) whole(primary *process) bool {
 func (o *operator) checkKept() {
 	for id, kept := range o.kept {
 		if has := o.data(id); has.end() != kept.end() || !has.has(kept.end(), kept.sum(kept.end())) {
-			o.fail("the other database on node %d was changed without an order", id)
+			if delete(o.kept, id); !o.ordered[id] {
+				o.fail("the other database on node %d was changed without an order", id)
+			}
 		}
 	}
 }
@@ -108,7 +110,7 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 	case says("`aiondb-ha node replace #`"):
 		o.run("node replace", id)
 	case says("`aiondb-ha node discard #`") && o.identified:
-		if id == o.unwanted || !says("different databases") {
+		if foreign || !says("different databases") {
 			o.run("node discard", id)
 		}
 	case says("`aiondb-ha node discard #`"): // which answers that the files have to be moved

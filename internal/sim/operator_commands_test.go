@@ -118,7 +118,7 @@ func (o *operator) discard(ctx context.Context, p *process, id protocol.NodeID) 
 	o.checkKept()
 	err := p.Custodian.Discard(ctx, id, fsm.Mark{})
 	if _, foreign := o.kept[id]; foreign && !errors.Is(err, fsm.ErrRefused) {
-		delete(o.kept, id)
+		o.ordered[id] = true
 	}
 	return err
 }

@@ -75,7 +75,6 @@ func (o *operator) firstStart(protocol.NodeID) {
 	o.alter(holders[0], func(d *contents) { d.wal = adopted })
 	o.acks = append(o.acks, ack{mark{1, adopted.end(), adopted.sum(adopted.end())}, time.Now()})
 	if o.identified && o.coin() {
-		o.unwanted = holders[1]
 		o.kept[holders[1]] = foreignLog(1, 8, pick(o, 10, 400))
 		o.alter(holders[1], func(d *contents) { d.wal = foreignLog(1, 8, len(o.kept[holders[1]].records)) })
 	}
@@ -187,7 +186,7 @@ func (o *operator) foreignDisk(primary protocol.NodeID) {
 			*d = o.foreign[id-1]
 			d.logs, d.floor, d.wal = d.logs.Clone(), d.floor.CrashClone(memfs.LoseNothing), d.wal.copy(d.wal.end())
 		}
-		o.kept[id] = d.wal.copy(d.wal.end())
+		o.kept[id], o.ordered[id] = d.wal.copy(d.wal.end()), false
 	})
 	if whole {
 		o.tasks.Go(func() { o.watchStranger(id) })

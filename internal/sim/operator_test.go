@@ -20,14 +20,14 @@ var operatorSeeds = flag.Int("sim.operators", fewer(60), "how many seeds TestOpe
 // acknowledged write that is missing in the end needs an excuse.
 type operator struct {
 	*cluster
-	rng      *rand.Rand
-	without  int                        // the rule of docs/disks.md that is switched off; 0: none
-	foreign  []contents                 // the disks of another cluster, by node
-	refused  map[protocol.NodeID]error  // why nodes did not start
-	kept     map[protocol.NodeID]wal    // data that only an order may discard
-	unwanted protocol.NodeID            // has the wrong one of two databases at the first start
-	lost     map[protocol.NodeID]bool   // nodes that are not started again
-	repairs  map[protocol.NodeID]func() // put a removed file back
+	rng     *rand.Rand
+	without int                        // the rule of docs/disks.md that is switched off; 0: none
+	foreign []contents                 // the disks of another cluster, by node
+	refused map[protocol.NodeID]error  // why nodes did not start
+	kept    map[protocol.NodeID]wal    // data that only an order may discard
+	ordered map[protocol.NodeID]bool   // such an order may have been stored
+	lost    map[protocol.NodeID]bool   // nodes that are not started again
+	repairs map[protocol.NodeID]func() // put a removed file back
 
 	mu      sync.Mutex
 	acks    []ack
@@ -174,7 +174,7 @@ func operate(t *testing.T, seed uint64, without int, foreign []contents) (v verd
 	synctest.Test(t, func(*testing.T) {
 		o := &operator{rng: rand.New(rand.NewPCG(seed, 4)), without: without, foreign: foreign,
 			refused: map[protocol.NodeID]error{}, kept: map[protocol.NodeID]wal{}, lost: map[protocol.NodeID]bool{},
-			repairs: map[protocol.NodeID]func(){}}
+			repairs: map[protocol.NodeID]func(){}, ordered: map[protocol.NodeID]bool{}}
 		s := Script{Nodes: pick(o, 3, 3, 3, 3, 3, 5), Seed: seed, Witness: o.rng.IntN(3) == 0, Snapshots: o.rng.IntN(4) == 0}
 		// These invariants assume that disks keep their contents, and that there is one cluster.
 		o.cluster = newCluster(s, Options{tolerate: []string{"I1", "I2", "I3", "I5", "I6"}, broken: switchedOff[without]})
