@@ -3,8 +3,11 @@ package aiondb
 import (
 	"cmp"
 	"context"
+	"fmt"
+	"os"
 	"path/filepath"
 	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -32,7 +35,8 @@ const (
 )
 
 func (db *DB) checkpointBytes(s mirror.Summary) int64 {
-	return min(cmp.Or(db.cfg.CheckpointBytes, max(minCheckpointBytes, s.SnapshotBytes)), maxCheckpointBytes)
+	usual := max(minCheckpointBytes, s.SnapshotBytes+s.LogBytes[format.Catalog]) // every start reads that much
+	return min(cmp.Or(db.cfg.CheckpointBytes, usual), maxCheckpointBytes)
 }
 
 // makeCheckpoints shortens the mirror's log whenever the primary has marked a quiet record in it. Every node does
@@ -51,6 +55,7 @@ func (db *DB) makeCheckpoints(ctx context.Context) {
 		err := db.mirror.Checkpoint(dir, func() error { return db.snapshot(ctx, dir) })
 		if err == nil {
 			pause = 0
+			db.startFailure.Store("") // a server has started
 			db.checkpointFailure.Store("")
 			db.logger.Info("made a checkpoint", "bytes", db.mirror.Summary().SnapshotBytes,
 				"took", time.Since(began).Round(time.Millisecond))
@@ -65,6 +70,9 @@ func (db *DB) makeCheckpoints(ctx context.Context) {
 
 // snapshot runs a second server, which has no clients, until it has written a snapshot of dir.
 func (db *DB) snapshot(ctx context.Context, dir string) error {
+	if err := checkSpace(dir, db.mirror.Summary()); err != nil {
+		return err
+	}
 	login, env := newLogin(), db.env.without("AIONDB_SECURITY_AUTH_") // the audit log is the first server's
 	env["AIONDB_LIMITS_STATEMENT_TIMEOUT_MS"] = strconv.FormatInt(time.Hour.Milliseconds(), 10)
 	p, err := spawn(db.cfg.Bin, env, dir, login, hclog.NewNullLogger())
@@ -72,6 +80,8 @@ func (db *DB) snapshot(ctx context.Context, dir string) error {
 		return err
 	}
 	defer p.stop()
+	// If memory runs out, Linux should kill this server and not that of the clients.
+	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", p.pid), []byte("1000"), 0o600)
 	first, err := p.await(ctx)
 	if err != nil {
 		return err
@@ -80,6 +90,21 @@ func (db *DB) snapshot(ctx context.Context, dir string) error {
 	defer c.close()
 	_, err = c.query(ctx, "CHECKPOINT")
 	return err
+}
+
+// checkSpace keeps a checkpoint from filling the disk, which it would do on all nodes at once. The server writes its
+// rows three times and its indexes once, and the mirror copies the snapshot.
+func checkSpace(dir string, s mirror.Summary) error {
+	const copies = 5
+	var disk syscall.Statfs_t
+	if err := syscall.Statfs(dir, &disk); err != nil {
+		return err
+	}
+	free := float64(disk.Bavail) * float64(disk.Bsize)
+	if need := copies * (s.SnapshotBytes + s.LogBytes[format.Rows] - s.UnquietBytes); free < float64(need) {
+		return fmt.Errorf("it may need %d MiB in %s: free space on that disk", need>>20+1, filepath.Dir(dir))
+	}
+	return nil
 }
 
 // overdue reports whether open transactions have kept the log without a quiet record for some times the usual size.

@@ -61,13 +61,14 @@ func (db *DB) inspect() {
 	if changed != "" && db.changed.Load() == "" {
 		db.logger.Error(changed)
 	}
-	const alarming = 4
+	const alarming, backlogBytes = 4, 256 << 20
 	s, stopsAt := db.mirror.Summary(), db.cfg.maxLogBytes/8*7>>20
 	switch {
 	case db.roomFor(s.LogBytes[format.Catalog]) != ample:
 		size = fmt.Sprintf("AionDB's catalog log has %d MiB and never shrinks; writes stop at %d MiB: dump the "+
 			"database, and restore it into a new cluster", s.LogBytes[format.Catalog]>>20, stopsAt)
-	case db.overdue(alarming) || db.roomFor(s.LogBytes[format.Rows]/2) != ample:
+	case db.overdue(alarming), db.roomFor(s.LogBytes[format.Rows]/2) != ample,
+		s.LogBytes[format.Rows] > alarming*db.checkpointBytes(s)+backlogBytes:
 		size = fmt.Sprintf("AionDB's log has grown to %d MiB without a checkpoint, so a failover takes longer; writes "+
 			"stop at %d MiB: end long and prepared transactions", s.LogBytes[format.Rows]>>20, stopsAt)
 	}
@@ -109,6 +110,8 @@ func (t *tenure) fault() string {
 		return context.Cause(t.ctx).Error()
 	case !t.serving.Load():
 		return "its AionDB server is starting"
+	case t.readOnly.Load():
+		return "sessions are read-only, because no server could start from a much longer log"
 	case t.waited() > probeFault:
 		return "commits do not complete: its AionDB server is overloaded or hangs, or no write quorum answers"
 	}

@@ -40,8 +40,8 @@ type Config struct {
 	Addr string
 	// Environ is the environment of the server, in the form of os.Environ.
 	Environ []string
-	// CheckpointBytes is the growth of the server's log between two snapshots. Default: the size of the last
-	// snapshot, and at least 8 MiB.
+	// CheckpointBytes is the growth of the server's log between two snapshots. Default: the size of the
+	// database, and at least 8 MiB.
 	CheckpointBytes int64
 	// Host runs the server in this process. Default: the server is a child process.
 	Host Host

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"testing/fstest"
 
+	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
 )
 
@@ -55,4 +56,8 @@ func TestEncrypted(t *testing.T) {
 			t.Errorf("%s: want %v", path, want)
 		}
 	}
+}
+
+func TestCheckpointNeedsSpace(t *testing.T) {
+	wantError(t, checkSpace(t.TempDir(), mirror.Summary{SnapshotBytes: 1 << 56}), "free space")
 }

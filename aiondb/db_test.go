@@ -292,6 +292,7 @@ func TestWritesStopBeforeNoServerCouldStart(t *testing.T) {
 	c := g.promote(1)
 	c.Try(insert(1, 900<<10)) // the gate may end the session before the answer
 	g.awaitCondition(1, "writes stop at")
+	g.awaitCondition(1, "sessions are read-only")
 	g.await("the end of the session", func() bool { _, err := c.Try("SELECT n FROM t"); return err != nil })
 	c = g.connect()
 	_, err := c.Try(insert(2, 1))

@@ -33,6 +33,7 @@ const (
 // process is a server at a private address.
 type process struct {
 	addr  string
+	pid   int             // of a child process
 	alive context.Context // ends with the server; the cause says how
 	stop  func()          // ends the server, which has nothing to save
 }
@@ -78,7 +79,7 @@ func spawn(bin string, env environment, dir string, login mirror.Login, log hclo
 	}
 	pid := cmd.Process.Pid
 	_ = os.WriteFile(filepath.Join(dir, pidName), fmt.Appendln(nil, pid), 0o600) // only people and tools read it
-	return &process{addr: addr, alive: alive, stop: func() {
+	return &process{addr: addr, pid: pid, alive: alive, stop: func() {
 		if alive.Err() == nil {
 			_ = syscall.Kill(-pid, syscall.SIGKILL) // the whole group, in case the program is a script
 		}

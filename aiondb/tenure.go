@@ -30,8 +30,9 @@ type tenure struct {
 	rounds rounds
 	server *server
 
-	serving atomic.Bool               // the gate is open; server is set
-	asked   atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
+	serving  atomic.Bool // the gate is open; server is set
+	readOnly atomic.Bool
+	asked    atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
 }
 
 func (db *DB) newTenure(p failover.Promotion) *tenure {
@@ -68,7 +69,7 @@ func (t *tenure) run(l net.Listener) {
 		t.db.logger.Info("accepting SQL clients", "address", l.Addr(), "epoch", t.Epoch,
 			"after", time.Since(began).Round(time.Millisecond))
 		t.db.startFailure.Store("")
-		t.gate.SetReadOnly(t.db.room() == full)
+		t.limitWrites()
 		t.serving.Store(true)
 		watchers.Go(t.probe)
 		watchers.Go(t.watch)
@@ -88,6 +89,12 @@ func (t *tenure) run(l net.Listener) {
 	if failed {
 		t.db.dropServer()
 	}
+}
+
+// limitWrites makes sessions read-only while a log is nearly too long.
+func (t *tenure) limitWrites() {
+	t.readOnly.Store(t.db.room() == full)
+	t.gate.SetReadOnly(t.readOnly.Load())
 }
 
 // fail ends the tenure. An error that follows the end of the epoch is its consequence.

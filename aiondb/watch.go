@@ -43,7 +43,7 @@ func (t *tenure) probe() {
 		if err := t.server.control.awaitCommits(t.ctx); err != nil {
 			t.fail(fmt.Errorf("the server runs no transactions: %w", err))
 		} else if t.rounds.await() == nil {
-			t.gate.SetReadOnly(t.db.room() == full)
+			t.limitWrites()
 		}
 	})
 }
