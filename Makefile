@@ -216,7 +216,7 @@ ENGINE ?= demo
 TRIALS  = $(BIN) torture --minutes 60 --target primary --profile "$(PROFILE)"
 
 .PHONY: torture
-torture: build ## run real nodes with every kind of fault for MINUTES=1 (ENGINE=postgres), and write a report
+torture: build ## run real nodes with every kind of fault for MINUTES=1 (ENGINE=postgres or aiondb), with a report
 	@$(BIN) torture --minutes $(MINUTES) --engine $(ENGINE) --report bin/torture.html
 
 .PHONY: failover-times
@@ -325,6 +325,15 @@ bench-etcd: build ## compare reads and writes of small keys with etcd, in cluste
 .PHONY: bench-postgres
 bench-postgres: build ## measure with pgbench what a node costs the PostgreSQL server beside it
 	cd bench && GOWORK=off $(GO) run ./postgres
+
+.PHONY: bench-aiondb
+bench-aiondb: build ## compare a cluster with the lone server AIONDB_BIN, and with itself after 1 GB of updates
+	cd bench && GOWORK=off $(GO) run ./aiondb && GOWORK=off $(GO) run ./aiondb -growth 1000
+
+.PHONY: aiondb-test
+aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills of each
+	$(GO) test -count=1 -race ./aiondb/... $(TESTFLAGS)
+	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50
 
 WATCHERS ?= 1000
 
