@@ -126,11 +126,11 @@ func (p *restorePlanner) planSettings() {
 	}
 	switch {
 	case size > MaxDataSize:
-		p.refuse("the snapshot does not fit beside the %d settings that only the cluster has: restore into a new cluster",
-			len(extra))
+		p.refuse("the snapshot does not fit beside the %d settings that only the cluster has: "+
+			"delete them with `aiondb-ha config del`", len(extra))
 	case size+values > MaxDataSize:
 		p.lose(fmt.Sprintf("the %d settings that only the cluster has must be emptied to make room", len(extra)),
-			"shorten them")
+			"delete them with `aiondb-ha config del`")
 		for _, key := range extra {
 			p.want.settings.put(key, "")
 		}
@@ -155,12 +155,16 @@ func (p *restorePlanner) planRevisions(older protocol.NodeID, now time.Time) {
 	}
 }
 
-// continues reports whether s is certainly a later state of the cluster that had earlier. The timing proves
-// that: it has the nanosecond at which it was set.
+// continues reports whether s is certainly a later state of the cluster that had earlier. The identity of the
+// cluster proves that. So does the timing, for backups without one: it has the nanosecond at which it was set.
 func (s *State) continues(earlier *State) bool {
-	ours, there := s.kv.get(timingKey)
-	theirs, _ := earlier.kv.get(timingKey)
-	return there && bytes.Equal(ours.data, theirs.data) && s.Revision() >= earlier.Revision() && s.term >= earlier.term
+	same := func(key string) bool {
+		ours, there := s.kv.get(key)
+		theirs, _ := earlier.kv.get(key)
+		return there && bytes.Equal(ours.data, theirs.data)
+	}
+	return (same(ReservedPrefix+"custody/cluster") || same(timingKey)) && s.Revision() >= earlier.Revision() &&
+		s.term >= earlier.term
 }
 
 // grows reports whether a command of Difference adds to the size of the data.

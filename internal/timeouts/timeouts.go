@@ -42,7 +42,8 @@ func (c Change) Refusal() string {
 		return ""
 	case c.Wanted < c.Current:
 		return fmt.Sprintf("not all voters answer (%s), so their round trips are unknown: start or remove them "+
-			"before you shorten the timeout", protocol.ListNodes(c.Missing))
+			"before you shorten the timeout, or accept an election with `aiondb-ha timing reset`",
+			protocol.ListNodes(c.Missing))
 	case long:
 		return fmt.Sprintf("not all voters answer (%s), so the change may cost an election, which would take too "+
 			"long: start or remove them, or %s", protocol.ListNodes(c.Missing), limit)
