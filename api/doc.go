@@ -11,7 +11,7 @@
 //	POST   /v1/members/remove               RemoveMember: remove a node for good; answers with MemberChanged
 //	POST   /v1/discard                      Discard: let a node give up data that is not the cluster's
 //	POST   /v1/replace                      Replace: accept the new state directory of a node that has lost its own
-//	GET    /v1/kv?prefix=&limit=&all=       Entries
+//	GET    /v1/kv?prefix=&limit=&all=       Entries; ?after=KEY continues the list
 //	GET    /v1/kv?key=A&key=B               Entries, without keys that do not exist
 //	POST   /v1/kv                           Writes: several writes of keys, each by itself; answers with WriteResults
 //	GET    /v1/kv/{key}                     KeyValue
@@ -32,6 +32,7 @@
 //	DELETE /v1/pause?node=                  resume failover, or end the maintenance of one node
 //	GET    /v1/timing                       ClusterTiming
 //	POST   /v1/timing                       SetTiming: change the timeouts of the cluster
+//	POST   /v1/timing/reset                 SetTiming: the same without a quorum; answers with TimingReset
 //	POST   /v1/failover                     PermitFailover: let one node take over once
 //	GET    /v1/events?after=                Server-Sent Events, each an Event; ?follow=false: Events
 //	GET    /v1/failovers                    Failovers, from the journals of all nodes
