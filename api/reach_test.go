@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -61,6 +62,14 @@ func TestStalledTransfersEnd(t *testing.T) {
 				t.Errorf("%v and %v after %v", saved, restored, time.Since(start))
 			}
 		}, nodes...)
+	}
+}
+
+func TestUnreadableSnapshotIsNoUnknownOutcome(t *testing.T) {
+	c := newClient(t, api.Config{Addresses: []string{serve(t, handler(fakenode.New()))}})
+	_, err := c.RestoreFrom(t.Context(), iotest.ErrReader(io.ErrClosedPipe), api.RestoreOptions{})
+	if !errors.Is(err, io.ErrClosedPipe) || errors.Is(err, api.ErrOutcomeUnknown) {
+		t.Error(err)
 	}
 }
 

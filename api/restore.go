@@ -3,11 +3,13 @@ package api
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"strings"
+	"sync/atomic"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -72,10 +74,21 @@ func (c *Client) RestoreFrom(ctx context.Context, snapshot io.Reader, o RestoreO
 	node := c.order()[0]
 	ctx, dog, stop := c.watchdog(ctx)
 	defer stop()
-	r := request{method: http.MethodPut, path: "/v1/snapshot", query: o.query(), stream: dog.sending(snapshot)}
+	var unreadable atomic.Pointer[error]
+	source := readerFunc(func(p []byte) (int, error) {
+		n, err := snapshot.Read(p)
+		if err != nil && !errors.Is(err, io.EOF) {
+			unreadable.Store(&err)
+		}
+		return n, err
+	})
+	r := request{method: http.MethodPut, path: "/v1/snapshot", query: o.query(), stream: dog.sending(source)}
 	r.query.Set("timeout", c.timeout.String())
 	resp, err := c.send(ctx, node, r, http.Header{"Accept": {ProgressType}})
 	if err != nil {
+		if why := unreadable.Load(); why != nil { // a node begins only when it has the whole snapshot
+			err = fmt.Errorf("read the snapshot: %w: nothing was changed", *why)
+		}
 		return RestoreProgress{}, err
 	}
 	defer resp.Body.Close()

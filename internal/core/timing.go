@@ -110,9 +110,10 @@ func tooSilent(silence, timeout time.Duration) string {
 	if silence*silencesPerTimeout <= timeout {
 		return ""
 	}
+	// A silence beyond the timeout is an outage, and no measure of the load.
 	return fmt.Sprintf("the leader was silent for %v recently, and is replaced after %v: the machines or the network are "+
 		"overloaded, and the cluster may fail over for no other reason; run `aiondb-ha timing set %v`",
-		silence.Round(time.Millisecond), timeout, recommended(2*silencesPerTimeout*silence))
+		silence.Round(time.Millisecond), timeout, recommended(2*silencesPerTimeout*min(silence, timeout)))
 }
 
 func (n *Node) committedTiming() (t fsm.Timing, revision uint64) {
