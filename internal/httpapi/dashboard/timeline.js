@@ -1,16 +1,16 @@
 // The timeline: a lane for each node with its states, and the rate of writes below.
 
-/** The lengths of the timeline in seconds. It has the shortest one that shows every change. */
-const WINDOWS = [30, 60, 120, 300, 600];
+/** The timeline grows with the history, between these lengths. */
+const MIN_SECONDS = 20;
+const MAX_SECONDS = 600;
 
 /** @typedef {(ms: number) => number} Scale returns the place of a time, in percent */
 
 /** @param {Overview} o */
 function renderTimeline(o) {
   const ages = Object.values(o.lanes).flatMap((lane) => lane.map((mark) => (o.now_ms - mark.at_ms) / 1000));
-  const longest = WINDOWS[WINDOWS.length - 1];
   const chosen = Number(/** @type {HTMLSelectElement} */ ($("window")).value);
-  const seconds = chosen || (WINDOWS.find((w) => w >= Math.max(...ages)) ?? longest);
+  const seconds = chosen || Math.min(MAX_SECONDS, Math.max(MIN_SECONDS, ...ages));
   /** @type {Scale} */
   const x = (ms) => Math.min(100, Math.max(0, 100 - (o.now_ms - ms) / seconds / 10));
   const ids = Object.keys(o.lanes);
