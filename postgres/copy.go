@@ -101,8 +101,7 @@ func (st *store) stage(from *source, own belongings) (args []string, err error) 
 func (st *store) checkReplaceable() error {
 	names, err := list(st.path(dataDir), "", "")
 	if err == nil && len(names) > 0 && st.look().state != hasData {
-		return fmt.Errorf("%s has files, but had no database when this node started. %s", st.path(dataDir),
-			st.discardAdvice())
+		return fmt.Errorf("%s has files, but had no database when this node started: move it elsewhere", st.path(dataDir))
 	}
 	return err
 }

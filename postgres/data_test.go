@@ -122,6 +122,9 @@ func TestTablespaceThroughCopy(t *testing.T) {
 	}
 	check(t, db.Discard(c.within()))
 	c.untilRows(2, "1")
+	if !db.server.sharesPlaces() || c.nodes[0].server.sharesPlaces() {
+		t.Error("a rewind must be ruled out exactly where it would delete what was set aside")
+	}
 	aside, _ := list(db.server.cfg.Dir, dataDir+".discarded", "")
 	if got := links(db.server.path(dataDir))[link]; got != mine || links(aside[1])[link] == mine ||
 		!exists(filepath.Join(aside[1], file)) {
@@ -167,7 +170,13 @@ func TestLogicalSlotSurvives(t *testing.T) {
 		t.Skip("needs PostgreSQL 17 or later: make postgres-short")
 	}
 	c := workingCluster(t, "wal_level = logical\nhot_standby_feedback = on\nsync_replication_slots = on")
+	check(t, c.nodes[2].Close())
 	c.must(1, "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.must(1, "CHECKPOINT")
+	check(t, c.reopen(3).Discard(c.within())) // its new data is later than the slot
+	c.demote(3, 2, 1)
+	c.untilWarning(3, "would lose the logical slot changes")
 	c.until("both replicas to have the slot", func() error {
 		c.must(1, "SELECT pg_log_standby_snapshot()") // PostgreSQL completes a copy only when the consumer moves on
 		c.must(1, "SELECT count(*) FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
@@ -266,4 +275,14 @@ func TestOrders(t *testing.T) {
 		t.Errorf("a restart with a typo: %v", err)
 	}
 	c.untilRows(3, "2")
+
+	if Recopy(c.within(), c.nodes[0].server.cfg.Dir) == nil {
+		t.Error("the primary accepts an order to replace its data")
+	}
+	check(t, errors.Join(c.nodes[1].Close(), os.RemoveAll(c.nodes[1].server.wal().path)))
+	c.reopen(2)
+	c.demote(2, 2, 1)
+	c.untilFault(2, "postgres recopy")
+	check(t, Recopy(c.within(), dir))
+	c.untilRows(2, "2")
 }

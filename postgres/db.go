@@ -68,6 +68,7 @@ type standing struct {
 
 	cutting protocol.Epoch // not 0: data is being changed to follow the primary of that epoch
 	cuts    int            // how often that has begun
+	recopy  protocol.Epoch // an operator has ordered a copy from the primary of that epoch
 	crash   error          // why the server last ended by itself, until it has recovered
 	foreign string         // why following target would destroy data that the cluster has not written
 	trouble error          // of the follower's last step

@@ -44,6 +44,8 @@ type observation struct {
 	complete  bool // the server has replayed enough WAL to make such data consistent
 	rewound   bool // for that, it needs WAL of the primary that it was rewound to
 	orphaned  bool // that primary has been replaced
+	shared    bool // pg_rewind would delete other data beside its tablespaces or its WAL
+	ordered   bool // an operator wants a new copy
 
 	// The server:
 	running  bool
@@ -75,7 +77,7 @@ func decide(o observation) step {
 	switch {
 	case o.foreign:
 		return keep
-	case !o.usable && o.named, !o.running && o.rewound && o.named && o.tried.crashes >= maxCrashes:
+	case o.named && (!o.usable || o.ordered || !o.running && o.rewound && o.tried.crashes >= maxCrashes):
 		return copyAgain
 	case !o.usable:
 		return rest
@@ -106,7 +108,7 @@ func decideCut(o observation) step {
 	switch {
 	case !o.mayReplace:
 		return await
-	case o.tried.rewinds >= maxRewinds:
+	case o.shared || o.tried.rewinds >= maxRewinds:
 		return copyAgain
 	case !o.asking && (o.limited || o.delayed):
 		return restart

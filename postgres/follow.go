@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -113,6 +114,7 @@ func (f *follower) observe() (r round, err error) {
 	r.usable, r.rejoining = data.state == hasData, data.rejoin != nil
 	r.rewound = r.rejoining && data.rejoin.Source != 0
 	if r.named {
+		r.ordered = r.standing.recopy == t.epoch()
 		r.orphaned = r.rewound && data.rejoin.Source != t.epoch()
 		if r.connected = f.relay.follows(t.epoch(), t.peer(), !r.rejoining); !r.connected {
 			f.disconnect()
@@ -120,14 +122,14 @@ func (f *follower) observe() (r round, err error) {
 	}
 	r.progress = f.relay.progress()
 	if r.usable && !r.rejoining && data.origin.Foreign == "" {
-		if err := f.observeWAL(&r, data.origin); err != nil {
+		if err := f.observeWAL(&r, data.origin); err != nil && !r.ordered {
 			return r, err
 		}
 	}
 	r.foreign = f.Contents().Foreign != ""
 	f.observeServer(&r)
 	if r.working {
-		f.worked, f.tried = time.Now(), attempts{}
+		f.worked, f.tried, f.unblocker = time.Now(), attempts{}, unblocker{}
 	}
 	if r.open && r.onTimeline && r.flushed != 0 && r.fruitless == 0 && !f.following {
 		f.following = true
@@ -151,7 +153,8 @@ func (f *follower) observeWAL(r *round, o origin) (err error) {
 		return nil
 	}
 	if r.end, err = f.walEnd(f.ctx, r.standing); err != nil {
-		return fmt.Errorf("%w. %s", err, f.server.discardAdvice())
+		return fmt.Errorf("%w. If the data is damaged, run: aiondb-ha postgres recopy %s", err,
+			filepath.Dir(f.server.cfg.Dir))
 	}
 	if !r.named {
 		return nil
@@ -167,6 +170,7 @@ func (f *follower) observeWAL(r *round, o origin) (err error) {
 	}
 	f.object(o.objectToFollowing(r.end, t.Lineage))
 	r.diverged = t.Lineage.CommonPrefix(r.end.own()) < r.end.LSN
+	r.shared = r.diverged && f.server.sharesPlaces()
 	// A primary can die after a replica has learned of its timeline, and before it has received a
 	// record of it. PostgreSQL would wait for that timeline for ever.
 	r.unwanted, err = f.server.wal().timelinesAfter(r.end.Timeline)

@@ -26,6 +26,7 @@ const (
 
 	orderParameter, nodeParameter = "aiondb_ha.order", "aiondb_ha.node"
 	reloadOrder, restartOrder     = "reload", "restart"
+	recopyOrder                   = "recopy"
 )
 
 // Reload makes the server of a node read its configuration, unless that has an error. dir is the
@@ -37,6 +38,26 @@ func Reload(ctx context.Context, dir string, node protocol.NodeID) error {
 // Restart is like Reload, but restarts the server in its role, and waits until it works again.
 func Restart(ctx context.Context, dir string, node protocol.NodeID) error {
 	return sendOrder(ctx, dir, node, restartOrder)
+}
+
+// Recopy orders the running replica whose Config.Dir is dir to replace its data by a copy of the primary's.
+// It does not wait for that. The old data stays until the copy is durable, and for good if it is foreign.
+func Recopy(ctx context.Context, dir string) error {
+	return sendOrder(ctx, dir, protocol.NoNode, recopyOrder)
+}
+
+func (db *DB) orderRecopy() error {
+	if reason := db.Contents().Foreign; reason != "" {
+		return errors.New(db.server.keeps(reason))
+	}
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	if db.primacy != nil || !db.target.named() {
+		return errors.New("this node is primary, or has no primary to copy from: see aiondb-ha status")
+	}
+	db.recopy = db.target.epoch()
+	db.follower.poke()
+	return nil
 }
 
 func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order string) error {
@@ -82,6 +103,9 @@ func answerOrder(to io.Writer, err error) {
 }
 
 func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
+	if hello.Get(orderParameter) == recopyOrder {
+		return db.orderRecopy()
+	}
 	node, err := protocol.ParseNodeID(hello.Get(nodeParameter))
 	if err != nil {
 		return err

@@ -61,12 +61,8 @@ func (h holding) objectToReplacing(how step, end walEnd, system string) string {
 
 // keeps returns the message for data that this node does not give up.
 func (s *server) keeps(reason string) string {
-	return fmt.Sprintf("this node keeps the data in %s and stops PostgreSQL: %s. %s", s.path(dataDir), reason,
-		s.discardAdvice())
-}
-
-func (s *server) discardAdvice() string {
-	return fmt.Sprintf("To set the data aside and copy the primary's, run: aiondb-ha node discard %d", s.cfg.NodeID)
+	return fmt.Sprintf("this node keeps the data in %s and stops PostgreSQL: %s. To set the data aside and copy the "+
+		"primary's, run: aiondb-ha node discard %d", s.path(dataDir), reason, s.cfg.NodeID)
 }
 
 // editOrigin changes the origin durably. Callers see the change even if it cannot be saved.

@@ -35,6 +35,8 @@ var checks = []struct{ query, warning string }{
 		delayWarning},
 	{`SELECT 'paused' WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END`,
 		"the replay of WAL is %s, which makes a failover slow"},
+	{`SELECT slot_name FROM pg_replication_slots s WHERE temporary AND to_jsonb(s) @> '{"synced": true}'`,
+		"a failover would lose the logical slot %s: PostgreSQL completes its copy here when its consumer has read on"},
 	{`SELECT last_failed_wal FROM pg_stat_archiver WHERE NOT pg_is_in_recovery()
 		AND last_failed_time > greatest(last_archived_time, pg_postmaster_start_time())`,
 		"archiving fails for the WAL file %s: see the log of PostgreSQL"},

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -62,6 +63,21 @@ func (st *store) rewind(from *source, cut func() error) (err error) {
 		return err
 	}
 	return errors.Join(failed, removeFile(st.path(belongingsFile)))
+}
+
+// sharesPlaces reports whether a tablespace or a linked pg_wal has directories that are no part of the data:
+// those of another major version, or what was set aside. pg_rewind deletes all that the primary lacks.
+func (s *server) sharesPlaces() bool {
+	for link, place := range links(s.path(dataDir)) {
+		own, _ := s.contents(link, place) // ReadDir reports the same error
+		entries, err := os.ReadDir(place)
+		if err != nil || slices.ContainsFunc(entries, func(e os.DirEntry) bool {
+			return e.IsDir() && e.Name() != stagingDir && !slices.Contains(own, filepath.Join(place, e.Name()))
+		}) {
+			return true
+		}
+	}
+	return false
 }
 
 // untouched reports whether pg_rewind, which runs in the locale C, has certainly failed before any change.

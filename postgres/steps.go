@@ -114,13 +114,14 @@ func (f *follower) replace(how step, r round) error {
 			time.Since(began))
 		return nil
 	}
-	if r.usable {
+	if r.usable && !r.ordered {
 		f.log.Warn("this replica cannot follow; it keeps its data until a new copy is complete", "refusal", r.refusal)
 	}
 	if err := f.store.copy(source, cut); err != nil {
 		return fmt.Errorf("copy the data of node %d at %s: %w", t.Primary, t.Address, err)
 	}
 	f.tried = attempts{}
+	f.update(func() { f.recopy = 0 })
 	f.log.Info("copied the data of the primary", "primary", t.Primary, "epoch", t.epoch(), "took", time.Since(began))
 	return nil
 }

@@ -29,7 +29,7 @@ const (
 func (a *app) postgresCommand() *cobra.Command {
 	const where = "Run it as root or as the user of PostgreSQL, on the machine of a node whose data directory is DIR.\n" +
 		"It stops at the first server whose configuration has an error, and leaves that one as it is."
-	return a.group("postgres", "reload, restart or adopt PostgreSQL servers",
+	return a.group("postgres", "reload, restart, copy or adopt PostgreSQL servers",
 		a.remote(&cobra.Command{Use: "reload DIR", Short: "make all servers read their configuration", Long: where,
 			Example: "aiondb-ha postgres reload /var/lib/aiondb"}, simple(func(a *app, in *input) error {
 			return a.orderServers(in, "reloaded", postgres.Reload, false)
@@ -38,6 +38,10 @@ func (a *app) postgresCommand() *cobra.Command {
 			Example: "aiondb-ha postgres restart /var/lib/aiondb"}, simple(func(a *app, in *input) error {
 			return a.orderServers(in, "restarted", postgres.Restart, true)
 		})),
+		a.command(&cobra.Command{Use: "recopy DIR", Short: "replace the data of a replica by a copy of the primary's",
+			Long: "Run it as root or as the user of PostgreSQL, on the machine of the replica, whose data directory is DIR.\n" +
+				"The old data is removed when the copy is complete. The order lapses if the primary changes before.",
+			Example: "aiondb-ha postgres recopy /var/lib/aiondb"}, simple(runRecopy)),
 		a.data(&cobra.Command{Use: "check-adoption PGDATA DIR", Short: "show what --pg-adopt would change or lose",
 			Long: "PGDATA is the data directory of the server, which may still run. DIR is the one that the node will\n" +
 				"have. Run it as the user of the node. It changes nothing, and fails if the adoption would be refused.",
@@ -96,6 +100,16 @@ func awaitServers(ctx context.Context, c *api.Client) error {
 			return fmt.Errorf("node %s does not work, so a restart could stop commits: see aiondb-ha status", nodes[i].NodeID)
 		}
 	}
+}
+
+func runRecopy(a *app, in *input) error {
+	ctx, cancel := context.WithTimeout(a.ctx, restartPatience)
+	defer cancel()
+	if err := postgres.Recopy(ctx, filepath.Join(a.path(in.args[0]), engines.Postgres.Dir)); err != nil {
+		return err
+	}
+	fmt.Fprintln(a.stdout, "the copy begins: `aiondb-ha status` shows its progress")
+	return nil
 }
 
 func setupCheckAdoption(fs *pflag.FlagSet) runner {

@@ -8,6 +8,18 @@ groups:
         for: 15s
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.job }} has no primary: writes fail"}
+      - alert: AiondbHaAllDown
+        expr: >-
+          count by (job) (last_over_time(aiondb_ha_build_info[1d]))
+          unless count by (job) (aiondb_ha_build_info)
+        for: 15s
+        labels: {severity: critical}
+        annotations: {summary: "no node of {{ $labels.job }} answers"}
+      - alert: AiondbHaDatabaseDown
+        expr: aiondb_ha_database_serving == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "clients cannot use the database of {{ $labels.instance }}"}
       - alert: AiondbHaNodeLost
         expr: max by (job, node) (aiondb_ha_node_alive) == 0
         for: 1m

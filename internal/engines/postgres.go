@@ -21,6 +21,18 @@ var Postgres = Engine{
 	Name: settings.EnginePostgres, Dir: "postgres",
 	Server: "PostgreSQL", PIDFile: "data/postmaster.pid", OtherUser: true, Heavy: true,
 	Installed: func() error { _, err := postgres.FindBin(); return err }, Open: openPostgres, End: postgres.End,
+	Check: checkPostgres,
+}
+
+// checkPostgres rejects a data directory or options for initdb that PostgreSQL cannot use.
+func checkPostgres(n Node, dir string) error {
+	dir, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	return postgres.Config{NodeID: n.Settings.Node.NodeID, Dir: dir, Addr: n.Settings.DataAddr,
+		Password:    credentials.DerivePassword(n.Settings.Node.Credentials.Secret.Bytes()),
+		InitOptions: strings.Fields(n.Settings.PGInitdbOptions)}.Validate()
 }
 
 // openPostgres opens the PostgreSQL server of a node.

@@ -137,7 +137,7 @@ func Login(server io.ReadWriter, s Startup) (greeting []byte, err error) {
 }
 
 // Ping asks a server whether it offers TLS. Any answer shows that its postmaster starts processes. That
-// needs no role, no lock and no free connection, and the server logs nothing.
+// needs no role, no lock and no free connection, and the server logs no error.
 func Ping(server io.ReadWriter) error {
 	if _, err := io.WriteString(server, "\x00\x00\x00\x08\x04\xd2\x16\x2f"); err != nil {
 		return err

@@ -21,10 +21,15 @@ tests:
       - {series: 'aiondb_ha_failovers_total{job="bad", instance="c", cause="silence"}', values: 0+1x100}
       - {series: 'aiondb_ha_build_info{job="bad", instance="c", version="1"}', values: 1x100}
       - {series: 'aiondb_ha_build_info{job="bad", instance="d", version="2"}', values: 1x100}
+      - {series: 'aiondb_ha_database_serving{job="good", instance="a"}', values: 1x100}
+      - {series: 'aiondb_ha_database_serving{job="bad", instance="c"}', values: 0x100}
+      - {series: 'aiondb_ha_build_info{job="gone", instance="e", version="1"}', values: 1x10 stale}
     promql_expr_test:
       - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
         eval_time: 90m
         exp_samples:
+          - {labels: '{alertname="AiondbHaAllDown", job="gone"}', value: 1}
+          - {labels: '{alertname="AiondbHaDatabaseDown", job="bad"}', value: 1}
           - {labels: '{alertname="AiondbHaNoPrimary", job="bad"}', value: 1}
           - {labels: '{alertname="AiondbHaNodeLost", job="bad"}', value: 1}
           - {labels: '{alertname="AiondbHaQuorumAtRisk", job="bad"}', value: 1}
