@@ -257,7 +257,7 @@ OLD     ?= 10eab9f
 upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commit) under load, and take it back
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
 		$(GO) -C $$dir build -trimpath -ldflags "-X main.version=$(OLD)" ./cmd/aiondb-ha && \
-		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade$$' ./internal/e2e
+		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade(Postgres)?$$' ./internal/e2e
 
 .PHONY: postgres-test
 postgres-test: ## kill, switch over and stop PostgreSQL primaries KILLS=200 times, beside WRITERS=4 clients
