@@ -259,6 +259,12 @@ upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commi
 		$(GO) -C $$dir build -trimpath -ldflags "-X main.version=$(OLD)" ./cmd/aiondb-ha && \
 		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade(Postgres)?$$' ./internal/e2e
 
+.PHONY: bench-release
+bench-release: ## compare writes and failovers with those of the last release (OLD=commit); takes about two minutes
+	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
+		$(GO) -C $$dir build ./cmd/aiondb-ha && \
+		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GO) test -run '^$$' -bench AgainstRelease -benchtime 41x ./internal/e2e
+
 .PHONY: postgres-test
 postgres-test: ## kill, switch over and stop PostgreSQL primaries KILLS=200 times, beside WRITERS=4 clients
 	AIONDB_E2E_POSTGRES=$(KILLS) AIONDB_E2E_POSTGRES_WRITERS=$(WRITERS) \
