@@ -42,6 +42,7 @@ var warnings = []struct {
 		func(n *Node, _ Status) []string { return n.core.PendingChanges() }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
 		"node … cannot become primary"}, func(n *Node, _ Status) []string { return n.core.Custodian.Troubles() }},
+	{[]string{"node … runs a version that is too old"}, func(n *Node, _ Status) []string { return n.core.Downgraded() }},
 	{[]string{"a permit lets node … become primary"}, func(n *Node, _ Status) []string { return some(n.permitWarning()) }},
 	{[]string{"node … has lost its state directory"},
 		func(n *Node, s Status) []string { return lostWarnings(s.Quorum, n.core.LostVoters()) }},

@@ -1,0 +1,30 @@
+package core
+
+import (
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/fsm/command"
+)
+
+func TestDowngradeAfterNewRevisionsIsShown(t *testing.T) {
+	inRig(t, func(r *rig) {
+		older := r.third.introduction()
+		older.Commands = []string{"KvBatch"}
+		expect := func(want int) {
+			r.Helper()
+			r.primary.introduce(time.Second)
+			if got := r.primary.Downgraded(); len(got) != want {
+				r.Errorf("got %q, want %d warnings", got, want)
+			}
+		}
+		r.third.says(older)
+		expect(0)
+		r.third.answer.Store(nil)
+		expect(0)
+		r.commit(command.KvWrite{Key: []byte(command.RevisionOffsetKey), Value: []byte("1000000")}, nil)
+		expect(0)
+		r.third.says(older)
+		expect(1)
+	})
+}
