@@ -27,6 +27,8 @@ type marker struct {
 	Database string `json:"database"`
 	// Adopted is the fingerprint of the database that the cluster has copied; "" if there was none.
 	Adopted string `json:"adopted,omitempty"`
+	// Pending means that no node has used that copy yet.
+	Pending bool `json:"pending,omitempty"`
 }
 
 // Owner returns the Config.Dir of the node that has taken over the data directory of a lone server; "" if none has.
@@ -85,21 +87,26 @@ func adopt(dir, from string, log hclog.Logger) error {
 	if now.Adopted, err = fingerprint(from); err != nil || endErr != nil {
 		return errors.Join(err, endErr)
 	}
-	mark := func() error {
-		if now == was {
+	mark := func(pending bool) error {
+		if now.Pending = pending; now == was {
 			return nil
 		}
+		was = now
 		return errors.Join(durable.MkdirAll(from), durable.ReplaceJSON(filepath.Join(from, markerName), now))
 	}
 	switch {
+	case now.Adopted != "" && end.LSN == 0 && was.Adopted != "" && !was.Pending:
+		return fmt.Errorf("%s is empty, and the database in %s is out of date, because a cluster has adopted it before: "+
+			"check that all disks are mounted. To get a copy from that cluster, move %s out of %[2]s. To adopt the old "+
+			"data again, remove %[4]s there", dir, from, strings.Join(databaseFiles(), ", "), markerName)
 	case now.Adopted != "" && end.LSN == 0:
 		log.Info("adopting a database", "from", from)
-		if err := copyDatabase(dir, from, now.Adopted, mark); err != nil {
+		if err := copyDatabase(dir, from, now.Adopted, func() error { return mark(true) }); err != nil {
 			return fmt.Errorf("adopt %s: %w", from, err)
 		}
-		return nil
+		return mark(false)
 	case now.Adopted == "" || now.Adopted == was.Adopted:
-		return mark()
+		return mark(false)
 	case was.Adopted != "":
 		return fmt.Errorf("the database in %s was %w since its adoption, and the cluster does not have those "+
 			"changes. Both are kept. %s", from, mirror.ErrChanged, continueWith(dir, from))
@@ -110,8 +117,8 @@ func adopt(dir, from string, log hclog.Logger) error {
 
 func continueWith(dir, from string) string {
 	return fmt.Sprintf("To continue with the cluster's, move %s out of %s. To continue with the other, begin a new "+
-		"cluster whose data directories are empty, in place of %s", strings.Join(databaseFiles(), ", "), from,
-		filepath.Dir(dir))
+		"cluster with empty directories in place of %s, and remove the marker %s", strings.Join(databaseFiles(), ", "),
+		from, filepath.Dir(dir), filepath.Join(from, markerName))
 }
 
 // databaseFiles returns the names that a database has in the directory of a lone server.

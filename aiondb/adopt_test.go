@@ -83,12 +83,18 @@ func TestTwoAdoptedDatabases(t *testing.T) {
 	g, one, other := newGroup(t, 3), t.TempDir(), t.TempDir()
 	alone(t, one, table)
 	alone(t, other, table, insert(2, 1))
-	g.tune = func(c *Config) { c.Adopt = []string{one, one, other}[c.NodeID-1] }
+	same := t.TempDir()
+	g.Must(os.CopyFS(same, os.DirFS(one)))
+	g.tune = func(c *Config) { c.Adopt = []string{one, same, other}[c.NodeID-1] }
 	g.Start(1, 2, 3)
 	g.promote(1).Do(insert(1, 1))
 	g.awaitCondition(3, "another database")
 	g.Must(g.DBs[3].Discard(t.Context()))
 	g.Level(1, 2, 3)
+
+	g.Stop(2)
+	g.Must(os.RemoveAll(g.Dir(2)))
+	wantError(t, g.TryStart(2), "out of date")
 }
 
 func TestUnknownLogVersion(t *testing.T) {

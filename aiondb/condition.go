@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
@@ -50,6 +51,18 @@ func (n *note) Load() string {
 		return *text
 	}
 	return ""
+}
+
+// scrub reads the whole mirror again and again, for a hundredth of the time, so that damage shows before a promotion.
+func (db *DB) scrub(ctx context.Context) {
+	const pause = 99
+	var next time.Time
+	every(ctx, inspectInterval, func() {
+		if began := time.Now(); began.After(next) {
+			db.mirror.Scrub(ctx)
+			next = time.Now().Add(pause * time.Since(began))
+		}
+	})
 }
 
 // inspect looks at the files for Position and Condition, which must not wait for the disk.

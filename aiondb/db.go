@@ -115,6 +115,7 @@ func (db *DB) startMaintenance() {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { db.makeCheckpoints(ctx) })
 	tasks.Go(func() { every(ctx, inspectInterval, db.inspect) })
+	tasks.Go(func() { db.scrub(ctx) })
 	db.stopMaintenance = func() { cancel(); tasks.Wait() }
 }
 

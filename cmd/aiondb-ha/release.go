@@ -45,8 +45,14 @@ func setupRelease(fs *pflag.FlagSet) runner {
 		if err := daemon.CheckOwner(dir); err != nil {
 			return err
 		}
-		if !*force {
-			if err := checkClusterStopped(filepath.Dir(dir)); err != nil {
+		end, err := aiondb.End(dir)
+		switch {
+		case err != nil:
+			return err
+		case end.LSN == 0 && aiondb.HasDatabase(in.args[0]):
+			return fmt.Errorf("%s is a plain AionDB directory already", in.args[0])
+		case end.LSN > 0 && !*force:
+			if err := checkClusterStopped(filepath.Dir(dir), end.Timeline); err != nil {
 				return err
 			}
 		}
@@ -67,13 +73,15 @@ func setupRelease(fs *pflag.FlagSet) runner {
 		if r.Role != "" {
 			fmt.Fprintf(a.stdout, "the cluster's role is no longer needed: DROP ROLE %s\n", term.Safe(r.Role))
 		}
-		_, err = fmt.Fprintln(a.stdout, "do not start the other nodes again")
+		_, err = fmt.Fprintf(a.stdout, "a node that became primary after epoch %d, while this one was down or cut off, has "+
+			"newer data; otherwise do not start the other nodes again\n", r.Position.Timeline)
 		return err
 	}
 }
 
-// checkClusterStopped fails if the node in a data directory runs, or one of its peers, which could take writes.
-func checkClusterStopped(dataDir string) error {
+// checkClusterStopped fails if the node in a data directory runs, or one of its peers, which could take writes. It
+// also fails if the node has heard of an epoch after the last one in its log.
+func checkClusterStopped(dataDir string, last protocol.Epoch) error {
 	states, _ := os.ReadDir(filepath.Join(dataDir, "ha")) // without a state there is nobody to ask
 	for _, state := range states {
 		if _, err := protocol.ParseNodeID(strings.TrimPrefix(state.Name(), "node-")); err != nil {
@@ -93,6 +101,11 @@ func checkClusterStopped(dataDir string) error {
 		if running := s.Others.Running; len(running) > 0 {
 			return fmt.Errorf("nodes %s still run, and may have newer data: stop them, the primary last, and release "+
 				"that one", s.Others.List(running))
+		}
+		if known := max(s.Epoch, protocol.Epoch(s.LogTerm)); known > last {
+			return fmt.Errorf("the data of this node ends in epoch %d, but the cluster has gone on to epoch %d: release "+
+				"the node for which `aiondb-ha recover` shows the highest position; if that is this one, add --force",
+				last, known)
 		}
 	}
 	return nil

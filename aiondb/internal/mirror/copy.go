@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -100,7 +101,7 @@ func (m *Mirror) install(s state) error {
 	defer m.saving.Unlock()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if err := m.files.check(m.state, m.state); err != nil {
+	if err := cmp.Or(m.damaged, m.files.check(m.state, m.state)); err != nil {
 		return err
 	}
 	if err := durable.Rename(string(m.files), filepath.Join(m.dir, replacedName)); err != nil {

@@ -58,7 +58,7 @@ func (d directory) save(s, before state) error {
 }
 
 func (d directory) changed(name, how string) error {
-	return fmt.Errorf("the files of the database were %w: %s %s. They are kept as they are. If the other nodes have "+
+	return fmt.Errorf("the files of the database were damaged, or %w: %s %s. They are kept. If the other nodes have "+
 		"the data, stop this node, move %s away, and start it to get a copy", ErrChanged, d.path(name), how,
 		filepath.Dir(string(d)))
 }

@@ -11,7 +11,9 @@ package mirror
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"path/filepath"
 	"slices"
@@ -45,7 +47,8 @@ type Mirror struct {
 	mu         sync.Mutex // held while files are appended to, linked or removed
 	state      state
 	log        replog.Reader
-	generation int // counts the replacements of all files
+	damaged    error // what the last Scrub has found
+	generation int   // counts the replacements of all files
 }
 
 // New returns the mirror in the directory of a replicated log, which loads it.
@@ -94,6 +97,7 @@ func (m *Mirror) Load(log replog.Reader) (protocol.Lineage, error) {
 		return nil, err
 	}
 	m.state, m.saved, m.log = s.clone(), s, log
+	m.damaged = nil
 	m.generation++
 	return slices.Clone(s.Lineage), m.files.trim(s)
 }
@@ -140,11 +144,33 @@ func (m *Mirror) current() state {
 	return m.state.clone()
 }
 
-// Inspect returns an error that wraps ErrChanged if files have appeared, vanished or changed their size.
+// Inspect returns an error that wraps ErrChanged if files have appeared, vanished or changed their size, or if
+// Scrub has found other content.
 func (m *Mirror) Inspect() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.files.check(m.state, m.state)
+	return cmp.Or(m.damaged, m.files.check(m.state, m.state))
+}
+
+// Scrub compares all files with their checksums, beside appends. It returns early if ctx ends.
+func (m *Mirror) Scrub(ctx context.Context) {
+	m.mu.Lock()
+	s, generation := m.state.draft(), m.generation
+	m.mu.Unlock()
+	var damaged error
+	for name, c := range s.files() {
+		if err := m.files.read(io.Discard, name, c); errors.Is(err, ErrChanged) {
+			damaged = err
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.generation == generation && m.state.Snapshot == s.Snapshot { // otherwise other files may have been read
+		m.damaged = damaged
+	}
 }
 
 // Summary describes the committed files.

@@ -258,8 +258,11 @@ func TestChangedFilesAreRefused(t *testing.T) {
 		{first, func(b []byte) []byte { b[len(b)-8]++; return b }},
 	} {
 		r := halfSaved(t)
-		r.Stop(1)
 		changed := r.edit(c.name, c.change)
+		if r.mirror.Scrub(t.Context()); !errors.Is(r.mirror.Inspect(), ErrChanged) {
+			t.Errorf("change %d goes unnoticed while the node runs", i)
+		}
+		r.Stop(1)
 		if err := r.TryStart(1); !errors.Is(err, ErrChanged) || !bytes.Equal(r.edit(c.name, bytes.Clone), changed) {
 			t.Errorf("change %d: %v", i, err)
 		}

@@ -243,3 +243,15 @@ func TestLinkedRefusals(t *testing.T) {
 func TestAionDBDemo(t *testing.T) {
 	run(t, 0, `"lost_writes":0`, nil, tool(t), "demo", "--engine", "aiondb", "--aiondb-bin", Server(t), "--json")
 }
+
+// A primary that has handed over may have nothing of the next epoch in its log.
+func TestFormerPrimaryIsNotReleased(t *testing.T) {
+	c := newCluster(t, false)
+	c.must(c.StartAll())
+	Connect(t, c.hosts())
+	former := c.primary()
+	c.terminate(former)
+	Connect(t, c.hosts()).Do("CREATE TABLE later (n INT)")
+	c.Shutdown(true)
+	run(t, 1, "--force", nil, tool(t), "release", c.Node(former).DataDir)
+}
