@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -46,6 +47,13 @@ func (d *Driver) publish() {
 	status := DriverStatus{State: m.State, Leading: m.Leading, Epoch: m.Epoch,
 		Primary: m.Primary.Node, PrimaryAddress: m.Primary.Address,
 		Blocked: m.Blocked, Ineligible: m.Ineligible, Aside: m.Ineligible, CoolDownUntil: m.CoolDownUntil}
+	if status.Primary != protocol.NoNode && status.Primary != d.cfg.Local {
+		// A leader of a later term may never ask for a ballot, or never win it.
+		if leader, term := d.cfg.Raft.Leader(); leader != protocol.NoNode && protocol.Epoch(term) > m.Primary.Epoch {
+			status.Primary, status.PrimaryAddress = protocol.NoNode, ""
+			status.Blocked = cmp.Or(m.Blocked, fmt.Sprintf("node %d leads in Raft, and is not primary yet", leader))
+		}
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.confirmed, d.confirmedBy = m.Confirmed, m.ConfirmedBy

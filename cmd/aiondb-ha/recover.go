@@ -93,7 +93,8 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		}
 		removed := ""
 		if len(receipt.GivenUp) > 0 {
-			removed = fmt.Sprintf("nodes %s are removed: empty their directories, and add them with new IDs\n",
+			removed = fmt.Sprintf("nodes %s are removed: empty their directories, and add them with new IDs\n"+
+				"save their databases first: they may have the writes that are missing here\n",
 				protocol.ListNodes(receipt.GivenUp))
 		}
 		if n := len(receipt.Shards); n > 0 {

@@ -321,7 +321,8 @@ func (n *Node) dismissed(others map[protocol.NodeID]introduction) error {
 	}
 	if now.Identity == "" {
 		return fmt.Errorf("%w: to use this machine again, empty the directory, start the node with a new node ID, "+
-			"and run `aiondb-ha node add`", ErrRemoved)
+			"and run `aiondb-ha node add`. If a recovery has removed it, save its database first: it may have the last "+
+			"copy of some writes", ErrRemoved)
 	}
 	return fmt.Errorf("%w as node %s: use that directory, or empty this one and run `aiondb-ha node replace %s` "+
 		"on another node",
@@ -477,6 +478,9 @@ func admission(local protocol.NodeID, own introduction, others map[protocol.Node
 			missing = append(missing, id.String())
 		case other.Founders[local] == own.ID && slices.Equal(other.Nodes, own.Nodes):
 			return maps.Clone(other.Founders), "" // that node has begun the cluster with this one
+		case other.Seats[local].Revision > 0 && other.Seats[local].Identity == "":
+			return nil, fmt.Sprintf("%v: give it an ID that no other node has had, and run `aiondb-ha node add %s` on "+
+				"another node", ErrRemoved, own.Address)
 		case other.Joined || other.Founders != nil:
 			return nil, fmt.Sprintf("node %s belongs to a cluster, and the state directory of this node is empty. "+
 				"If the directory is lost, run `aiondb-ha node replace %s` on another node. If this node is new, give it an ID "+

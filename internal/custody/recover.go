@@ -26,8 +26,8 @@ func Recoverable(id protocol.NodeID, own View, running map[protocol.NodeID]View)
 		switch other := running[node]; {
 		case own.Supersedes(other.Side):
 		case other.Supersedes(own.Side):
-			return fmt.Errorf("node %s was recovered already, at %s, and node %s runs in its cluster: empty the "+
-				"directory of this node, and add it to that cluster with a new ID",
+			return fmt.Errorf("node %s was recovered already, at %s, and node %s runs in its cluster. This node may "+
+				"have the last copy of some writes: save its database, then empty its directory, and add it with a new ID",
 				other.Recovery.Node, other.Recovery.At.Format(time.RFC3339), node)
 		case other.Changed > own.Changed, other.Index > own.Index && !slices.Equal(other.Voters, own.Voters):
 			return fmt.Errorf("node %s runs, and knows later members than this directory: see `aiondb-ha status` there. "+

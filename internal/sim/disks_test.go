@@ -99,3 +99,24 @@ func TestWitnessPassesOverNodeWithoutState(t *testing.T) {
 		}
 	})
 }
+
+// The last primary returns with an emptied database. Whichever node leads, both say that there is no primary, and why.
+func TestLackIsShownOnEveryNode(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, s *testCluster, first *process) {
+		time.Sleep(time.Second)
+		s.crash(1, 2)
+		s.machine(first.id).wal = wal{}
+		s.restart(1, 2)
+		time.Sleep(5 * time.Second)
+		for _, p := range s.all() {
+			if status, why := p.Driver.Status(), p.Custodian.Trouble(first.id); status.Primary != protocol.NoNode ||
+				!strings.Contains(why, "lacks writes") {
+				t.Errorf("node %d: %q, %+v", p.id, why, status)
+			}
+		}
+		if err := s.node(1).Custodian.Permit(t.Context(), first.id, fsm.Mark{}); err != nil {
+			t.Fatal(err)
+		}
+		s.settledOn(s.primaryAfter(0, 10*time.Second)) // the ledger finds nothing lost
+	})
+}
