@@ -20,7 +20,8 @@ type Identifier interface {
 // Contents is the result of Identifier.Contents.
 type Contents struct {
 	// ID is chosen when a database is created. It is stored with the data, and every copy has the same.
-	// It is empty if there is no data, or if the data is older than its engine's identities.
+	// It is empty if there is no data, or if the data is older than its engine's identities. Such data never
+	// gets one: the cluster would take it for another database.
 	ID string
 	// Kept is for a database whose Position can be inside a record, and so can decrease in a crash or at
 	// a fence. It is a recent position that only a rewind undoes, or zero if none is known at present.

@@ -97,6 +97,7 @@ func (c *Custodian) Position(ctx context.Context) (protocol.Position, error) {
 	c.locked(func() { reads = c.reads })
 	position, err := c.node.cfg.Database.Position(ctx)
 	now, kept := custody.Copy{Position: position}, position
+	now.Upgraded = c.node.cfg.Identity.Joined && c.node.cfg.Memo == Memo{}
 	if db, is := c.node.cfg.Database.(failover.Identifier); is {
 		contents := db.Contents()
 		now.Identifies, now.Database, now.Refusal = true, contents.ID, contents.Foreign

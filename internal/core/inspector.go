@@ -191,17 +191,15 @@ func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
 		}
 		f, own, unread = c.facts(allEpochs)
 	}
-	if f.Database == nil && primary.Database != "" { // it is about to be committed
-		f.Database = &custody.Database{ID: primary.Database}
+	if f.Database == nil && !primary.Empty() { // it is about to be committed
+		f.Database = primary.Identity()
 	}
-	// The previous version has left no memo, even in the middle of a rewind.
-	upgraded := c.node.cfg.Identity.Joined && c.node.cfg.Memo == Memo{}
 	own.Refusal = "" // the engine may decide otherwise for another primary
 	switch err := f.Foreign(local, own); {
 	case err != nil:
 		return err
 	case errors.Is(unread, failover.ErrStarting) && !followed && f.Confirmed[local].LSN == 0 && own.Rewind == 0 &&
-		!upgraded:
+		!own.Upgraded:
 		return unread // nothing is known of this data. Any other database may need its primary to start
 	case unread == nil && f.Lacks(local, own) != nil:
 		if f.Owns(primary) {

@@ -116,9 +116,9 @@ func (f Facts) First(id protocol.NodeID, nodes []protocol.NodeID, copies map[pro
 func (f Facts) Promoting(epoch protocol.Epoch, c Copy) *Database {
 	switch {
 	case !f.settled() && !c.Empty():
-		return &Database{ID: c.Database}
+		return c.Identity()
 	case f.Database != nil && f.Covered(c) && (c.Empty() || f.foreign(c) != ""):
-		return &Database{ID: c.Database, Since: epoch}
+		return &Database{ID: c.Database, Unnamed: c.Identity().Unnamed, Since: epoch}
 	}
 	return nil
 }
@@ -129,7 +129,7 @@ func (f Facts) Serving(epoch protocol.Epoch, c Copy) *Database {
 	case c.Position.Timeline != epoch:
 		return nil
 	case f.Database == nil:
-		return &Database{ID: c.Database}
+		return c.Identity()
 	case f.Database.ID == "" && c.Database != "":
 		return &Database{ID: c.Database, Since: f.Database.Since}
 	}

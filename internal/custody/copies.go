@@ -26,6 +26,10 @@ func (f Facts) foreign(c Copy) string {
 	switch {
 	case c.Database != "" && committed.ID != "" && c.Database != committed.ID:
 		return fmt.Sprintf("it has another database, %q, and the cluster has %q", c.Database, committed.ID)
+	case c.Database != "" && committed.Unnamed:
+		return fmt.Sprintf("it has another database, %q, and the cluster's is older than identities", c.Database)
+	case c.Identity().Unnamed && committed.ID != "" && !c.Upgraded:
+		return fmt.Sprintf("it has another database, which is older than identities, and the cluster has %q", committed.ID)
 	case c.Refusal != "":
 		return c.Refusal
 	case c.Empty(), len(f.History) == 0, f.common(c.Position, tip) == c.Position:
@@ -45,7 +49,10 @@ func (f Facts) foreign(c Copy) string {
 }
 
 // Owns reports whether a copy is the cluster's, so that its position counts as confirmed.
-func (f Facts) Owns(c Copy) bool { return len(f.History) > 0 && f.foreign(c) == "" }
+// A node that replays its log knows the first fork before the identity.
+func (f Facts) Owns(c Copy) bool {
+	return len(f.History) > 0 && f.foreign(c) == "" && (c.Database == "" || f.Database != nil && f.Database.ID != "")
+}
 
 // Lacks returns an error if a node has less than it has confirmed, without an order to rewind.
 //

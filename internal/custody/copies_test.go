@@ -58,3 +58,17 @@ func TestCandidateNeedsTheCommittedData(t *testing.T) {
 	expect(t, "permitted", f.Candidate(1, Copy{}), "")
 	expect(t, "permitted, with another database", f.Candidate(1, Copy{Position: at(4, 1), Database: "b"}), "another")
 }
+
+// A database that is older than identities differs from every one that has an identity.
+func TestUnnamedDatabase(t *testing.T) {
+	unnamed := Copy{Position: at(1006, 210), Identifies: true}
+	named, f := unnamed, lived
+	named.Database = "b"
+	expect(t, "in a new cluster", f.Foreign(1, unnamed), "another database")
+	if f.Database = nil; f.Owns(named) {
+		t.Error("a position counts before the identity is known")
+	}
+	f.Database = f.Serving(1006, unnamed)
+	expect(t, "in its own cluster", f.Foreign(1, unnamed), "")
+	expect(t, "a new database in that cluster", f.Foreign(1, named), "another database")
+}

@@ -24,6 +24,9 @@ type Copy struct {
 	Refusal string `json:"refusal,omitempty"`
 	// Fetched means that the node has seen its database empty, so the data has come from a primary.
 	Fetched bool `json:"fetched,omitempty"`
+	// Upgraded means that an earlier version has run the node until this start. It copies no identities, and
+	// notes neither positions nor rewinds.
+	Upgraded bool `json:"upgraded,omitempty"`
 	// Rewind is the established epoch that the database was told to follow and has no record of yet.
 	Rewind protocol.Epoch `json:"rewind,omitempty"`
 }
@@ -34,8 +37,15 @@ func (c Copy) Empty() bool { return c.Position.LSN == 0 }
 // Database is the committed identity of the cluster's database.
 type Database struct {
 	ID string `json:"id"` // empty if the engine has no identities, or has not created the database yet
+	// Unnamed means that the engine has identities, and the database is older than those.
+	Unnamed bool `json:"unnamed,omitempty"`
 	// Since is the epoch in which this database has replaced another one, 0 if there was none.
 	Since protocol.Epoch `json:"since,omitempty"`
+}
+
+// Identity returns the database that the copy is of.
+func (c Copy) Identity() *Database {
+	return &Database{ID: c.Database, Unnamed: c.Identifies && !c.Empty() && c.Database == ""}
 }
 
 // Permit is an operator's consent to lose the writes after a position.
