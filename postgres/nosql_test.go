@@ -96,7 +96,7 @@ func TestQuorumCountsMembersOnce(t *testing.T) {
 	if second, err := pgwire.Start(patience, conn, replicationRole, "postgres", "replication", "true",
 		"application_name", "node2"); err == nil {
 		second.Close()
-		t.Error("node 2 has got a second WAL sender beside its first")
+		t.Fatal("node 2 has got a second WAL sender beside its first")
 	}
 	check(t, syscall.Kill(number(old), syscall.SIGCONT))
 	c.untilAnswer(1, "SELECT pid <> "+old+" AND sync_state = 'quorum'"+senders, "t")

@@ -2,7 +2,6 @@ package postgres
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -29,11 +28,20 @@ type origin struct {
 // objectToFollowing returns why WAL with this origin must be neither continued nor cut to fit a lineage, or "".
 func (o origin) objectToFollowing(end walEnd, lineage protocol.Lineage) string {
 	own := end.own()
-	for i := 1; i < len(own); i++ {
-		j := slices.IndexFunc(lineage, func(s protocol.Segment) bool { return s.Epoch == own[i].Epoch })
-		if j > 0 && lineage[j-1] != own[i-1] {
-			return fmt.Sprintf("its timeline %d starts at %s, and that of the cluster at %s", own[i].Epoch,
-				formatLSN(own[i-1].End), formatLSN(lineage[j-1].End))
+	parent := func(l protocol.Lineage, epoch protocol.Epoch) (before protocol.Segment) {
+		for _, s := range l {
+			if s.Epoch == epoch {
+				return before
+			}
+			before = s
+		}
+		return protocol.Segment{}
+	}
+	for _, s := range own {
+		mine, theirs := parent(own, s.Epoch), parent(lineage, s.Epoch)
+		if mine.End != 0 && theirs.End != 0 && mine != theirs {
+			return fmt.Sprintf("its timeline %d starts at %s, and that of the cluster at %s", s.Epoch,
+				formatLSN(mine.End), formatLSN(theirs.End))
 		}
 	}
 	switch common := lineage.CommonPrefix(own); {

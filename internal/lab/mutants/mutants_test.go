@@ -114,6 +114,9 @@ func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
 		texts[m.file] = fmt.Sprintf("%s if chosenMutant == %q { %s }; %s", text[:at], m.name, m.text, text[at:])
 	}
 	out, replace := t.TempDir(), map[string]string{}
+	for _, dir := range []string{out, filepath.Dir(out)} { // tests run PostgreSQL there, as another user
+		check(t, os.Chmod(dir, 0o711))
+	}
 	for file, text := range texts {
 		replace[file] = filepath.Join(out, filepath.Base(file))
 		check(t, os.WriteFile(replace[file], []byte(text), 0o600))
