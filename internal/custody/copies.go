@@ -69,8 +69,8 @@ func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
 }
 
 func wayOut(id protocol.NodeID) string {
-	return fmt.Sprintf("start the other nodes, or accept the loss with `aiondb-ha failover --to %s`. A running node "+
-		"with more data wins instead", id)
+	return fmt.Sprintf("start the other nodes, or accept the loss with `aiondb-ha failover --to %s`. If another node "+
+		"has more data, name that one", id)
 }
 
 // Dispensable reports whether an operator may discard a copy: it is foreign, or one of several databases of

@@ -120,6 +120,7 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 		o.run("resume", id)
 	case says("this node is in maintenance"):
 		o.run("resume --node", id)
+	case !stopped && o.running(id).Custodian.PendingPermit() != nil: // another permit would replace that one
 	case desperate && (says("`aiondb-ha failover --to #`") || says("permit a failover")):
 		o.run("failover", id)
 	}
