@@ -7,7 +7,6 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -90,21 +89,6 @@ func (db *DB) snapshot(ctx context.Context, dir string) error {
 	defer c.close()
 	_, err = c.query(ctx, "CHECKPOINT")
 	return err
-}
-
-// checkSpace keeps a checkpoint from filling the disk, which it would do on all nodes at once. The server writes its
-// rows three times and its indexes once, and the mirror copies the snapshot.
-func checkSpace(dir string, s mirror.Summary) error {
-	const copies = 5
-	var disk syscall.Statfs_t
-	if err := syscall.Statfs(dir, &disk); err != nil {
-		return err
-	}
-	free := float64(disk.Bavail) * float64(disk.Bsize)
-	if need := copies * (s.SnapshotBytes + s.LogBytes[format.Rows] - s.UnquietBytes); free < float64(need) {
-		return fmt.Errorf("it may need %d MiB in %s: free space on that disk", need>>20+1, filepath.Dir(dir))
-	}
-	return nil
 }
 
 // overdue reports whether open transactions have kept the log without a quiet record for some times the usual size.

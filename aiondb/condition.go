@@ -92,6 +92,9 @@ func (db *DB) inspect() {
 // Condition implements failover.ConditionReporter. A standby works if it could take over: it answers no queries.
 func (db *DB) Condition() failover.Condition {
 	c := db.log.Condition()
+	if db.fullSince.Load() != nil {
+		c.Fault = "the disk of " + db.cfg.Dir + " is full: free space on it"
+	}
 	c.Fault = cmp.Or(db.changed.Load(), c.Fault)
 	warn := func(prefix, text string) {
 		if text != "" {

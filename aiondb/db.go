@@ -56,6 +56,8 @@ type DB struct {
 	tenure atomic.Pointer[tenure] // nil on a standby
 	resume atomic.Pointer[func()] // undoes StopWrites at the gate
 
+	fullSince atomic.Pointer[time.Time] // nil while the disk has space
+
 	changed, startFailure, checkpointFailure, sizeWarning note
 
 	// roles is held while the role changes. A tenure that runs owns server and hosted.
@@ -116,6 +118,7 @@ func (db *DB) startMaintenance() {
 	tasks.Go(func() { db.makeCheckpoints(ctx) })
 	tasks.Go(func() { every(ctx, inspectInterval, db.inspect) })
 	tasks.Go(func() { db.scrub(ctx) })
+	tasks.Go(func() { every(ctx, maintenanceInterval, db.watchSpace) })
 	db.stopMaintenance = func() { cancel(); tasks.Wait() }
 }
 
@@ -248,7 +251,12 @@ func (db *DB) ResumeWrites() {
 }
 
 // WriteInFlight implements failover.WriteWatcher.
-func (db *DB) WriteInFlight() time.Time { return db.log.WriteInFlight() }
+func (db *DB) WriteInFlight() time.Time {
+	if since := db.fullSince.Load(); since != nil {
+		return *since
+	}
+	return db.log.WriteInFlight()
+}
 
 // Contents implements failover.Identifier.
 func (db *DB) Contents() failover.Contents { return db.log.Contents() }

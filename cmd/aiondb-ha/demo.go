@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
 	"strings"
-	"syscall"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -69,10 +67,6 @@ func wrap(text string, width int) string {
 	}
 	return b.String()
 }
-
-// endingSignals end a local cluster. They include those for a closed terminal and a
-// closed pipe.
-var endingSignals = []os.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE}
 
 // narration returns the output for people. With --json that is not standard output, which
 // contains only the verdict.
@@ -174,7 +168,7 @@ func setupDemo(fs *pflag.FlagSet) runner {
 		if err := cfg.Validate(); err != nil {
 			return misused("%v", err)
 		}
-		ctx, stop := signal.NotifyContext(a.ctx, endingSignals...)
+		ctx, stop := untilEnded(a.ctx)
 		defer stop()
 		verdict, err := torture.Demo(ctx, cfg)
 		if err != nil && verdict.Dir != "" && *keep == "" {

@@ -73,7 +73,7 @@ func (a *app) torture(in *input, cfg torture.Config) error {
 		return exitCode(code)
 	}
 	signal.Stop(signals)
-	ctx, stop := signal.NotifyContext(a.ctx, endingSignals...)
+	ctx, stop := untilEnded(a.ctx)
 	defer stop()
 	context.AfterFunc(ctx, stop) // the second signal ends the program at once, and the nodes with it
 	verdict, err := torture.Run(ctx, cfg)

@@ -15,7 +15,7 @@ import (
 // AionDB is an AionDB server beside the node.
 var AionDB = Engine{
 	Name: settings.EngineAionDB, Dir: "aiondb",
-	Server: "AionDB", PIDFile: "server/aiondb.pid",
+	Server: "AionDB", PIDFile: "server/aiondb.pid", Cold: true,
 	Stress:    []string{settings.EnvPrefix + "AIONDB_CHECKPOINT_BYTES=512kB"},
 	Installed: func() error { _, err := AionDBBin(); return err },
 	Check:     func(n Node, dir string) error { return aiondbConfig(n, dir).Validate() },

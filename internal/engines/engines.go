@@ -34,6 +34,8 @@ type Engine struct {
 	OtherUser bool
 	// Heavy means that even an empty database takes seconds and much disk space to create and to copy.
 	Heavy bool
+	// Cold means that only the primary answers queries.
+	Cold bool
 
 	// Stress has the variables that make rare work of the engine frequent, for a torture.
 	Stress []string

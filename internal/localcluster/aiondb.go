@@ -22,8 +22,8 @@ import (
 
 const (
 	aiondbUser = "admin"
-	// aiondbIdle limits the idle connections to a node, because a server limits the sessions of a role.
-	aiondbIdle = 24
+	// aiondbSessions limits the sessions with a node. A login costs as much as hundreds of statements.
+	aiondbSessions = 8
 )
 
 // aiondbEnviron lets AionDB run with throwaway data on this machine, and keeps it from the user's own database.
@@ -58,26 +58,30 @@ func (c *Cluster) AionDBConnString(nodes ...Node) string {
 // aiondbRows is the table of the clients in AionDB.
 type aiondbRows struct {
 	cluster *Cluster
-	idle    sync.Map // a chan *pgconn.PgConn by node ID
+	pools   sync.Map // by node ID
 }
 
+// pool returns the places for sessions with a node that no request uses. An empty place is nil.
 func (a *aiondbRows) pool(id protocol.NodeID) chan *pgconn.PgConn {
-	pool, _ := a.idle.LoadOrStore(id, make(chan *pgconn.PgConn, aiondbIdle))
+	places := make(chan *pgconn.PgConn, aiondbSessions)
+	for range aiondbSessions {
+		places <- nil
+	}
+	pool, _ := a.pools.LoadOrStore(id, places)
 	return pool.(chan *pgconn.PgConn)
 }
 
-func (a *aiondbRows) take(id protocol.NodeID) *pgconn.PgConn {
-	select {
-	case conn := <-a.pool(id):
-		return conn
-	default:
-		return nil
-	}
-}
-
+// drain closes the idle sessions with a node.
 func (a *aiondbRows) drain(id protocol.NodeID) {
-	for conn := a.take(id); conn != nil; conn = a.take(id) {
-		conn.Conn().Close()
+	pool := a.pool(id)
+	for range aiondbSessions {
+		select {
+		case conn := <-pool:
+			if pool <- nil; conn != nil {
+				conn.Conn().Close()
+			}
+		default:
+		}
 	}
 }
 
@@ -89,11 +93,19 @@ func (a *aiondbRows) closeIdle() {
 
 // query runs a statement, and creates the table if it is missing. It returns the rows and the epoch of the session.
 func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]byte, _ protocol.Epoch, err error) {
-	conn := a.take(node.ID)
-	if conn == nil {
-		if conn, err = pgconn.Connect(ctx, a.cluster.AionDBConnString(node)); err != nil {
-			return nil, 0, &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNotPrimary, Message: err.Error()}
+	var conn *pgconn.PgConn
+	pool := a.pool(node.ID)
+	select {
+	case <-ctx.Done():
+		err = ctx.Err()
+	case conn = <-pool:
+		defer func() { pool <- conn }()
+		if conn == nil || conn.IsClosed() {
+			conn, err = pgconn.Connect(ctx, a.cluster.AionDBConnString(node))
 		}
+	}
+	if err != nil {
+		return nil, 0, &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNotPrimary, Message: err.Error()}
 	}
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	if reported, ok := errors.AsType[*pgconn.PgError](err); ok && reported.Code == noTable {
@@ -101,16 +113,10 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 			results, err = conn.Exec(ctx, sql).ReadAll()
 		}
 	}
-	epoch, unknown := strconv.ParseUint(conn.ParameterStatus("aiondb_ha_epoch"), 10, 64)
-	if conn.IsClosed() {
-		a.drain(node.ID) // the gate closes all at once
-	} else {
-		select {
-		case a.pool(node.ID) <- conn:
-		default:
-			conn.Conn().Close()
-		}
+	if !conn.IsClosed() && conn.TxStatus() != 'I' {
+		_ = conn.Exec(ctx, "ROLLBACK").Close() // an error closes the session
 	}
+	epoch, unknown := strconv.ParseUint(conn.ParameterStatus("aiondb_ha_epoch"), 10, 64)
 	if err = cmp.Or(err, unknown); err != nil {
 		return nil, 0, err
 	}
@@ -119,9 +125,14 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 
 func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 
+// put avoids two faults of AionDB: ON CONFLICT can update another row, and an INSERT outside a transaction can
+// duplicate a key.
 func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out io.Writer) error {
-	_, epoch, err := a.query(ctx, node, fmt.Sprintf("INSERT INTO %s (key, value) VALUES (%s, %s) "+
-		"ON CONFLICT (key) DO UPDATE SET value = excluded.value", sqlTable, sqlText(key), sqlText(value)))
+	k, v := sqlText(key), sqlText(value)
+	updated, epoch, err := a.query(ctx, node, "UPDATE "+sqlTable+" SET value = "+v+" WHERE key = "+k+" RETURNING key")
+	if err == nil && len(updated) == 0 {
+		_, epoch, err = a.query(ctx, node, "BEGIN; INSERT INTO "+sqlTable+" (key, value) VALUES ("+k+", "+v+"); COMMIT")
+	}
 	if err != nil {
 		return err
 	}

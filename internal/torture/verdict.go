@@ -263,7 +263,7 @@ func (r *run) compareReplicas(ctx context.Context) error {
 			if data, primary, err = r.cluster.DumpPrimary(ctx, max(r.load.Epoch(), 1)-1); err != nil {
 				return err
 			}
-			if theirs, err = r.cluster.DumpStale(ctx, n.ID); err == nil && !maps.Equal(theirs, data) {
+			if theirs, err = r.dumpReplica(ctx, n.ID, primary.NodeID); err == nil && !maps.Equal(theirs, data) {
 				err = errDiffers
 			}
 			return err
@@ -332,4 +332,14 @@ func writeLines[T any](path string, items []T) error {
 		}
 	}
 	return errors.Join(w.Flush(), f.Close())
+}
+
+// dumpReplica returns the data of a node. A node that answers no queries as a replica becomes primary for that.
+func (r *run) dumpReplica(ctx context.Context, id, primary protocol.NodeID) (map[string]string, error) {
+	if r.engine.Cold && id != primary {
+		if err := r.cluster.Switchover(ctx, primary, id); err != nil {
+			return nil, err
+		}
+	}
+	return r.cluster.DumpStale(ctx, id)
 }

@@ -11,8 +11,9 @@ import (
 
 // statements has the forms that the stand-in knows, by name.
 var statements = map[string]*regexp.Regexp{
-	"insert":  regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)( ON CONFLICT.*)?$`),
+	"insert":  regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)$`),
 	"select":  regexp.MustCompile(`^SELECT ([\w, ]+) FROM (?:public\.)?(\w+)(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
+	"update":  regexp.MustCompile(`^UPDATE (\w+) SET value = (.*) WHERE key = (.*) RETURNING key$`),
 	"create":  regexp.MustCompile(`^CREATE TABLE (IF NOT EXISTS )?(\w+) \((.*)\)$`),
 	"alter":   regexp.MustCompile(`^ALTER TABLE (\w+) ADD COLUMN (\w+)`),
 	"role":    regexp.MustCompile(`^(?:CREATE|ALTER) ROLE (\w+) .*PASSWORD (.*)$`),
@@ -84,6 +85,10 @@ func (s *session) query(name string, m []string) (rows [][]string, state string,
 	switch name {
 	case "select":
 		rows, state = s.selectRows(m[2], strings.Split(m[1], ", "), m[3], unquote(m[4]))
+	case "update":
+		if rows, state = s.selectRows(m[1], []string{"key"}, "key", unquote(m[3])); len(rows) > 0 {
+			s.write(s.open, m[1]+"/"+rows[0][0], []string{rows[0][0], unquote(m[2])})
+		}
 	case "match":
 		if label := s.catalog["label "+m[1]]; label != nil && !s.staleEdges {
 			rows, state = s.selectRows(label[0], []string{"source_id"}, "", "")
@@ -139,7 +144,7 @@ func (s *session) change(name string, m []string) (state string) {
 	}
 	switch name {
 	case "insert":
-		return s.insert(m[1], strings.Split(m[2], ", "), strings.Split(m[3], "), ("), m[4] != "")
+		return s.insert(m[1], strings.Split(m[2], ", "), strings.Split(m[3], "), ("))
 	case "create":
 		if s.catalog["table "+m[2]] != nil {
 			return map[bool]string{true: "42P07"}[m[1] == ""]
@@ -172,7 +177,7 @@ func (s *session) define(table string, columns []string) {
 	s.open.catalog["table "+table] = columns
 }
 
-func (s *session) insert(table string, given, tuples []string, replace bool) (state string) {
+func (s *session) insert(table string, given, tuples []string) (state string) {
 	columns := s.catalog["table "+table]
 	if columns == nil {
 		return "42P01"
@@ -189,7 +194,7 @@ func (s *session) insert(table string, given, tuples []string, replace bool) (st
 		if given[0] != columns[0] {
 			row[0] = s.next(table)
 		}
-		if s.rows[table+"/"+row[0]] != nil && !replace {
+		if s.rows[table+"/"+row[0]] != nil {
 			return "23505"
 		}
 		s.write(s.open, table+"/"+row[0], row)
