@@ -40,7 +40,9 @@ func BenchmarkAgainstRelease(b *testing.B) {
 			writes[i], failovers[i] = append(writes[i], write), append(failovers[i], failover)
 		}
 	}
-	median := func(all []time.Duration) float64 { return slices.Sorted(slices.Values(all))[len(all)/2].Seconds() * 1e3 }
+	median := func(all []time.Duration) float64 {
+		return slices.Sorted(slices.Values(all))[len(all)/2].Seconds() * 1e3
+	}
 	for name, times := range map[string][2][]time.Duration{"write": writes, "failover": failovers} {
 		b.ReportMetric(median(times[1]), name+"-ms")
 		b.ReportMetric(median(times[1])/median(times[0]), name+"/release")

@@ -63,7 +63,9 @@ func TestInstallBinary(t *testing.T) {
 	checkServes(t, filepath.Join(sh.dir, "aiondb-ha"))
 
 	// The workspace may select newer dependencies than go.mod. The tests would then run on others than users.
-	uses := func(program string) []string { return matches(`dep\t(\S+\t\S+)`, sh.run("go", "version", "-m", program)) }
+	uses := func(program string) []string {
+		return matches(`dep\t(\S+\t\S+)`, sh.run("go", "version", "-m", program))
+	}
 	for _, dependency := range missing(uses("aiondb-ha"), uses(binary(t, checkout))) {
 		if !strings.HasPrefix(dependency, module) {
 			t.Errorf("go.mod selects %s, and the workspace another version: set that in go.mod", dependency)
