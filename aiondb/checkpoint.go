@@ -51,7 +51,8 @@ func (db *DB) makeCheckpoints(ctx context.Context) {
 			return
 		}
 		dir, began := filepath.Join(db.cfg.Dir, checkpointName), time.Now()
-		err := db.mirror.Checkpoint(dir, func() error { return db.snapshot(ctx, dir) })
+		err := db.mirror.Checkpoint(dir, func() error { return db.snapshot(ctx, dir) },
+			func() error { return db.runAside(ctx, dir, "") })
 		if err == nil {
 			pause = 0
 			db.startFailure.Store("") // a server has started
@@ -67,11 +68,15 @@ func (db *DB) makeCheckpoints(ctx context.Context) {
 	})
 }
 
-// snapshot runs a second server, which has no clients, until it has written a snapshot of dir.
 func (db *DB) snapshot(ctx context.Context, dir string) error {
 	if err := checkSpace(dir, db.mirror.Summary()); err != nil {
 		return err
 	}
+	return db.runAside(ctx, dir, "CHECKPOINT")
+}
+
+// runAside starts a second server, which has no clients, runs a statement unless it is empty, and ends that server.
+func (db *DB) runAside(ctx context.Context, dir, statement string) error {
 	login, env := newLogin(), db.env.without("AIONDB_SECURITY_AUTH_") // the audit log is the first server's
 	env["AIONDB_LIMITS_STATEMENT_TIMEOUT_MS"] = strconv.FormatInt(time.Hour.Milliseconds(), 10)
 	p, err := spawn(db.cfg.Bin, env, dir, login, hclog.NewNullLogger())
@@ -87,7 +92,9 @@ func (db *DB) snapshot(ctx context.Context, dir string) error {
 	}
 	c := &control{addr: p.addr, login: login, first: first}
 	defer c.close()
-	_, err = c.query(ctx, "CHECKPOINT")
+	if statement != "" {
+		_, err = c.query(ctx, statement)
+	}
 	return err
 }
 

@@ -313,3 +313,20 @@ func TestServerWithOldData(t *testing.T) {
 	g.DBs[1].server = old
 	g.promote(1).Want("SELECT n FROM t", "1")
 }
+
+// Two commits at the same time can duplicate a key. A server replays such a log, but reads no snapshot of it.
+func TestSnapshotThatNoServerReads(t *testing.T) {
+	g := newGroup(t, 1)
+	g.tune = func(c *Config) { c.CheckpointBytes = 8 << 10 }
+	one, other, n := g.begin(1), g.connect(), 0
+	g.await("a duplicate key", func() bool {
+		n++
+		one.Do("ROLLBACK", "BEGIN", insert(n, 1))
+		other.Do("ROLLBACK", "BEGIN", insert(n, 1))
+		first, second := inBackground(one, "COMMIT"), inBackground(other, "COMMIT")
+		return errors.Join(<-first, <-second) == nil
+	})
+	one.Do(insert(0, 20<<10))
+	g.awaitCondition(1, "duplicate key")
+	g.restart().Want("SELECT n FROM t WHERE n = 0", "0")
+}

@@ -59,7 +59,7 @@ func spawn(bin string, env environment, dir string, login mirror.Login, log hclo
 		return nil, err
 	}
 	out := &output{log: log}
-	cmd := exec.Command(bin, "--no-observability") //nolint:gosec // the operator names the program
+	cmd := exec.Command(bin, "--no-observability")
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = dir, env.forServer(dir, addr, login), childAttributes()
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, time.Second
 	alive, ended := context.WithCancelCause(context.Background())

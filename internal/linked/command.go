@@ -26,7 +26,7 @@ const (
 
 // valueFlags maps the server's flags with a value to the variables that mean the same; "" if the value does not
 // matter here.
-var valueFlags = map[string]string{
+var valueFlags = map[string]string{ //nolint:gosec // names of variables
 	"--data-dir":           dataDirEnv,
 	"--listen-addr":        listenEnv,
 	"--storage-backend":    "AIONDB_STORAGE_BACKEND",

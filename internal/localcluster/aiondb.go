@@ -32,7 +32,7 @@ func (c *Cluster) aiondbEnviron() []string {
 		"AIONDB_STORAGE_DATA_DIR=", "AIONDB_ALLOW_UNENCRYPTED_STORAGE=true", "AIONDB_ALLOW_PLAINTEXT_PUBLIC=true",
 		"AIONDB_PGWIRE_TLS_MODE=disable", "AIONDB_BOOTSTRAP_USER=" + aiondbUser, "AIONDB_BOOTSTRAP_PASSWORD=" + c.password,
 		"AIONDB_LIMITS_MAX_RESULT_ROWS=10000000", "AIONDB_LIMITS_MAX_RESULT_BYTES=268435456",
-		"AIONDB_LIMITS_MAX_MEMORY_BYTES=1073741824", "AIONDB_DISABLE_MEMORY_GUARD=true",
+		"AIONDB_LIMITS_MAX_MEMORY_BYTES=268435456",
 	}
 	if bin, err := engines.AionDBBin(); err == nil {
 		env = append(env, envPrefix+"AIONDB_BIN="+bin)
@@ -59,6 +59,7 @@ func (c *Cluster) AionDBConnString(nodes ...Node) string {
 type aiondbRows struct {
 	cluster *Cluster
 	pools   sync.Map // by node ID
+	inserts sync.Map // that are under way, by node ID and key
 }
 
 // pool returns the places for sessions with a node that no request uses. An empty place is nil.
@@ -125,12 +126,17 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 
 func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 
-// put avoids two faults of AionDB: ON CONFLICT can update another row, and an INSERT outside a transaction can
-// duplicate a key.
+// put avoids two faults of AionDB: ON CONFLICT can update another row, and two INSERTs of one key at the same
+// time can both succeed.
 func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out io.Writer) error {
 	k, v := sqlText(key), sqlText(value)
 	updated, epoch, err := a.query(ctx, node, "UPDATE "+sqlTable+" SET value = "+v+" WHERE key = "+k+" RETURNING key")
 	if err == nil && len(updated) == 0 {
+		insert := fmt.Sprint(node.ID, "/", key)
+		if _, busy := a.inserts.LoadOrStore(insert, nil); busy {
+			return &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNoQuorum, Message: "the key is being created"}
+		}
+		defer a.inserts.Delete(insert)
 		_, epoch, err = a.query(ctx, node, "BEGIN; INSERT INTO "+sqlTable+" (key, value) VALUES ("+k+", "+v+"); COMMIT")
 	}
 	if err != nil {

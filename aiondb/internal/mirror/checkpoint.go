@@ -17,8 +17,9 @@ import (
 // Checkpoint replaces the rows up to the last quiet record by a snapshot. It does nothing if there are none.
 //
 // It makes the new directory scratch the data directory of a server whose log ends at that record. snapshot must
-// run that server and make it write a snapshot. Rounds are applied meanwhile.
-func (m *Mirror) Checkpoint(scratch string, snapshot func() error) (err error) {
+// run that server and make it write a snapshot. Then start must start a server from nothing but that snapshot: a
+// server can write one that it cannot read, for example of a table with duplicate keys. Rounds are applied meanwhile.
+func (m *Mirror) Checkpoint(scratch string, snapshot, start func() error) (err error) {
 	if m.current().lastQuiet() == 0 {
 		return nil
 	}
@@ -38,7 +39,25 @@ func (m *Mirror) Checkpoint(scratch string, snapshot func() error) (err error) {
 	if c.snapshot, _, err = copySnapshot(made, filepath.Join(scratch, format.Snapshot), c.lsn); err != nil {
 		return err
 	}
+	if err := m.stageTrial(directory(scratch), c, made); err != nil {
+		return err
+	}
+	if err := start(); err != nil {
+		return fmt.Errorf("no server starts from the new snapshot, so the log is kept: %w", err)
+	}
 	return m.installSnapshot(c, made)
+}
+
+// stageTrial replaces the rows in d by what the mirror would have after a checkpoint.
+func (m *Mirror) stageTrial(d directory, c checkpoint, snapshot string) error {
+	if err := os.Rename(d.path(format.Rows.Dir()), d.path("before")); err != nil {
+		return err
+	}
+	name := format.Rows.Segment(c.segment)
+	if err := m.copyStart(name, d.path(name), c.size); err != nil {
+		return err
+	}
+	return os.Link(snapshot, d.path(format.Snapshot))
 }
 
 // checkpoint is a snapshot in the making.
@@ -46,6 +65,7 @@ type checkpoint struct {
 	generation int
 	segment    uint64 // that begins with the quiet record
 	lsn        uint64 // of that record
+	size       int64  // of the segment up to its end
 	snapshot   content
 }
 
@@ -65,11 +85,12 @@ func (m *Mirror) stageCheckpoint(d directory) (checkpoint, error) {
 		return checkpoint{}, err
 	}
 	// The server appends to its last segments, so they cannot be links.
-	err = m.copyStart(name, d.path(name), int64(format.HeaderBytes+len(first)))
+	size := int64(format.HeaderBytes + len(first))
+	err = m.copyStart(name, d.path(name), size)
 	if name = format.Catalog.Segment(catalog.Number); err == nil && catalog.Size > 0 {
 		err = m.copyStart(name, d.path(name), catalog.Size)
 	}
-	return checkpoint{generation: generation, segment: quiet.Number, lsn: first.LSN()}, err
+	return checkpoint{generation: generation, segment: quiet.Number, lsn: first.LSN(), size: size}, err
 }
 
 func firstRecord(path string, size int64) (format.Record, error) {

@@ -203,6 +203,12 @@ func TestCheckpointDividesNoTransaction(t *testing.T) {
 				t.Errorf("a snapshot of %s", rows)
 			}
 			return os.WriteFile(filepath.Join(scratch, format.Snapshot), aionfiles.Snapshot(log.LSN), 0o600)
+		}, func() error {
+			lsn, _ := aionfiles.ReadSnapshot(scratch)
+			if _, rows := r.open(scratch, format.Rows); rows != "C2" || lsn != 4 {
+				t.Errorf("a trial of LSN %d and %s", lsn, rows)
+			}
+			return nil
 		}))
 		rows, lsn := "C2 W3 W4 C4", uint64(4)
 		r.reopen(func() {
@@ -311,4 +317,18 @@ func FuzzPart(f *testing.F) {
 			t.Errorf("%d bytes described, %d written", s.bytes(), written)
 		}
 	})
+}
+
+func TestSnapshotIsTried(t *testing.T) {
+	r, scratch := newRig(t), filepath.Join(t.TempDir(), "scratch")
+	r.shipping.QuietBytes = func(Summary) int64 { return 1 }
+	r.write(r.rows, "W1 C1")
+	r.ship()
+	write := func() error {
+		return os.WriteFile(filepath.Join(scratch, format.Snapshot), aionfiles.Snapshot(3), 0o600)
+	}
+	if err := r.mirror.Checkpoint(scratch, write, func() error { return io.EOF }); !errors.Is(err, io.EOF) {
+		t.Error(err)
+	}
+	r.want("W1 C1", "")
 }

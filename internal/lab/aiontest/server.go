@@ -103,7 +103,7 @@ func ConnString(addrs ...string) string {
 func Lone(t testing.TB, bin, dataDir string, environ ...string) (c *Client, kill func()) {
 	t.Helper()
 	addr := FreeAddr(t)
-	cmd := exec.Command(bin, "--no-observability") //nolint:gosec // the server under test
+	cmd := exec.Command(bin, "--no-observability")
 	cmd.Env = Environ(append(environ, "AIONDB_STORAGE_DATA_DIR="+dataDir, "AIONDB_PGWIRE_LISTEN_ADDR="+addr)...)
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -198,6 +198,7 @@ func (s *session) insert(table string, given, tuples []string) (state string) {
 			return "23505"
 		}
 		s.write(s.open, table+"/"+row[0], row)
+		s.open.inserted = append(s.open.inserted, table+"/"+row[0])
 	}
 	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -26,7 +27,8 @@ func (e entries) text() []byte {
 type transaction struct {
 	id            uint64 // 0 until it has logged rows
 	rows, catalog entries
-	direct        bool // a single INSERT, which commits its rows before it takes the commit lock
+	inserted      []string // keys of rows
+	direct        bool     // a single INSERT, which commits its rows before it takes the commit lock
 }
 
 type store struct {
@@ -58,6 +60,9 @@ func openStore(dir string) *store {
 	for _, r := range saved {
 		must(json.Unmarshal(r.Data, &s.rows))
 		s.staleEdges = r.Kind == aionfiles.EdgeIndex
+	}
+	if s.rows["duplicate"] != nil {
+		must(errors.New("duplicate key"))
 	}
 	s.rowLog = replay(filepath.Join(dir, "wal"), lsn, s.rows)
 	s.catalogLog = replay(filepath.Join(dir, "catalog_wal"), 0, s.catalog)
@@ -126,6 +131,9 @@ func (s *store) commitRows(t *transaction) {
 		s.active--
 	}
 	if len(t.rows) > 0 {
+		if slices.ContainsFunc(t.inserted, func(key string) bool { return s.rows[key] != nil }) {
+			s.write(t, "duplicate", t.inserted) // only the log can restore such a table
+		}
 		must(s.rowLog.Append(aionfiles.Commit, t.id, nil))
 		maps.Copy(s.rows, t.rows)
 		defer s.rowLog.File.Sync() //nolint:errcheck // only its duration matters
