@@ -142,10 +142,10 @@ func TestMachineWaitsForSpace(t *testing.T) {
 	g.hasKeys(2, 1)
 }
 
-// Two databases can have the same positions.
+// Two databases can have the same positions, and the same last records.
 func TestAnotherDatabaseIsKeptUntilItIsDiscarded(t *testing.T) {
 	other := cluster(t, 1)
-	other.put(1, "theirs", "v")
+	other.put(1, "0", "unheard")
 	other.stop(1)
 	g := newGroup(t, 2)
 	g.must(os.Rename(filepath.Join(other.dir, "1"), filepath.Join(g.dir, "2")))
@@ -164,4 +164,16 @@ func TestAnotherDatabaseIsKeptUntilItIsDiscarded(t *testing.T) {
 	if end, err := End(kept[0], nil); err != nil || end.LSN != 2 {
 		t.Errorf("kept up to %v, %v", end, err)
 	}
+}
+
+func TestAnotherDatabaseWithoutAnIdentity(t *testing.T) {
+	g, other := cluster(t, 1), cluster(t, 1)
+	g.put(1, "ours", "v")
+	other.put(1, "theirs", "v")
+	other.stop(1)
+	dir := filepath.Join(g.dir, "2")
+	g.must(errors.Join(os.Rename(filepath.Join(other.dir, "1"), dir), os.Remove(filepath.Join(dir, identityName))))
+	g.start(2)
+	g.follow(1, 1, 2)
+	g.awaitFault(2, "differ")
 }

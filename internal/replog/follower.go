@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strings"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -209,7 +210,11 @@ func (s *replicaStream) greet(position protocol.Position) error {
 	if w.status != welcomeOK && w.status != welcomeCopy || w.epoch != s.epoch {
 		return fmt.Errorf("node %d at %s, in epoch %d, refuses: %s", s.primary, s.address, w.epoch, w.reason)
 	}
-	if err := s.shareIdentity(w.reason); err != nil || w.status == welcomeOK {
+	identity, theirs, _ := strings.Cut(w.reason, " ")
+	if own := s.db.sample(position.LSN); own != "" && theirs != "" && own != theirs {
+		return fmt.Errorf("%w than node %d: the records up to %v differ (%w)", errForeign, s.primary, position, errGiveUp)
+	}
+	if err := s.shareIdentity(identity); err != nil || w.status == welcomeOK {
 		return err
 	}
 	return s.receiveCopy()

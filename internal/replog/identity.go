@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"hash/crc32"
 	"io/fs"
 	"path/filepath"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // identityName is the file that tells this database from all others.
@@ -63,6 +65,23 @@ func (f *follower) shareIdentity(id string) error {
 		return fmt.Errorf("%w, %s, than node %d, %s (%w)", errForeign, own, f.primary, id, errGiveUp)
 	}
 	return nil
+}
+
+// sampleRecords is the number of records in a sample.
+const sampleRecords = 8
+
+// sample returns a checksum of the last records up to an LSN; "" if the log lacks one. It tells apart databases that
+// are older than identities, and forks of one database.
+func (db *DB) sample(upTo protocol.LSN) string {
+	var sum uint32
+	for lsn := max(upTo, sampleRecords) - sampleRecords + 1; lsn <= upTo; lsn++ {
+		r, err := db.wal.get(lsn)
+		if err != nil {
+			return ""
+		}
+		sum = crc32.Update(sum, crc32.IEEETable, r.change)
+	}
+	return fmt.Sprint(sum)
 }
 
 // Contents implements failover.Identifier.

@@ -138,7 +138,8 @@ func (db *DB) serve(conn net.Conn) error {
 		return errors.Join(err, writeErr)
 	}
 	defer s.leave()
-	accepted := welcome{status: welcomeOK, epoch: s.primacy.epoch, reason: db.Contents().ID}
+	accepted := welcome{status: welcomeOK, epoch: s.primacy.epoch,
+		reason: db.Contents().ID + " " + db.sample(h.position.LSN)}
 	if _, err := conn.Write(appendWelcome(nil, accepted)); err != nil {
 		return err
 	}

@@ -21,8 +21,9 @@ import (
 //	ack:      epoch (8) | flushed (8) | stamp (8)                                       answers every batch
 //	copy:     size (8) | bytes                                                          no bytes: the end
 //
-// The reason of a welcome that accepts is the identity of the database. After the status welcomeCopy, the
-// frames of a copy take the place of batches.
+// The reason of a welcome that accepts is the identity of the database, a space, and a sample at the
+// replica's position. After the status welcomeCopy it has no sample, and the frames of a copy take
+// the place of batches.
 //
 // See appendRecord for a record. stamp is the replica's clock when it sent the ack. The
 // primary returns it as echo once its guard has allowed that, so the replica learns by
