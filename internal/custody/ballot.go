@@ -102,6 +102,9 @@ func (f Facts) First(id protocol.NodeID, nodes []protocol.NodeID, copies map[pro
 		}
 	}
 	switch {
+	case best != id && f.Covered(copies[id]): // a pause or the write set may hold that node back
+		return best, fmt.Errorf("node %s cannot become primary: node %s has more data, up to %v. If it does not take over, "+
+			"move the permit with `aiondb-ha failover --to %s`", id, best, copies[best].Position, best)
 	case best != id:
 		return best, fmt.Errorf("node %s cannot become primary: node %s has more data, up to %v", id, best,
 			copies[best].Position)

@@ -80,7 +80,7 @@ func (o *operator) advice(id protocol.NodeID) string {
 	texts := []string{p.Waiting(), status.Blocked, status.Ineligible}
 	for _, other := range o.all() {
 		texts = append(texts, other.Custodian.Trouble(id))
-		if text := other.Custodian.Trouble(other.id); strings.Contains(text, "different databases") {
+		if text := other.Driver.Status().Blocked; strings.Contains(text, "cannot become primary") {
 			texts = append(texts, text)
 		}
 	}
@@ -120,6 +120,8 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 		o.run("resume", id)
 	case says("this node is in maintenance"):
 		o.run("resume --node", id)
+	case says("move the permit with `aiondb-ha failover --to #`"):
+		o.run("failover", id)
 	case !stopped && o.running(id).Custodian.PendingPermit() != nil: // another permit would replace that one
 	case desperate && (says("`aiondb-ha failover --to #`") || says("permit a failover")):
 		o.run("failover", id)
