@@ -3,6 +3,7 @@ package aiondb
 import (
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"net"
 	"net/http/httptest"
 	"os"
@@ -69,4 +70,14 @@ func TestClientsAtTheGate(t *testing.T) {
 	}
 	wantError(t, g.tryConnect("sslmode=disable", guesser), "SQLSTATE 28")
 	g.Must(g.tryConnect("sslmode=disable", nil))
+}
+
+func TestServerKilledDuringALogin(t *testing.T) {
+	g := newGroup(t, 1)
+	g.begin(1)
+	lock := filepath.Join(g.Dir(1), serverName, lockoutsName+".lock")
+	g.Must(errors.Join(os.MkdirAll(filepath.Dir(lock), 0o700), os.WriteFile(lock, nil, 0o600)))
+	if g.restart().Do(insert(1, 1)); exists(lock) {
+		t.Error("the lock is still there")
+	}
 }

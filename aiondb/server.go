@@ -1,7 +1,10 @@
 package aiondb
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 
@@ -18,6 +21,9 @@ const (
 	// startingName exists while a server starts inside the node's process.
 	startingName = ".starting"
 )
+
+// lockoutsName is the file with the wrong passwords in the data directory of a server.
+const lockoutsName = "security/auth_lockout_state.tsv"
 
 // server is the server of a primary. It outlives its epoch until another node is primary, because the same node
 // often wins the next one: when the voters change, for example.
@@ -42,6 +48,11 @@ func (db *DB) launch(ctx context.Context) (*server, error) {
 	}
 	tail, err := db.mirror.Stage(dir)
 	if err != nil {
+		return nil, err
+	}
+	// A server that was killed during a login leaves this lock, and the next one would refuse every login.
+	lockouts := cmp.Or(db.env["AIONDB_SECURITY_AUTH_LOCKOUT_STATE_PATH"], filepath.Join(dir, lockoutsName))
+	if err := os.Remove(lockouts + ".lock"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	var p *process

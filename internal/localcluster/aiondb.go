@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
@@ -92,8 +93,14 @@ func (a *aiondbRows) closeIdle() {
 	}
 }
 
-// query runs a statement, and creates the table if it is missing. It returns the rows and the epoch of the session.
-func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]byte, _ protocol.Epoch, err error) {
+// sending is when, and in which epoch, a statement was sent.
+type sending struct {
+	at    time.Time
+	epoch protocol.Epoch
+}
+
+// query returns the rows of a statement. It creates the table if that is missing.
+func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]byte, sent sending, err error) {
 	var conn *pgconn.PgConn
 	pool := a.pool(node.ID)
 	select {
@@ -106,8 +113,9 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 		}
 	}
 	if err != nil {
-		return nil, 0, &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNotPrimary, Message: err.Error()}
+		return nil, sent, &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNotPrimary, Message: err.Error()}
 	}
+	sent.at = time.Now()
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	if reported, ok := errors.AsType[*pgconn.PgError](err); ok && reported.Code == noTable {
 		if _, err = conn.Exec(ctx, createTable).ReadAll(); err == nil {
@@ -119,30 +127,32 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 	}
 	epoch, unknown := strconv.ParseUint(conn.ParameterStatus("aiondb_ha_epoch"), 10, 64)
 	if err = cmp.Or(err, unknown); err != nil {
-		return nil, 0, err
+		return nil, sent, err
 	}
-	return results[0].Rows, protocol.Epoch(epoch), nil
+	sent.epoch = protocol.Epoch(epoch)
+	return results[0].Rows, sent, nil
 }
 
 func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 
 // put avoids two faults of AionDB: ON CONFLICT can update another row, and two INSERTs of one key at the same
 // time can both succeed.
-func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out io.Writer) error {
-	k, v := sqlText(key), sqlText(value)
-	updated, epoch, err := a.query(ctx, node, "UPDATE "+sqlTable+" SET value = "+v+" WHERE key = "+k+" RETURNING key")
+func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out *reply) error {
+	k, v, began := sqlText(key), sqlText(value), time.Now()
+	updated, sent, err := a.query(ctx, node, "UPDATE "+sqlTable+" SET value = "+v+" WHERE key = "+k+" RETURNING key")
 	if err == nil && len(updated) == 0 {
 		insert := fmt.Sprint(node.ID, "/", key)
 		if _, busy := a.inserts.LoadOrStore(insert, nil); busy {
 			return &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNoQuorum, Message: "the key is being created"}
 		}
 		defer a.inserts.Delete(insert)
-		_, epoch, err = a.query(ctx, node, "BEGIN; INSERT INTO "+sqlTable+" (key, value) VALUES ("+k+", "+v+"); COMMIT")
+		_, sent, err = a.query(ctx, node, "BEGIN; INSERT INTO "+sqlTable+" (key, value) VALUES ("+k+", "+v+"); COMMIT")
 	}
 	if err != nil {
 		return err
 	}
-	return json.NewEncoder(out).Encode(written{Epoch: epoch})
+	out.unsent = sent.at.Sub(began)
+	return json.NewEncoder(out).Encode(written{Epoch: sent.epoch})
 }
 
 func (a *aiondbRows) get(ctx context.Context, node Node, key string, out io.Writer) error {

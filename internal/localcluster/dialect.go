@@ -1,9 +1,11 @@
 package localcluster
 
 import (
+	"bytes"
 	"context"
 	"io"
 	"net"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/settings"
 )
@@ -21,10 +23,18 @@ type dialect struct {
 
 // rows is a table of keys and values. Its methods write answers in the form of the demo's database.
 type rows interface {
-	put(ctx context.Context, node Node, key, value string, out io.Writer) error
+	put(ctx context.Context, node Node, key, value string, out *reply) error
 	get(ctx context.Context, node Node, key string, out io.Writer) error
 	dump(ctx context.Context, node Node, out io.Writer) error
 	closeIdle()
+}
+
+// reply is the body of an answer.
+type reply struct {
+	bytes.Buffer
+	// unsent is how long the client took before it sent the statement that wrote, for a login for example. The answer
+	// cannot be older than that statement.
+	unsent time.Duration
 }
 
 // dialect returns the zero value for an engine without an SQL server.

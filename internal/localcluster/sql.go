@@ -1,7 +1,6 @@
 package localcluster
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -111,14 +110,14 @@ func (t *sqlTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return nil, err
 		}
 	}
-	var body bytes.Buffer
+	var body reply
 	var err error
 	switch {
 	case !isKey:
 		err = t.rows.dump(r.Context(), node, &body)
 	case r.Method == http.MethodPut:
 		err = t.rows.put(r.Context(), node, key, string(value), &body)
-		header.Set(demodb.HeaderValid, strconv.FormatInt(sqlValid.Milliseconds(), 10))
+		header.Set(demodb.HeaderValid, strconv.FormatInt((body.unsent+sqlValid).Milliseconds(), 10))
 	default:
 		err = t.rows.get(r.Context(), node, key, &body)
 	}
@@ -144,7 +143,7 @@ type written struct {
 }
 
 // put writes a row. The timeline of the server that acknowledges it is the epoch.
-func (t *sqlTransport) put(ctx context.Context, node Node, key, value string, out io.Writer) error {
+func (t *sqlTransport) put(ctx context.Context, node Node, key, value string, out *reply) error {
 	k, err := pgwire.Quote(key)
 	if err != nil {
 		return err
