@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
 )
@@ -79,5 +80,37 @@ func TestServerKilledDuringALogin(t *testing.T) {
 	g.Must(errors.Join(os.MkdirAll(filepath.Dir(lock), 0o700), os.WriteFile(lock, nil, 0o600)))
 	if g.restart().Do(insert(1, 1)); exists(lock) {
 		t.Error("the lock is still there")
+	}
+}
+
+// The server counts a login that breaks off as a wrong password.
+func TestFailoverLocksNobodyOut(t *testing.T) {
+	startup, _ := (&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersionNumber,
+		Parameters: map[string]string{"user": aiontest.User, "database": "default"}}).Encode(nil)
+	g := newGroup(t, 2)
+	halfLogins := func(then func(net.Conn)) {
+		for range 8 {
+			conn, err := net.Dial("tcp", g.addrs[0])
+			g.Must(err)
+			t.Cleanup(func() { conn.Close() })
+			conn.Write(startup)
+			then(conn)
+		}
+	}
+	logIn := func() {
+		for range 3 { // the server counts in the background
+			g.Must(g.tryConnect("sslmode=disable", nil))
+		}
+	}
+	g.Start(1)
+	g.Promote(1)
+	halfLogins(func(conn net.Conn) { conn.Close() }) // before the server starts
+	g.Start(2)
+	g.Follow()
+	logIn()
+	if manyLoopbacks {
+		halfLogins(func(conn net.Conn) { conn.Read(make([]byte, 1)) })
+		g.Promote(1)
+		logIn()
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -135,11 +136,12 @@ func (c *control) close() {
 }
 
 // dialFor connects to the server for a client. Each client address has a source address of its own, because the
-// server counts wrong passwords and connections by address.
-func (c *control) dialFor(ctx context.Context, client net.Addr) (net.Conn, error) {
+// server counts wrong passwords and connections by address. It counts a login that the end of an epoch has cut
+// short as a wrong password, so each epoch has other addresses.
+func (c *control) dialFor(ctx context.Context, client net.Addr, epoch protocol.Epoch) (net.Conn, error) {
 	var dialer net.Dialer
 	if tcp, ok := client.(*net.TCPAddr); ok && manyLoopbacks {
-		sum := sha256.Sum256(tcp.IP.To16())
+		sum := sha256.Sum256(fmt.Appendln(nil, tcp.IP, epoch))
 		dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 1+sum[0]%254, sum[1], sum[2])}
 	}
 	c.slots.RLock()

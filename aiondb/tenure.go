@@ -41,7 +41,7 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 	t.gate = gate.New(gate.Config{
 		Epoch: p.Epoch, TLS: db.tls, RequireTLS: db.requireTLS, ReservedUser: rolePrefix, Confirm: t.confirm,
 		Dial: func(ctx context.Context, client net.Addr) (net.Conn, error) {
-			return t.server.control.dialFor(ctx, client)
+			return t.server.control.dialFor(ctx, client, t.Epoch)
 		},
 		Logger: db.logger,
 	})

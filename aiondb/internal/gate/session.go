@@ -2,6 +2,7 @@ package gate
 
 import (
 	"context"
+	"io"
 	"net"
 	"sync"
 	"time"
@@ -56,6 +57,9 @@ func (s *session) start() (relays bool, err error) {
 	first, cancels, err := s.negotiate()
 	if err != nil {
 		return false, err
+	}
+	if !cancels && hungUp(s.client) {
+		return false, io.EOF
 	}
 	server, err := s.gate.cfg.Dial(s.ctx, s.client.RemoteAddr())
 	if err != nil {

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -141,4 +143,20 @@ func (s *session) welcome(ready []byte) (err error) {
 		_, err = s.client.Write(ready)
 	}
 	return err
+}
+
+// hungUp reports whether a client has closed its connection, as it does when a server takes long to start. The server
+// would count its login as a wrong password.
+func hungUp(client net.Conn) (closed bool) {
+	tcp, ok := client.(*net.TCPConn)
+	if !ok {
+		return false // TLS: its handshake has just succeeded
+	}
+	if raw, err := tcp.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { // after an error, the login finds out
+			n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK)
+			closed = n == 0 && err == nil || errors.Is(err, syscall.ECONNRESET)
+		})
+	}
+	return closed
 }

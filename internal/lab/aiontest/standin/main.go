@@ -65,7 +65,7 @@ func (s *session) serve() {
 	}
 }
 
-// logIn locks a role for an address after five wrong passwords, and never closes the connection of a cancel request.
+// logIn locks a role for an address after five failed logins, and never closes the connection of a cancel request.
 func (s *session) logIn() bool {
 	message, _ := s.wire.ReceiveStartupMessage()
 	switch m := message.(type) {
@@ -88,9 +88,7 @@ func (s *session) logIn() bool {
 			s.wire.Send(&pgproto3.BackendKeyData{SecretKey: make([]byte, 4)})
 			return true
 		}
-		if ok {
-			s.failures[user+host]++
-		}
+		s.failures[user+host]++
 		s.wire.Send(&pgproto3.ErrorResponse{Severity: "FATAL", Code: "28000", Message: "authentication failed"})
 		_ = s.wire.Flush()
 	}
