@@ -148,6 +148,8 @@ func (p *restorePlanner) planRevisions(older protocol.NodeID, now time.Time) {
 		p.lose(fmt.Sprintf("revisions and cursors from before the restore can be mistaken for new ones, because node %s "+
 			"is down or runs an older version", older), "start or upgrade it")
 	default:
+		p.note("the snapshot may be another cluster's: all keys get new revisions, watches end, and no node can go " +
+			"back to the release 10eab9f")
 		known := min(max(p.have.Revision(), p.want.Revision()), maxOffset)
 		offset := max(known+revisionMargin, uint64(max(now.UnixMicro(), 0)))
 		p.plan.NewRevisions = command.KvWrite{Key: []byte(command.RevisionOffsetKey),

@@ -212,6 +212,8 @@ func (n *Node) checkVoters(ctx context.Context, changes []fsm.MemberChange, o Me
 	case removal && len(newcomers) > 0 && (answer < needed || answer == needed && !o.AcceptRisk):
 		return refuse("node %s is needed until these nodes have their votes: %s. `aiondb-ha status` shows what they wait "+
 			"for. Repeat the command then", last.NodeID, protocol.ListNodes(newcomers))
+	case len(voters) == 0:
+		return refuse("the cluster would lose its quorum: node %s is its last voter", last.NodeID)
 	case answer < needed:
 		return refuse("the cluster would lose its quorum: %d of its %d voters (nodes %s) would answer, and %d are needed",
 			answer, len(voters), protocol.ListNodes(voters), needed)

@@ -617,8 +617,9 @@ func TestSnapshot(t *testing.T) {
 	}
 	other := newFake()
 	apply(t, other, command.KvWrite{Key: []byte("old"), Value: []byte("x")})
-	for _, want := range []string{`{"changed":101}`, `{"changed":0}`} { // the body is longer than others may be
-		if w := call(open(other), "PUT", "/v1/snapshot", saved.Body.String()); strings.TrimSpace(w.Body.String()) != want {
+	for _, want := range []string{`{"changed":101,`, `{"changed":0,`} { // the body is longer than others may be
+		w := call(open(other), "PUT", "/v1/snapshot", saved.Body.String())
+		if got := w.Body.String(); !strings.HasPrefix(got, want) || !strings.Contains(got, "new revisions") {
 			t.Errorf("%d %s, want %s", w.Code, w.Body, want)
 		}
 	}

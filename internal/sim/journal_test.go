@@ -7,6 +7,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -23,6 +24,10 @@ func TestJournalAccountsForAFailover(t *testing.T) {
 				last = time.Now()
 			}
 			time.Sleep(time.Millisecond)
+		}
+		// The journal counts from the leader's last message, which may otherwise be a heartbeat before the crash.
+		if _, err := first.Propose(t.Context(), command.UpdateConfig{Key: "k", Value: "v"}); err != nil {
+			t.Fatal(err)
 		}
 		s.crash(first.id)
 		var second *process
