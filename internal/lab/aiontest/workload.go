@@ -35,13 +35,13 @@ func transfer(name string) job {
 	}
 }
 
-// ddl is the index of the job that creates and alters tables.
+// ddl is the index of the job that creates and alters tables. They have no indexes, which would slow down each start.
 const ddl = 0
 
 func jobs() []job {
 	return []job{
 		ddl: {
-			statements: []string{"CREATE TABLE made_# (n INT PRIMARY KEY)", "INSERT INTO made_# (n) VALUES (1)",
+			statements: []string{"CREATE TABLE made_# (n INT)", "INSERT INTO made_# (n) VALUES (1)",
 				"ALTER TABLE made_# ADD COLUMN a INT", "ALTER TABLE made_# ADD COLUMN b INT"},
 			catalog: true, pace: 100 * time.Millisecond,
 		},
@@ -210,7 +210,7 @@ func (w *Workload) Verify(c *Client) {
 		c.Want(numbered("SELECT n, b FROM made_# WHERE n = 1", n), "1|")
 	}
 	for n := 1; n <= w.tried[ddl]; n++ {
-		c.Do(numbered("CREATE TABLE IF NOT EXISTS made_# (n INT PRIMARY KEY)", n),
+		c.Do(numbered("CREATE TABLE IF NOT EXISTS made_# (n INT)", n),
 			fmt.Sprintf("INSERT INTO made_%d (n) VALUES (%d)", n, 1+w.tried[ddl]))
 	}
 	each, all := w.counts()
