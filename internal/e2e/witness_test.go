@@ -59,11 +59,9 @@ func TestTwoNodesAndAWitness(t *testing.T) {
 			}
 			acked(100)
 			first, second := primary.NodeID, 3-primary.NodeID
-			epoch, began := load.Epoch(), time.Now()
+			began := time.Now()
 			kill(second)
-			if _, err := load.WaitEpoch(within(t, postgresPatience), epoch); err != nil {
-				t.Fatal(err)
-			}
+			acked(100) // more than are in flight; after a slow first copy, that needs no new epoch
 			t.Logf("node %s acknowledges alone after %v", first, time.Since(began).Round(time.Millisecond))
 			acked(100)
 			kill(first)
