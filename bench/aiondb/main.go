@@ -92,7 +92,8 @@ func (c *cluster) compareRates(ctx context.Context, out, progress io.Writer) err
 	defer alone.stop()
 	names, servers := [2]string{"cluster", "lone"}, [2]string{c.hosts(), alone.connString}
 	fmt.Fprintf(out, "%-14s %10s %10s %6s\n", fmt.Sprint(clients, " clients"), "cluster/s", "lone/s", "ratio")
-	loads := [][2]string{{"reads", read}, {"writes", write}, {"transactions", "BEGIN; " + write + "; COMMIT"}}
+	loads := [][2]string{{"reads", read}, {"updates", write}, {"inserts", "INSERT INTO events VALUES (#)"},
+		{"transactions", "BEGIN; " + write + "; COMMIT"}}
 	for _, load := range loads {
 		var rates [2][]float64
 		err := turns.Take(c.rounds, names, progress, func(who int) error {

@@ -33,7 +33,7 @@ func startCluster(ctx context.Context, o options) (*cluster, error) {
 		return nil, err
 	}
 	c := &cluster{nodes, o}
-	fill := "CREATE TABLE bench (id INT PRIMARY KEY, n INT, filler TEXT)"
+	fill := "CREATE TABLE events (n INT); CREATE TABLE bench (id INT PRIMARY KEY, n INT, filler TEXT)"
 	for id := 0; id < rows; id += rows / 10 {
 		fill += fmt.Sprintf("; INSERT INTO bench SELECT g, 0, repeat('x', %d) FROM generate_series(%d, %d) g", rowBytes,
 			id, id+rows/10-1)
