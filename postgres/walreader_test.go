@@ -109,6 +109,7 @@ func TestWALReaderAgreesWithServer(t *testing.T) {
 	c.nodes = append(c.nodes, c.open(1, nil))
 	c.promote(2, 1)
 	db := c.nodes[0]
+	c.must(1, "CHECKPOINT") // that of the promotion could end in the file that is removed below
 	const flushed = "SELECT pg_current_wal_flush_lsn()"
 	message := func(size int) string { return fmt.Sprintf("pg_logical_emit_message(true, '', repeat('x', %d))", size) }
 	for _, call := range []string{message(1), message(9000), "pg_switch_wal()", message(5 << 20)} {

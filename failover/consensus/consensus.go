@@ -392,7 +392,7 @@ func (c *Consensus) apply(ctx context.Context, p proposal, unlock func()) waiter
 		entry.Extensions = binary.LittleEndian.AppendUint64([]byte(termMark), p.term)
 	}
 	future := c.Raft().ApplyLog(entry, timeout)
-	known := c.ask(func() error { return c.translate(outcome{future, told}.Error()) })
+	known := c.ask(func() error { return c.translate(outcome{endingWith(c.done, future), told}.Error()) })
 	return func() (any, uint64, error) {
 		if err := await(ctx, known); err != nil {
 			return nil, 0, err
@@ -423,7 +423,8 @@ func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
 		return 0, fmt.Errorf("read index: %w", err)
 	}
 	index := c.Raft().CommitIndex()
-	failed := c.ask(func() error { return c.translate(c.Raft().VerifyLeader().Error()) }) // ends with the leadership
+	// It ends with the leadership.
+	failed := c.ask(func() error { return c.translate(endingWith(c.done, c.Raft().VerifyLeader()).Error()) })
 	if err := c.transport.awaitQuorum(ctx, protocol.Epoch(term), began, failed); err != nil {
 		return 0, fmt.Errorf("read index: %w", ofRead(ctx, err))
 	}
@@ -503,7 +504,7 @@ func (c *Consensus) LastContact() time.Time {
 // await waits for a future and translates its error. The goroutine behind it ends with the
 // future, which Raft answers at the latest when leadership ends.
 func (c *Consensus) await(ctx context.Context, future raft.Future) error {
-	return await(ctx, c.ask(func() error { return c.translate(future.Error()) }))
+	return await(ctx, c.ask(func() error { return c.translate(endingWith(c.done, future).Error()) }))
 }
 
 // await waits for the outcome of something that Raft has taken.
