@@ -160,7 +160,8 @@ func (n *Node) ResetTiming(ctx context.Context, t fsm.Timing) (missed []protocol
 	}
 	own := make(chan error, 1)
 	go func() { own <- n.serveReset(ctx, payload) }()
-	limited, cancel := context.WithTimeout(ctx, orderTimeout)
+	// All nodes restart Raft at once, so each may first wait until its requests to the others have timed out.
+	limited, cancel := context.WithTimeout(ctx, 3*orderTimeout)
 	defer cancel()
 	failed := askAll(n, slices.Collect(maps.Keys(n.Consensus.Addresses())), func(id protocol.NodeID) (any, bool) {
 		_, ok := n.tell(limited, id, protocol.ForwardResetTiming, payload)

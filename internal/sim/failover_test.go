@@ -14,6 +14,7 @@ import (
 
 func TestFailoverAfterCrash(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
+		time.Sleep(time.Second) // until all nodes have what a new cluster commits
 		epoch := first.epoch()
 		s.crash(first.id)
 		second := s.primaryAfter(epoch, 5*time.Second)

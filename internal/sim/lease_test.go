@@ -18,6 +18,7 @@ import (
 // Here the leader's last message, a TimeoutNow, makes the successor stand.
 func TestSuccessorWaitsForTheOldLease(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
+		time.Sleep(time.Second) // until all nodes have what a new cluster commits
 		epoch := first.epoch()
 		second := s.node(s.others(first.id)[0])
 		lastHelp := time.Now()
