@@ -46,6 +46,22 @@ func HasDatabase(dataDir string) bool {
 	return exists(filepath.Join(dataDir, format.Storage)) || exists(filepath.Join(dataDir, format.Catalog.Dir()))
 }
 
+// checkOwnDirectory refuses the database of a lone server where a node keeps its own files. The node would begin empty
+// beside it, or remove it as the working files of a server. No server of the node runs before its log has a record.
+func checkOwnDirectory(dir string) error {
+	found := dir
+	if !HasDatabase(found) {
+		if found = filepath.Join(dir, serverName); !exists(filepath.Join(found, format.Catalog.Dir())) {
+			return nil
+		}
+		if end, err := End(dir); err != nil || end.LSN > 0 {
+			return err
+		}
+	}
+	return fmt.Errorf("%s has files of an AionDB server, where this node would keep its own: choose another data "+
+		"directory, and to take that database over, add --aiondb-adopt %[1]s", found)
+}
+
 // fingerprint changes whenever a server writes to the database in a directory. It is "" if there is none.
 func fingerprint(dataDir string) (string, error) {
 	if !HasDatabase(dataDir) {

@@ -111,3 +111,15 @@ func TestUnknownLogVersion(t *testing.T) {
 		t.Error("the refusal has left something behind")
 	}
 }
+
+func TestLoneServerInThePlaceOfTheNode(t *testing.T) {
+	for _, name := range []string{"", serverName} {
+		g := newGroup(t, 1)
+		dir := filepath.Join(g.Dir(1), name)
+		alone(t, dir, table, insert(1, 1))
+		wantError(t, g.TryStart(1), "--aiondb-adopt")
+		if got := alone(t, dir, "SELECT n FROM t"); len(got) != 1 {
+			t.Errorf("kept: %v", got)
+		}
+	}
+}

@@ -82,7 +82,7 @@ func Open(cfg Config) (_ *DB, err error) {
 	if db.tls, db.requireTLS, err = db.env.clientTLS(cfg.Addr); err != nil {
 		return nil, err
 	}
-	if err := checkNotReleased(cfg.Dir); err != nil {
+	if err := errors.Join(checkNotReleased(cfg.Dir), checkOwnDirectory(cfg.Dir)); err != nil {
 		return nil, err
 	}
 	if err := adopt(cfg.Dir, cfg.Adopt, db.logger); err != nil {
