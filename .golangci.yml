@@ -46,7 +46,7 @@ linters:
         linters: [gosec, errcheck, bodyclose, errorlint, unconvert, nolintlint]
       - path: _test\.go
         text: "SA4000" # tests compare two calls of the same function
-      - path: ^(logstore/storetest|internal/(e2e|leak|sim)|jsonlstore/crashtest)/
+      - path: ^(logstore/storetest|internal/lab/(e2e|leak|sim)|jsonlstore/crashtest)/
         linters: [gosec, errcheck]
 
       # The user who starts the program chooses the files. Only these packages receive
@@ -60,10 +60,10 @@ linters:
       - path: ^(cmd/aiondb-ha/log_entry|internal/daemon/rolecommand|bench/etcd/clusters|bench/postgres/.*)\.go
         text: "G204"
       # These packages run our own binary.
-      - path: ^internal/(localcluster|torture)/
+      - path: ^internal/lab/(localcluster|torture)/
         text: "G204|G702"
       # Random numbers for delays and reproducible tests, not for secrets.
-      - path: ^(api/stream|failover/consensus/detect|internal/(localcluster|torture)/|jsonlstore/vfs/memfs/|bench/)
+      - path: ^(api/stream|failover/consensus/detect|internal/lab/(localcluster|torture)/|jsonlstore/vfs/memfs/|bench/)
         text: "G404"
 
       # Integer conversions (G115) that cannot overflow. Here: lengths and counts that
@@ -93,10 +93,10 @@ linters:
       - path: ^postgres/
         text: "G204"
       # Raft ignores this field if RPCHeader.Addr is set, so it can carry other information.
-      - path: ^(failover/consensus/(freshness|transport)|internal/sim/broken)\.go
+      - path: ^(failover/consensus/(freshness|transport)|internal/lab/sim/broken)\.go
         text: "SA1019.*Leader is deprecated"
       # Node IDs, and numbers for display.
-      - path: ^internal/(localcluster|torture)/|^internal/replog/primacy\.go
+      - path: ^internal/lab/(localcluster|torture)/|^internal/replog/primacy\.go
         text: "G115"
 
 issues:

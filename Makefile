@@ -98,12 +98,12 @@ demo: build ## start three nodes, kill the primary, and show how another takes o
 
 .PHONY: picture
 picture: build ## record the demo as docs/demo.svg for the README
-	CLICOLOR_FORCE=1 $(BIN) demo --once | $(GO) run ./internal/termsvg > docs/demo.svg.tmp
+	CLICOLOR_FORCE=1 $(BIN) demo --once | $(GO) run ./internal/lab/termsvg > docs/demo.svg.tmp
 	mv docs/demo.svg.tmp docs/demo.svg
 
 # Packages whose tests start clusters of real processes. They run alone, because other tests would
 # delay heartbeats.
-PROCESSES := /internal/e2e$$|/postgres$$|/aiondb$$|/aiontest$$
+PROCESSES := /internal/lab/e2e$$|/postgres$$|/aiondb$$|/aiontest$$
 TEST_TIMEOUT := 30m
 # Packages whose tests use the clock of testing/synctest. The race detector may crash when two
 # goroutines of such a test read timers at once (golang/go issue 78156), so they get one processor.
@@ -153,7 +153,7 @@ test-oldest:
 
 test-models:
 	$(GOTEST) ./failover/machine
-	$(GOTEST) ./internal/sim -sim.failovers=2000
+	$(GOTEST) ./internal/lab/sim -sim.failovers=2000
 
 test-nested:
 	@for m in $(NESTED); do (cd $$m && GOWORK=off $(GOTEST) ./...) || exit 1; done
@@ -171,14 +171,14 @@ mutants: ## remove each safety condition of failover/consensus and internal/core
 
 .PHONY: sim-day
 sim-day: ## simulate 24 hours of five nodes with mixed faults; takes about ten minutes
-	$(GO) test -count=1 -timeout 3h -v -run TestDay ./internal/sim $(TESTFLAGS) -sim.day=24h
+	$(GO) test -count=1 -timeout 3h -v -run TestDay ./internal/lab/sim $(TESTFLAGS) -sim.day=24h
 
 SEEDS ?= 10000
 
 .PHONY: sim-operator
 sim-operator: ## simulate the mistakes of an operator with 10,000 seeds (SEEDS=n); takes about a quarter of an hour
 	$(GO) test -count=1 -v -run TestModelOfCopies ./internal/custody -model.records=3
-	$(GO) test -count=1 -timeout 3h -v -run '^TestOperator' ./internal/sim $(TESTFLAGS) -sim.operators=$(SEEDS)
+	$(GO) test -count=1 -timeout 3h -v -run '^TestOperator' ./internal/lab/sim $(TESTFLAGS) -sim.operators=$(SEEDS)
 
 .PHONY: crash-images
 crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the number)
@@ -236,20 +236,20 @@ flap-test: build ## run ten minutes with six busy processes per core (PROFILE=ca
 
 .PHONY: flood
 flood: ## open 10,000 hostile connections during writes; fail if the p99 of writes more than doubles
-	AIONDB_E2E_FLOOD=1 $(GO) test -count=1 -run 'TestFlood$$' -v ./internal/e2e
+	AIONDB_E2E_FLOOD=1 $(GO) test -count=1 -run 'TestFlood$$' -v ./internal/lab/e2e
 
 KEYS ?= 1000000
 
 .PHONY: backup-times
 backup-times: ## save and restore KEYS=1000000 keys, and measure times, memory, and writes meanwhile
-	AIONDB_E2E_BACKUP=$(KEYS) $(GO) test -count=1 -timeout 1h -run '^TestBackupAtScale$$' -v ./internal/e2e
+	AIONDB_E2E_BACKUP=$(KEYS) $(GO) test -count=1 -timeout 1h -run '^TestBackupAtScale$$' -v ./internal/lab/e2e
 
 KILLS   ?= 200
 WRITERS ?= 4
 
 .PHONY: balancer-gap
 balancer-gap: ## kill 20 primaries behind HAProxy, and measure how long clients cannot write
-	AIONDB_E2E_BALANCER=20 $(GO) test -count=1 -v -run '^TestBalancer$$' ./internal/e2e $(TESTFLAGS)
+	AIONDB_E2E_BALANCER=20 $(GO) test -count=1 -v -run '^TestBalancer$$' ./internal/lab/e2e $(TESTFLAGS)
 
 OLD     ?= 10eab9f
 
@@ -257,24 +257,24 @@ OLD     ?= 10eab9f
 upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commit) under load, and take it back
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
 		$(GO) -C $$dir build -trimpath -ldflags "-X main.version=$(OLD)" ./cmd/aiondb-ha && \
-		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade(Postgres)?$$' ./internal/e2e
+		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade(Postgres)?$$' ./internal/lab/e2e
 
 .PHONY: bench-release
 bench-release: ## compare writes and failovers with those of the last release (OLD=commit); takes about two minutes
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
 		$(GO) -C $$dir build ./cmd/aiondb-ha && \
-		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GO) test -run '^$$' -bench AgainstRelease -benchtime 41x ./internal/e2e
+		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GO) test -run '^$$' -bench AgainstRelease -benchtime 41x ./internal/lab/e2e
 
 .PHONY: postgres-test
 postgres-test: ## kill, switch over and stop PostgreSQL primaries KILLS=200 times, beside WRITERS=4 clients
 	AIONDB_E2E_POSTGRES=$(KILLS) AIONDB_E2E_POSTGRES_WRITERS=$(WRITERS) \
-		$(GO) test -count=1 -timeout 5h -v -run '^TestPostgres$$' ./internal/e2e $(TESTFLAGS)
+		$(GO) test -count=1 -timeout 5h -v -run '^TestPostgres$$' ./internal/lab/e2e $(TESTFLAGS)
 
 ADOPTIONS ?= 100
 
 .PHONY: postgres-adoptions
 postgres-adoptions: ## adopt a PostgreSQL server ADOPTIONS=100 times, with a kill or pause at a random moment
-	AIONDB_E2E_ADOPTIONS=$(ADOPTIONS) $(GO) test -count=1 -timeout 3h -v -run '^TestPostgresAdoption$$' ./internal/e2e
+	AIONDB_E2E_ADOPTIONS=$(ADOPTIONS) $(GO) test -count=1 -timeout 3h -v -run '^TestPostgresAdoption$$' ./internal/lab/e2e
 
 PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
 
@@ -291,13 +291,13 @@ GB ?= 5
 
 .PHONY: postgres-large
 postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint; needs eight times that on the disk
-	AIONDB_E2E_POSTGRES_GB=$(GB) $(GO) test -count=1 -timeout 1h -v -run '^TestPostgresLongRecovery$$' ./internal/e2e
+	AIONDB_E2E_POSTGRES_GB=$(GB) $(GO) test -count=1 -timeout 1h -v -run '^TestPostgresLongRecovery$$' ./internal/lab/e2e
 
 .PHONY: slow-tests
 slow-tests: bin/testreport ## run the tests with real processes that take more than a few seconds each
 	@tests=$$(awk '/^func Test/ {sub(/\(.*/, "", $$2); name = $$2} /^\t+slow\(t\)/ {print name}' \
-			internal/e2e/*_test.go | paste -s -d '|' -); \
-		AIONDB_E2E_SLOW=1 $(GOTEST) -count=1 -run "^($$tests)\$$" ./internal/e2e
+			internal/lab/e2e/*_test.go | paste -s -d '|' -); \
+		AIONDB_E2E_SLOW=1 $(GOTEST) -count=1 -run "^($$tests)\$$" ./internal/lab/e2e
 
 FUZZTIME ?= 1m
 
@@ -345,7 +345,7 @@ WATCHERS ?= 1000
 
 .PHONY: watch-test
 watch-test: ## run WATCHERS=1000 watchers through 20 changes of the leader, and measure what they cost writes
-	AIONDB_E2E_WATCHERS=$(WATCHERS) $(GO) test -count=1 -timeout 30m -v -run '^TestWatchers$$' ./internal/e2e
+	AIONDB_E2E_WATCHERS=$(WATCHERS) $(GO) test -count=1 -timeout 30m -v -run '^TestWatchers$$' ./internal/lab/e2e
 
 .PHONY: bench-code
 bench-code: ## run the benchmarks of the packages
@@ -354,3 +354,5 @@ bench-code: ## run the benchmarks of the packages
 .PHONY: clean
 clean: ## remove the built files
 	rm -rf bin dist
+
+include $(wildcard tools/make/*.mk)

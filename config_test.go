@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/leak"
+	"github.com/aiondb/aiondb-ha/internal/lab/leak"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 

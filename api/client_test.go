@@ -21,7 +21,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 

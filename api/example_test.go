@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 )
 
 func ExampleClient() {

@@ -15,7 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm/command"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 )
 
 // slow answers each request of next a second after its arrival, and counts them.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm/command"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 )
 
 // stalling begins an answer and never ends it.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
-	"github.com/aiondb/aiondb-ha/internal/leak"
+	"github.com/aiondb/aiondb-ha/internal/lab/leak"
 )
 
 type xmlConfig struct{ S Secret }

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap"
 
 	"github.com/aiondb/aiondb-ha/api"
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 )
 
 const nodes = 3

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/postgres"
 )
 

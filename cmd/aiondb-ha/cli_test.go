@@ -29,7 +29,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	raftcommand "github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 	"github.com/aiondb/aiondb-ha/protocol"

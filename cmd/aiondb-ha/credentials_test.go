@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
-	"github.com/aiondb/aiondb-ha/internal/leak"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/leak"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 

@@ -13,10 +13,10 @@ import (
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/engines"
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/torture"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
-	"github.com/aiondb/aiondb-ha/internal/torture"
 )
 
 func (a *app) demoCommands() []*cobra.Command {

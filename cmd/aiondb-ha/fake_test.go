@@ -9,7 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 )
 
 const testSecret = "0123456789abcdef0123456789abcdef"

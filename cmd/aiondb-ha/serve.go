@@ -9,8 +9,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/daemon"
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/lab/torture"
 	"github.com/aiondb/aiondb-ha/internal/settings"
-	"github.com/aiondb/aiondb-ha/internal/torture"
 )
 
 func (a *app) nodeCommands() []*cobra.Command {

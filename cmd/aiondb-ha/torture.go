@@ -10,9 +10,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/torture"
 	"github.com/aiondb/aiondb-ha/internal/term"
-	"github.com/aiondb/aiondb-ha/internal/torture"
 )
 
 func setupTorture(fs *pflag.FlagSet) runner {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/internal/leak"
+	"github.com/aiondb/aiondb-ha/internal/lab/leak"
 )
 
 const testSecret = "cluster-secret-0123456789abcdef0123"

@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials/pki"
-	"github.com/aiondb/aiondb-ha/internal/leak"
+	"github.com/aiondb/aiondb-ha/internal/lab/leak"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )

@@ -16,7 +16,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
-	"github.com/aiondb/aiondb-ha/internal/leak"
+	"github.com/aiondb/aiondb-ha/internal/lab/leak"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 )
 
 // slowly serves a fake node in virtual time.

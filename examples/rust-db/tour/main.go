@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/lab/torture"
 	"github.com/aiondb/aiondb-ha/internal/term"
-	"github.com/aiondb/aiondb-ha/internal/torture"
 )
 
 const (

@@ -19,7 +19,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/lab/handrun"
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 

@@ -17,7 +17,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/protocol"
 )

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 )
 
 var record = flag.String("record", "", "let this release write its fixtures")

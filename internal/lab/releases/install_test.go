@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 )
 
 // ownModuleCache returns variables that keep the commits of a test out of the user's module cache. What

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/internal/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 )
 
 const (
