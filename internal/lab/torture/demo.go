@@ -379,7 +379,9 @@ func (d *demo) prove(ctx context.Context) error {
 		d.Line("")
 		d.Line("      %s", d.Dim("acknowledged writes"))
 		d.Line("      %s", d.Green(bars))
-		d.Line("      %s", d.Dim(marks))
+		for _, line := range marks {
+			d.Line("      %s", d.Dim(line))
+		}
 	}
 	d.Line("")
 	d.printProof(primary)

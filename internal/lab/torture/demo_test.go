@@ -188,11 +188,30 @@ func TestChart(t *testing.T) {
 	if bars != "█·▃······▃" {
 		t.Errorf("bars %q", bars)
 	}
-	if marks != "   ↑kill ↑x" {
+	if strings.Join(marks, "|") != "   ↑kill|    ↑x" {
 		t.Errorf("marks %q", marks)
 	}
 	if bars, _ := chart(nil, nil, 0, 0, 10); bars != "" {
 		t.Errorf("%q is not in the chart", bars)
+	}
+}
+
+func TestMarksStayInTheChart(t *testing.T) {
+	for first := range chartWidth {
+		for second := first; second < chartWidth; second++ {
+			lines := mark(mark(nil, "kill -9 a replica", first, chartWidth), "switchover", second, chartWidth)
+			var arrows []int
+			for _, line := range lines {
+				for column, r := range []rune(line) {
+					if r == '↑' || column >= chartWidth {
+						arrows = append(arrows, column)
+					}
+				}
+			}
+			if len(arrows) != 2 || arrows[0] != first || arrows[1] != second {
+				t.Fatalf("events at %d and %d: %q", first, second, lines)
+			}
+		}
 	}
 }
 
