@@ -1,0 +1,141 @@
+package ha
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+)
+
+// Metrics implements httpapi.Backend.
+func (b backend) Metrics() []metrics.Sample {
+	s, port := b.Status(), b.mux.Stats()
+	var samples []metrics.Sample
+	add := func(kind, name, help string, value float64) {
+		samples = append(samples, metrics.Sample{Name: "aiondb_ha_" + name, Help: help, Type: kind, Value: value})
+	}
+	gauge := func(name, help string, value float64) { add("gauge", name, help, value) }
+	count := func(name, help string, value uint64) { add("counter", name, help, float64(value)) }
+	flag := func(name, help string, on bool) {
+		value := 0.0
+		if on {
+			value = 1
+		}
+		gauge(name, help+" (1 or 0).", value)
+	}
+
+	flag("primary", "This node is primary and may acknowledge writes", b.Probe(api.ProbePrimary).OK)
+	gauge("lease_remaining_seconds", "Time for which this node may still acknowledge writes if nothing extends its lease.",
+		b.leaseRemaining())
+	flag("leader", "This node is the Raft leader", s.Leader == s.NodeID)
+	gauge("epoch", "Epoch of the current primary.", float64(s.Epoch))
+	gauge("floor", "Highest epoch that this node has promised to respect.", float64(s.Floor))
+	gauge("raft_term", "Raft term.", float64(s.Term))
+	gauge("wal_timeline", "Timeline of the last record in this node's WAL.", float64(s.Position.Timeline))
+	gauge("wal_lsn", "Flushed LSN of this node's WAL.", float64(s.Position.LSN))
+	gauge("applied_index", "Revision of the last applied command.", float64(s.AppliedIndex))
+	gauge("last_contact_seconds", "Time since the last contact with the leader, negative if there was none.",
+		float64(s.LastContactMS)/1000)
+	gauge("last_contact_ms", "Deprecated: use aiondb_ha_last_contact_seconds.", float64(s.LastContactMS))
+	gauge("voters", "Voters of the cluster.", float64(s.Quorum.Voters))
+	gauge("voters_reachable", "Voters that are alive according to gossip and have their state directory.",
+		float64(s.Quorum.Reachable))
+	flag("blocked", "There is no primary as far as this node knows; the status has the reason", s.Blocked != "")
+	gauge("warnings", "Warnings in the status of this node.", float64(len(s.Warnings)))
+	flag("halted", "This node has stopped applying commands", s.Halted != "")
+	gauge("uptime_seconds", "Seconds since the node was started.", float64(s.UptimeMS)/1000)
+
+	flag("paused", "An operator has paused failover", s.Rules.Pause != nil)
+	flag("maintenance", "An operator keeps this node from becoming primary",
+		slices.ContainsFunc(s.Rules.Maintenance, func(m api.NodeMark) bool { return m.NodeID == s.NodeID }))
+	flag("witness", "This node is a voter without data", b.config.Witness)
+	gauge("cool_down_seconds", "Seconds for which other nodes are preferred as primary.",
+		max(0, time.Until(s.CoolDownUntil).Seconds()))
+
+	gauge("fsync_p99_seconds", "99th percentile of recent log writes, including fsync.", float64(s.FsyncUS)/1e6)
+	flag("disk_too_slow", "That takes more than a fifth of the health check timeout", b.core.DiskWarning() != "")
+	gauge("leader_silence_seconds", "Longest recent silence of a leader that was not replaced.",
+		b.core.Consensus.LongestSilence().Seconds())
+	gauge("state_dir_bytes", "Size of the state directory.", float64(s.Disk.UsedBytes))
+	gauge("state_dir_limit_bytes", "Size that the state directory should stay below.", float64(s.Disk.LimitBytes))
+	flag("disk_full", "Nothing more can be written to the disk of the state directory", b.core.DiskFull() != "")
+	count("connections_accepted_total", "Authenticated connections to the HA port.", port.Accepted)
+	count("connections_rejected_total", "Connections to the HA port that were closed before they were authenticated.",
+		port.Rejected)
+	gauge("connections_open", "Open connections of the HA port, in both directions.", float64(port.Open))
+	count("gossip_packets_dropped_total", "Gossip packets dropped because the queue was full.", port.PacketsDropped)
+	count("gossip_packets_foreign_total", "Packets to the HA port that no gossip key decrypts.", port.PacketsForeign)
+
+	gauge("secrets_accepted", "Accepted cluster secrets; more than one only during a rotation.",
+		float64(len(s.Credentials.Secrets)))
+	flag("credentials_fault", "Newer secrets or certificates cannot be used", s.Credentials.Fault != "")
+	if cert := s.Credentials.Certificate; cert != nil {
+		gauge("certificate_expires_seconds", "Seconds until this node's certificate expires, negative afterwards.",
+			float64(cert.ExpiresS))
+		gauge("certificate_ca_expires_seconds", "Seconds until the last certificate of the CA expires.",
+			time.Until(cert.CAExpires).Seconds())
+	}
+	if cert := s.Credentials.APICertificate; cert != nil {
+		gauge("api_certificate_expires_seconds", "Seconds until the API's certificate expires, negative afterwards.",
+			float64(cert.ExpiresS))
+		flag("api_certificate_fault", "A newer certificate of the API cannot be used", cert.Fault != "")
+	}
+	return slices.Concat(samples, conditionMetrics(s.Condition), b.failoverMetrics(), metrics.Libraries())
+}
+
+// failoverMetrics returns the metrics with labels: those by node, by cause and by step.
+func (b backend) failoverMetrics() (samples []metrics.Sample) {
+	add := func(s metrics.Sample, label, value string) {
+		s.Name, s.Labels = "aiondb_ha_"+s.Name, map[string]string{label: value}
+		samples = append(samples, s)
+	}
+	add(metrics.Sample{Name: "build_info", Type: "gauge", Help: "The version of this node, with the value 1.", Value: 1},
+		"version", b.config.Version)
+	for _, n := range b.Nodes() {
+		node := n.NodeID.String()
+		up := 0.0
+		if n.Alive {
+			up = 1
+		}
+		add(metrics.Sample{Name: "node_alive", Type: "gauge", Help: "Gossip finds the node alive (1 or 0).", Value: up},
+			"node", node)
+		if n.Lag != nil {
+			add(metrics.Sample{Name: "node_lag_lsns", Type: "gauge", Value: float64(*n.Lag),
+				Help: "LSNs that the node is behind the primary."}, "node", node)
+		}
+		if n.RTTUS > 0 {
+			add(metrics.Sample{Name: "node_round_trip_seconds", Type: "gauge", Value: float64(n.RTTUS) / 1e6,
+				Help: "Round trip to the node."}, "node", node)
+		}
+	}
+	tally := b.core.Driver.Tally()
+	for _, cause := range []string{failover.CauseSilence, failover.CauseHandover, failover.CauseElection} {
+		add(metrics.Sample{Name: "failovers_total", Type: "counter", Value: float64(tally.Failovers[cause]),
+			Help: "Failovers in which this node became primary."}, "cause", cause)
+	}
+	for _, step := range slices.Sorted(maps.Keys(tally.Steps)) {
+		sum := tally.Steps[step]
+		add(metrics.Sample{Name: "failover_step_seconds", Type: "summary", Value: sum.SumMS / 1000, Count: sum.Count,
+			Help: "Duration of the steps of these failovers, by the event that ends the step."}, "step", step)
+	}
+	return samples
+}
+
+// leaseRemaining returns for how long this node may still acknowledge writes without extending
+// its lease. It is infinite if no other node can become primary, and 0 on other nodes.
+func (n *Node) leaseRemaining() float64 {
+	epoch, _ := n.Guard().Epoch()
+	switch deadline, err := n.Guard().CheckUntil(epoch); {
+	case err != nil:
+		return 0
+	case deadline == fencing.NoDeadline:
+		return math.Inf(1)
+	default:
+		return max(0, (deadline - n.Guard().Now()).Seconds())
+	}
+}
