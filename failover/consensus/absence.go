@@ -48,37 +48,32 @@ func (a *absences) answered(id raft.ServerID) {
 
 // awaitReturn waits until a node answers a heartbeat. It returns earlier when this node no
 // longer leads in term, or no longer replicates to that node.
-func (t *Transport) awaitReturn(id raft.ServerID, term uint64) {
+func (r *replication) awaitReturn(id raft.ServerID, term uint64) {
 	select {
-	case <-t.running:
-	case <-t.done:
+	case <-r.running:
+	case <-r.done:
 		return
 	}
-	back := t.absences.next(id)
+	back := r.absences.next(id)
 	check := time.NewTicker(absenceCheck)
 	defer check.Stop()
-	for t.replicatesTo(id, term) {
+	for r.replicatesTo(id, term) {
 		select {
 		case <-back:
 			return
 		case <-check.C:
-		case <-t.done:
+		case <-r.done:
 			return
 		}
 	}
 }
 
 // replicatesTo reports whether this node leads in term, and id belongs to the cluster.
-func (t *Transport) replicatesTo(id raft.ServerID, term uint64) bool {
-	if t.current().State() != raft.Leader || t.current().CurrentTerm() != term {
+func (r *replication) replicatesTo(id raft.ServerID, term uint64) bool {
+	if r.current().State() != raft.Leader || r.current().CurrentTerm() != term {
 		return false
 	}
-	future := t.current().GetConfiguration()
+	future := r.current().GetConfiguration()
 	return future.Error() == nil &&
 		slices.ContainsFunc(future.Configuration().Servers, func(s raft.Server) bool { return s.ID == id })
-}
-
-// isHeartbeat reports whether a request is a heartbeat and not a replication.
-func isHeartbeat(args *raft.AppendEntriesRequest) bool {
-	return args.PrevLogEntry == 0 && args.PrevLogTerm == 0 && len(args.Entries) == 0 && args.LeaderCommitIndex == 0
 }

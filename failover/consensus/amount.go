@@ -14,9 +14,9 @@ const maxMessageBytes = 1 << 20
 //
 // Only entries of the leader's own term are added. No other node can have written those, so they
 // are what follows even if this node is no longer leader, and another one changes its log.
-func (t *Transport) fill(message *raft.AppendEntriesRequest) {
+func (r *replication) fill(message *raft.AppendEntriesRequest) {
 	if len(message.Entries) > 0 {
-		fill(message, t.log, t.current().LastIndex())
+		fill(message, &r.log, r.current().LastIndex())
 	}
 }
 

@@ -16,17 +16,17 @@ import (
 //
 // Entries in a snapshot are committed, and every later leader has the same ones. So there is
 // nothing to compare.
-func (t *Transport) withoutCompacted(command *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+func (r *replication) withoutCompacted(command *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if command.PrevLogEntry == 0 && len(command.Entries) == 0 {
 		return command // a heartbeat
 	}
-	last := t.current().LastIndex()
-	first, err := t.log.FirstIndex()
+	last := r.current().LastIndex()
+	first, err := r.log.FirstIndex()
 	if err != nil {
 		return command // Raft will report that, too
 	}
 	if first == 0 { // the log is empty, and Raft has what the snapshot contains
-		first = cmp.Or(t.replaced.gone(), last+1)
+		first = cmp.Or(r.replaced.gone(), last+1)
 	}
 	if first <= 1 || command.PrevLogEntry >= first || command.PrevLogEntry == last {
 		return command

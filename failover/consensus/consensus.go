@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -12,8 +11,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
-	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -45,7 +42,7 @@ type Consensus struct {
 	refused  error           // why Raft gets no more requests; nil while it runs
 	answered <-chan struct{} // closed when asked is done; nil while refused is
 	asked    sync.WaitGroup  // waits for answers of Raft; added to under mu while refused is nil
-	resume   func()          // ends Transport.hold; nil unless Raft is being restarted
+	resume   func()          // ends inbox.hold; nil unless Raft is being restarted
 
 	state     State         // set by Start
 	stores    Stores        // set by Start
@@ -94,11 +91,11 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 		return fmt.Errorf("start Raft: raise the term to %d: %w", s.Epoch, err)
 	}
 	c.transport.replaced.LogStore = s.Log
-	c.transport.early.LogStore, c.transport.early.early = &c.transport.replaced, c.mayGoOn
-	s.Log = &c.transport.early
+	c.transport.log.LogStore, c.transport.log.early = &c.transport.replaced, c.mayGoOn
+	s.Log = &c.transport.log
 	c.state, c.stores = state, s
-	c.transport.log, c.transport.snapshots.SnapshotStore = s.Log, s.Snapshots
-	c.transport.preparer, _ = state.(restorePreparer)
+	c.transport.snapshots.SnapshotStore = s.Snapshots
+	c.transport.snapshots.preparer, _ = state.(restorePreparer)
 	r, err := c.newRaft(conf)
 	if err != nil {
 		return fmt.Errorf("start Raft: %w", err)
@@ -114,9 +111,9 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 func (c *Consensus) newRaft(conf *raft.Config) (*raft.Raft, error) {
 	conf.NotifyCh = c.notify
 	c.transport.replaced.forget()
-	c.transport.election.Store(int64(conf.ElectionTimeout))
+	c.transport.elections.timeout.Store(int64(conf.ElectionTimeout))
 	r, err := raft.NewRaft(conf, watchedFSM{c.state, c}, c.stores.Log, c.stores.Stable,
-		&c.transport.snapshots, openTransport{c.transport})
+		c.transport.snapshots, openTransport{c.transport})
 	if err != nil {
 		return nil, err
 	}
@@ -144,7 +141,7 @@ func (c *Consensus) Join(first raft.Configuration) error {
 			return fmt.Errorf("write the first configuration: %w", err)
 		}
 		if c.laterTerm > 1 && c.laterTerm <= maxTermRaise {
-			c.transport.hearOfTerm(c.laterTerm)
+			c.transport.elections.hearOfTerm(c.laterTerm)
 		}
 	}
 	c.transport.apart.Store(false)
@@ -172,7 +169,7 @@ func (c *Consensus) Close() error {
 			shutdown = r.Shutdown().Error
 		}
 		c.closeErr = errors.Join(c.transport.Close(), shutdown())
-		c.transport.early.close()
+		c.transport.log.close()
 		close(c.done)
 	})
 	c.tasks.Wait()
@@ -221,245 +218,6 @@ func (c *Consensus) ask(f func() error) <-chan error {
 // Leadership returns the channel of leadership changes.
 func (c *Consensus) Leadership() <-chan machine.LeadershipChanged { return c.leadership }
 
-// CommitNoop commits an entry that changes nothing and returns its term.
-//
-// The term is correct for this reason: an entry gets the term that Raft is in when the
-// leader appends it, which happens between the two readings below. Raft's term never
-// decreases, so if both readings are equal, it is the term of the entry. Success means that
-// the entry is committed and applied here. So this node was the leader of that term, and
-// its state machine has everything that was committed before.
-func (c *Consensus) CommitNoop(ctx context.Context) (protocol.Epoch, error) {
-	noop, err := command.Encode(command.Noop{})
-	if err != nil {
-		return 0, err
-	}
-	before := c.Raft().CurrentTerm()
-	if _, _, err := c.Propose(ctx, noop); err != nil {
-		return 0, fmt.Errorf("commit the leader's first entry: %w", err)
-	}
-	if after := c.Raft().CurrentTerm(); after != before {
-		return 0, fmt.Errorf("commit the leader's first entry: %w: the term went from %d to %d meanwhile",
-			failover.ErrNotLeader, before, after)
-	}
-	c.prove(before)
-	return protocol.Epoch(before), nil
-}
-
-// prove records that this node has committed an entry of its own in term.
-func (c *Consensus) prove(term uint64) {
-	proven := &c.transport.proven
-	for old := proven.Load(); old < term && !proven.CompareAndSwap(old, term); old = proven.Load() {
-	}
-}
-
-// CommitFork commits a line of the timeline history. The error wraps fsm.ErrRefused if the
-// state machine refuses it.
-func (c *Consensus) CommitFork(ctx context.Context, f protocol.Fork) error {
-	write, err := fsm.ForkCommand(f)
-	if err != nil {
-		return fmt.Errorf("commit the fork of epoch %d: %w", f.Epoch, err)
-	}
-	if err := c.commit(ctx, write); err != nil {
-		return fmt.Errorf("commit the fork of epoch %d: %w", f.Epoch, err)
-	}
-	c.spread(ctx)
-	return nil
-}
-
-// CommitPermit commits an exception to the rules for one node.
-func (c *Consensus) CommitPermit(ctx context.Context, p machine.Permit) error {
-	write, err := fsm.PermitCommand(fsm.Permit{NodeID: p.Node, After: p.After, Lossless: p.Lossless,
-		Mark: fsm.Mark{At: time.Now().UTC(), Reason: "a planned switchover"}})
-	if err == nil {
-		err = c.commit(ctx, write)
-	}
-	if err != nil {
-		return fmt.Errorf("commit the permit for node %d: %w", p.Node, err)
-	}
-	return nil
-}
-
-// CommitEstablished commits that a write quorum has the timeline of epoch.
-func (c *Consensus) CommitEstablished(ctx context.Context, epoch protocol.Epoch) error {
-	if err := c.commit(ctx, fsm.EstablishedCommand(epoch)); err != nil {
-		return fmt.Errorf("commit that a quorum has the timeline of epoch %d: %w", epoch, err)
-	}
-	return nil
-}
-
-// commit commits a write. The error may be a refusal of the state machine.
-func (c *Consensus) commit(ctx context.Context, write command.KvWrite) error {
-	data, err := command.Encode(write)
-	if err != nil {
-		return err
-	}
-	response, _, err := c.propose(ctx, proposal{data: data, urgent: true})
-	if err != nil {
-		return err
-	}
-	if result, is := response.(fsm.Result); is {
-		return result.Err()
-	}
-	return nil
-}
-
-// spread proposes one more entry and does not wait for it. Followers learn of a commit with
-// the next message, and this entry is one. So their databases follow the new primary at
-// once.
-func (c *Consensus) spread(ctx context.Context) {
-	deadline, bounded := ctx.Deadline()
-	noop, err := command.Encode(command.Noop{})
-	if err == nil && bounded {
-		c.Raft().Apply(noop, max(time.Until(deadline), time.Millisecond))
-	}
-}
-
-// Propose commits data, an encoded command, if this node leads. It returns the answer of
-// the state machine and the index of the entry. If the answer is an error, Propose returns
-// it: the entry is committed, and this node could not apply it.
-//
-// Propose waits while leadership is being transferred, and while maxUnderWay bytes of
-// earlier proposals are not committed. A write of a key also waits for
-// conditional writes of that key (ProposeIf). Data that is not a command is rejected.
-func (c *Consensus) Propose(ctx context.Context, data []byte) (response any, index uint64, err error) {
-	return c.propose(ctx, proposal{data: data})
-}
-
-// proposal is a command on its way to Raft.
-type proposal struct {
-	data   []byte
-	term   uint64 // in which it must be appended; 0: any
-	urgent bool   // does not wait for other proposals to be committed: a failover depends on it
-}
-
-func (c *Consensus) propose(ctx context.Context, p proposal) (response any, index uint64, err error) {
-	return c.begin(ctx, p)()
-}
-
-// Submit passes data to Raft like Propose, and returns a function that waits for the outcome. Entries
-// that one goroutine submits in a row are stored together.
-func (c *Consensus) Submit(ctx context.Context, data []byte) (wait func() (response any, index uint64, err error)) {
-	return c.begin(ctx, proposal{data: data})
-}
-
-func (c *Consensus) begin(ctx context.Context, p proposal) (wait waiter) {
-	keys, err := writtenKeys(p.data)
-	if err != nil {
-		return failed(err)
-	}
-	unlock, err := c.keys.share(ctx, c.done, keys)
-	if err != nil {
-		return failed(err)
-	}
-	return c.apply(ctx, p, unlock)
-}
-
-// waiter waits for the outcome of an entry.
-type waiter = func() (response any, index uint64, err error)
-
-func failed(err error) waiter { return func() (any, uint64, error) { return nil, 0, err } }
-
-// apply passes p to Raft. It calls unlock when Raft knows the outcome, which may be after
-// ctx has ended.
-func (c *Consensus) apply(ctx context.Context, p proposal, unlock func()) waiter {
-	size := len(p.data)
-	if p.urgent {
-		size = 0
-	}
-	if err := c.proposals.enter(ctx, c.done, size); err != nil {
-		unlock()
-		return failed(err)
-	}
-	told := func() {
-		c.proposals.leave(size)
-		unlock()
-	}
-	timeout := defaultTimeout
-	if deadline, bounded := ctx.Deadline(); bounded {
-		timeout = time.Until(deadline)
-	}
-	if timeout <= 0 || ctx.Err() != nil {
-		told()
-		return failed(fmt.Errorf("%w: no time left to propose", failover.ErrNoQuorum))
-	}
-	entry := raft.Log{Data: p.data}
-	if p.term != 0 {
-		// It may have waited for long. KeepTerms would reject it too, at a higher price.
-		if c.Raft().CurrentTerm() != p.term {
-			told()
-			return failed(c.notLeader())
-		}
-		entry.Extensions = binary.LittleEndian.AppendUint64([]byte(termMark), p.term)
-	}
-	future := c.Raft().ApplyLog(entry, timeout)
-	known := c.ask(func() error { return c.translate(outcome{endingWith(c.done, future), told}.Error()) })
-	return func() (any, uint64, error) {
-		if err := await(ctx, known); err != nil {
-			return nil, 0, err
-		}
-		response := future.Response()
-		if failed, is := response.(error); is {
-			return nil, future.Index(), fmt.Errorf("committed, but not applied here: %w", failed)
-		}
-		return response, future.Index(), nil
-	}
-}
-
-// ReadIndex returns an index with this property: a state that has applied it contains every
-// write that was acknowledged before ReadIndex was called. It works on the leader only.
-//
-// The commit index of a leader has that property if an entry of the leader's own term is
-// committed, and if the node still led when the read began. So ReadIndex commits such an
-// entry if there is none yet, reads the commit index, and waits until a quorum has
-// confirmed a message that was sent after the read began.
-//
-// Raft's VerifyLeader is not enough. It also counts answers to earlier messages, and those
-// of non-voters, so a leader that was just resumed could read stale data. Here it only
-// makes Raft send heartbeats at once, and reports a lost leadership.
-func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
-	began := c.transport.clock()
-	term, err := c.ownTerm(ctx)
-	if err != nil {
-		return 0, fmt.Errorf("read index: %w", err)
-	}
-	index := c.Raft().CommitIndex()
-	// It ends with the leadership.
-	failed := c.ask(func() error { return c.translate(endingWith(c.done, c.Raft().VerifyLeader()).Error()) })
-	if err := c.transport.awaitQuorum(ctx, protocol.Epoch(term), began, failed); err != nil {
-		return 0, fmt.Errorf("read index: %w", ofRead(ctx, err))
-	}
-	return index, nil
-}
-
-// ownTerm returns the term in which this node leads, once an entry of its own is committed
-// in that term and applied here. Its errors are those of a read: nothing was done.
-func (c *Consensus) ownTerm(ctx context.Context) (uint64, error) {
-	term := c.Raft().CurrentTerm()
-	if c.Raft().State() != raft.Leader {
-		return 0, c.notLeader()
-	}
-	if c.transport.proven.Load() == term {
-		return term, nil
-	}
-	epoch, err := c.CommitNoop(ctx)
-	return uint64(epoch), ofRead(ctx, err)
-}
-
-// ofRead converts the error of a step of a read to that of the read. A read changes
-// nothing, so its outcome is never unknown. Any other failure means that this leadership
-// has ended. Then another leader can be asked, unless ctx has ended.
-func ofRead(ctx context.Context, err error) error {
-	switch unknown := errors.Is(err, failover.ErrOutcomeUnknown); {
-	case err == nil, !unknown && (errors.Is(err, failover.ErrNotLeader) || errors.Is(err, failover.ErrNoQuorum)):
-		return err
-	case ctx.Err() != nil:
-		return fmt.Errorf("%w: %s", failover.ErrNoQuorum, err.Error())
-	case errors.Is(err, failover.ErrClosed):
-		return fmt.Errorf("%w: %s", failover.ErrClosed, err.Error())
-	}
-	return fmt.Errorf("%w: %s", failover.ErrNotLeader, err.Error())
-}
-
 // NewTerm makes this node, the leader, give up its term and stand for election in the next
 // one. Raft sees a transfer of leadership from another node. That is always safe, because
 // any node may stand at any time. A nil error means that this node no longer leads in this
@@ -468,11 +226,15 @@ func (c *Consensus) NewTerm(ctx context.Context) error {
 	if c.Raft().State() != raft.Leader {
 		return c.notLeader()
 	}
-	if err := c.transport.standNow(ctx); err != nil {
+	if err := c.transport.elections.standNow(ctx); err != nil {
 		return fmt.Errorf("ask for a new term: %w", err)
 	}
 	return nil
 }
+
+// Stand makes this node a candidate now. A leader calls it after Restart, because the others would wait for it
+// until their heartbeat timeout.
+func (c *Consensus) Stand(ctx context.Context) error { return c.transport.elections.standNow(ctx) }
 
 func (c *Consensus) servers() []raft.Server {
 	future := c.Raft().GetConfiguration()
@@ -499,56 +261,4 @@ func (c *Consensus) LastContact() time.Time {
 		return time.Now().Add(at - t.clock())
 	}
 	return c.Raft().LastContact()
-}
-
-// await waits for a future and translates its error. The goroutine behind it ends with the
-// future, which Raft answers at the latest when leadership ends.
-func (c *Consensus) await(ctx context.Context, future raft.Future) error {
-	return await(ctx, c.ask(func() error { return c.translate(endingWith(c.done, future).Error()) }))
-}
-
-// await waits for the outcome of something that Raft has taken.
-func await(ctx context.Context, known <-chan error) error {
-	select {
-	case err := <-known:
-		if refused := errors.Is(err, failover.ErrClosed) || errors.Is(err, errRestarting); refused &&
-			!errors.Is(err, failover.ErrOutcomeUnknown) {
-			err = fmt.Errorf("%w: %w", failover.ErrOutcomeUnknown, err) // Raft has the entry already
-		}
-		return err
-	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", failover.ErrOutcomeUnknown, context.Cause(ctx))
-	}
-}
-
-// outcome is a future that calls a function when its outcome is known.
-type outcome struct {
-	raft.Future
-	told func()
-}
-
-func (o outcome) Error() error {
-	defer o.told()
-	return o.Future.Error()
-}
-
-// translate converts Raft's errors to those of package failover. The outcome of an unknown
-// error is unknown.
-func (c *Consensus) translate(err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, errOtherTerm):
-		return c.notLeader()
-	case errors.Is(err, raft.ErrEnqueueTimeout):
-		return fmt.Errorf("%w: Raft did not take the entry in time", failover.ErrNoQuorum)
-	case errors.Is(err, raft.ErrRaftShutdown):
-		return fmt.Errorf("%w: %w", failover.ErrOutcomeUnknown, failover.ErrClosed)
-	}
-	return fmt.Errorf("%w: %w", failover.ErrOutcomeUnknown, err)
-}
-
-func (c *Consensus) notLeader() error {
-	leader, _ := c.Leader()
-	return &failover.NotLeaderError{Leader: leader}
 }

@@ -28,7 +28,7 @@ func (c *Consensus) detectSilence() {
 			return
 		}
 		r := c.Raft() // Restart replaces it
-		c.adjustPatience(r)
+		c.transport.elections.adjustPatience(r)
 		timeout := r.ReloadableConfig().HeartbeatTimeout
 		last := r.LastContact()
 		patience := timeout + time.Duration(rand.Int64N(int64(timeout/staggerParts)+1))

@@ -7,7 +7,7 @@
 //
 //	leader's Transport                          voter's Transport
 //	s = now
-//	AppendEntries of term t ──────────────────► pump ─► Raft ─► release
+//	AppendEntries of term t ──────────────────► inbox ─► Raft ─► release
 //	                                            promised to a later epoch: withhold the answer
 //	                                            otherwise: note the time, send the answer
 //	success: this voter's renewal is s ◄───────

@@ -53,7 +53,7 @@ func TestEntitled(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, all []*member) {
 		m := all[0]
 		for _, test := range []struct{ candidate, want string }{{"2", "2"}, {"9", "1"}, {"nobody", "1"}, {"", ""}} {
-			if got := string(m.trans.entitled([]byte(test.candidate))); got != test.want {
+			if got := string(m.trans.elections.entitled([]byte(test.candidate))); got != test.want {
 				t.Errorf("the ID %q is replaced by %q, want %q", test.candidate, got, test.want)
 			}
 		}

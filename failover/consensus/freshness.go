@@ -10,7 +10,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/fencing"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // freshness records how current the state machine of this node is: the latest time before
@@ -129,51 +128,55 @@ func (f *freshness) current(applied uint64) (time.Duration, bool) {
 	return f.at, f.at != 0
 }
 
-// followedAt returns the last time at which a quorum followed this node as the leader of term.
-// It returns false if there was none, or if this node does not lead.
-func (t *Transport) followedAt(term uint64) (time.Duration, bool) {
-	if t.current().State() != raft.Leader {
-		return 0, false
-	}
-	t.lease.mu.Lock()
-	defer t.lease.mu.Unlock()
-	return t.renewals.Since(protocol.Epoch(term), t.clock(), t.voters()...)
-}
-
 // currentAt is followedAt for a leader that has committed an entry of its own. Only then does
 // its state machine have the writes of earlier leaders.
-func (t *Transport) currentAt() (time.Duration, bool) {
-	<-t.running
-	term := t.current().CurrentTerm()
-	if t.proven.Load() != term {
+func (r *replication) currentAt() (time.Duration, bool) {
+	<-r.running
+	term := r.current().CurrentTerm()
+	if r.proven.Load() != term {
 		return 0, false
 	}
-	return t.followedAt(term)
+	return r.lease.followedAt(term)
 }
 
 // withFreshness returns a heartbeat that says how current the state machine of its receiver
 // is. It uses the field Leader, which Raft ignores when the header has an address.
-func (t *Transport) withFreshness(id raft.ServerID, heartbeat *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
-	at, leads := t.currentAt()
-	if !leads || t.applied == nil {
+func (r *replication) withFreshness(id raft.ServerID, heartbeat *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
+	at, leads := r.currentAt()
+	if !leads || r.applied == nil {
 		return heartbeat
 	}
-	t.fresh.note(at)
+	r.fresh.note(at)
 	out := *heartbeat
-	out.Leader = t.fresh.tell(id, at, t.applied())
+	out.Leader = r.fresh.tell(id, at, r.applied())
 	return &out
+}
+
+// hear records that the leader has sent a message.
+func (r *replication) hear(command *raft.AppendEntriesRequest) {
+	if r.applied != nil {
+		r.fresh.hear(command.Leader, r.applied())
+	}
+}
+
+// stamped adds the time to an answer to AppendEntries; see freshness.
+func (r *replication) stamped(reply raft.RPCResponse) raft.RPCResponse {
+	if a, is := reply.Response.(*raft.AppendEntriesResponse); is {
+		a.Addr = r.fresh.stamp(r.clock()) // Raft does not use this field of an answer
+	}
+	return reply
 }
 
 // CurrentAt returns the latest time, on the clock of the lease, before which every
 // acknowledged write is in the state machine of this node. It returns false if that was never
 // known.
 func (c *Consensus) CurrentAt() (time.Duration, bool) {
-	t := c.transport
-	if t.applied == nil {
+	r := c.transport.replication
+	if r.applied == nil {
 		return 0, false
 	}
-	if at, leads := t.currentAt(); leads {
-		t.fresh.note(at)
+	if at, leads := r.currentAt(); leads {
+		r.fresh.note(at)
 	}
-	return t.fresh.current(t.applied())
+	return r.fresh.current(r.applied())
 }

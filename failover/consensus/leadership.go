@@ -47,7 +47,7 @@ func (c *changes) take() {
 func (c *Consensus) change(leading bool) machine.LeadershipChanged {
 	change := machine.LeadershipChanged{Leading: leading, Term: c.Raft().CurrentTerm()}
 	if leading {
-		change.Campaign = c.transport.candidacy.of(change.Term)
+		change.Campaign = c.transport.elections.candidacy.of(change.Term)
 	}
 	return change
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -28,11 +27,8 @@ var errWithheld = errors.New("this node is promised to a later epoch")
 // was processing the message during the promise: storing the entries does no harm, only
 // confirming them would.
 type lease struct {
-	local   protocol.NodeID
-	clock   func() time.Duration
-	guard   *fencing.Guard            // nil: none
-	raft    atomic.Pointer[raft.Raft] // set before running is closed; Restart replaces it
-	running chan struct{}             // closed by serve
+	*host
+	guard *fencing.Guard // nil: none
 
 	mu       sync.Mutex
 	renewals fencing.Renewals
@@ -81,20 +77,10 @@ type configuration struct {
 	index  uint64 // once this is committed, so is the configuration
 }
 
-func newLease(o Options) *lease {
-	l := &lease{local: o.Local, clock: o.Clock, guard: o.Guard,
-		running: make(chan struct{}), moved: make(chan struct{})}
-	if l.clock == nil {
-		began := time.Now()
-		l.clock = func() time.Duration { return time.Since(began) }
-	}
-	l.renewals.Local = o.Local
-	l.support = fencing.NewSupport(l.clock())
-	return l
+func newLease(h *host, guard *fencing.Guard) *lease {
+	return &lease{host: h, guard: guard, renewals: fencing.Renewals{Local: h.local},
+		support: fencing.NewSupport(h.clock()), moved: make(chan struct{})}
 }
-
-// current returns the Raft that runs now, or the last one during a restart.
-func (l *lease) current() *raft.Raft { return l.raft.Load() }
 
 // Bar implements failover.Lease: from now on this node supports no leader of an epoch below
 // epoch.
@@ -197,27 +183,6 @@ func (l *lease) voters() [][]protocol.NodeID {
 	return out
 }
 
-// votersOf returns the voters of Raft's latest configuration, ascending.
-func votersOf(r *raft.Raft) []protocol.NodeID {
-	future := r.GetConfiguration()
-	if future.Error() != nil {
-		return nil
-	}
-	return votersIn(future.Configuration())
-}
-
-// votersIn returns the voters of a configuration, ascending.
-func votersIn(c raft.Configuration) []protocol.NodeID {
-	var voters []protocol.NodeID
-	for _, s := range c.Servers {
-		if id := ParseServerID(s.ID); s.Suffrage == raft.Voter && id != protocol.NoNode {
-			voters = append(voters, id)
-		}
-	}
-	slices.Sort(voters)
-	return voters
-}
-
 // awaitQuorum returns nil when a quorum has confirmed messages that this leader of epoch
 // sent at since or later. So nobody had been elected in a later epoch at since. An error
 // from failed and the end of ctx end the wait.
@@ -241,4 +206,36 @@ func (l *lease) awaitQuorum(ctx context.Context, epoch protocol.Epoch, since tim
 			return fmt.Errorf("%w: no quorum has answered in time: %w", failover.ErrNoQuorum, context.Cause(ctx))
 		}
 	}
+}
+
+// followedAt returns the last time at which a quorum followed this node as the leader of term.
+// It returns false if there was none, or if this node does not lead.
+func (l *lease) followedAt(term uint64) (time.Duration, bool) {
+	if l.current().State() != raft.Leader {
+		return 0, false
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.renewals.Since(protocol.Epoch(term), l.clock(), l.voters()...)
+}
+
+// reached returns the index up to which a node has the log of this leader of epoch, 0 if unknown.
+func (l *lease) reached(epoch protocol.Epoch, id protocol.NodeID) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.reach.of(epoch, id)
+}
+
+// furthest returns the other voter with the longest known part of this leader's log, NoNode
+// if there is none.
+func (l *lease) furthest(epoch protocol.Epoch) protocol.NodeID {
+	var best protocol.NodeID
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, id := range votersOf(l.current()) {
+		if id != l.local && (best == protocol.NoNode || l.reach.of(epoch, id) > l.reach.of(epoch, best)) {
+			best = id
+		}
+	}
+	return best
 }

@@ -28,24 +28,23 @@ const minExclusive = 50 * time.Millisecond
 // exclusive returns for how long a node that has granted a pre-vote refuses those of others. On a
 // slow disk all followers would otherwise stand before the first candidate has stored its vote,
 // and nobody would win. A pre-vote binds nobody, so a wrong refusal costs only that time.
-func (t *Transport) exclusive() time.Duration {
-	if t.writeTime == nil {
+func (e *elections) exclusive() time.Duration {
+	if e.writeTime == nil {
 		return 0
 	}
-	if hold := min(writesPerVote*t.writeTime(), maxPatience); hold >= minExclusive {
+	if hold := min(writesPerVote*e.writeTime(), maxPatience); hold >= minExclusive {
 		return hold
 	}
 	return 0
 }
 
 // adjustPatience makes Raft wait for votes as long as patience says, from its next campaign on.
-func (c *Consensus) adjustPatience(r *raft.Raft) {
-	t := c.transport
-	if t.writeTime == nil {
+func (e *elections) adjustPatience(r *raft.Raft) {
+	if e.writeTime == nil {
 		return
 	}
 	is := r.ReloadableConfig()
-	if want := patience(time.Duration(t.election.Load()), t.writeTime()); want != is.ElectionTimeout {
+	if want := patience(time.Duration(e.timeout.Load()), e.writeTime()); want != is.ElectionTimeout {
 		is.ElectionTimeout = want
 		_ = r.ReloadConfig(is) // not shorter than the configured timeout, which Raft has accepted
 	}

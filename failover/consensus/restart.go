@@ -39,14 +39,15 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 		return errors.New("restart Raft: it does not answer")
 	}
 	if c.resume == nil {
-		c.resume = c.transport.hold()
+		c.resume = c.transport.inbox.hold()
 	}
 	old := c.Raft()
 	if err := old.Shutdown().Error(); err != nil {
 		return fmt.Errorf("restart Raft: end it: %w", err)
 	}
-	c.transport.committed.Store(max(c.transport.committed.Load(), old.CommitIndex(), old.AppliedIndex()))
-	if err := c.transport.early.settle(limited.Done()); err != nil {
+	committed := &c.transport.snapshots.committed
+	committed.Store(max(committed.Load(), old.CommitIndex(), old.AppliedIndex()))
+	if err := c.transport.log.settle(limited.Done()); err != nil {
 		return fmt.Errorf("restart Raft: %w", err)
 	}
 	snapshots, err := c.stores.Snapshots.List()
@@ -72,7 +73,7 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 // awaitAnswers waits until Raft can end without delay. A former leader may still wait for a
 // node that does not answer. The heartbeats of a leader never end, so they do not count.
 func (t *Transport) awaitAnswers(ctx context.Context) error {
-	for t.sending.Load() > 0 || t.current().State() != raft.Leader && t.replicating.Load() > 0 {
+	for t.snapshots.unanswered.Load() > 0 || t.current().State() != raft.Leader && t.replication.unanswered.Load() > 0 {
 		select {
 		case <-time.After(transferPoll):
 		case <-ctx.Done():
@@ -80,16 +81,6 @@ func (t *Transport) awaitAnswers(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// hold stops pump after the message that it is passing to Raft, until resume is called.
-func (t *Transport) hold() (resume func()) {
-	held := make(chan struct{})
-	select {
-	case t.holds <- held:
-	case <-t.done:
-	}
-	return func() { close(held) }
 }
 
 // openTransport is the transport as Raft uses it. Raft would close it at its end.

@@ -32,7 +32,7 @@ func TestNodeWithoutVoteDoesNotStand(t *testing.T) {
 	inSettled(t, func(t *testing.T, leader, m *member, _ []*member) {
 		must(t, leader.raft.DemoteVoter(ServerID(m.trans.local), 0, 0).Error())
 		time.Sleep(time.Second)
-		if m.trans.standNow(t.Context()) == nil {
+		if m.trans.elections.standNow(t.Context()) == nil {
 			t.Error("it stands for election")
 		}
 	})
@@ -44,12 +44,12 @@ func TestWhatIsConfirmedBesideTheMainLoop(t *testing.T) {
 		epoch, heartbeat := protocol.Epoch(term), &raft.AppendEntriesRequest{Term: term}
 		all[2].stuck.Store(new(time.Now().Add(-time.Hour)))
 		for what, confirmed := range map[string]bool{
-			"a heartbeat":       follower.trans.steady(heartbeat, epoch),
-			"entries":           follower.trans.steady(leader.nextEntry(), epoch),
-			"of another leader": follower.trans.steady(heartbeat, epoch+1),
-			"of a past term":    follower.trans.steady(&raft.AppendEntriesRequest{Term: term - 1}, epoch-1),
-			"to a leader":       leader.trans.steady(heartbeat, epoch),
-			"with a hung disk":  all[2].trans.steady(heartbeat, epoch),
+			"a heartbeat":       follower.trans.replication.steady(heartbeat, epoch),
+			"entries":           follower.trans.replication.steady(leader.nextEntry(), epoch),
+			"of another leader": follower.trans.replication.steady(heartbeat, epoch+1),
+			"of a past term":    follower.trans.replication.steady(&raft.AppendEntriesRequest{Term: term - 1}, epoch-1),
+			"to a leader":       leader.trans.replication.steady(heartbeat, epoch),
+			"with a hung disk":  all[2].trans.replication.steady(heartbeat, epoch),
 		} {
 			if confirmed != (what == "a heartbeat") {
 				t.Errorf("%s: confirmed %v", what, confirmed)
@@ -100,7 +100,7 @@ func TestPromiseDuringASnapshot(t *testing.T) {
 func TestOnlyASuccessInTheTermCounts(t *testing.T) {
 	for i, answer := range []raft.AppendEntriesResponse{{Term: 5, Success: true}, {Term: 5}, {Term: 6, Success: true}} {
 		trans := idle()
-		trans.answered("2", &raft.AppendEntriesRequest{Term: 5}, &answer, time.Second)
+		trans.replication.answered("2", &raft.AppendEntriesRequest{Term: 5}, &answer, time.Second)
 		if _, counts := trans.renewals.Since(5, time.Minute, []protocol.NodeID{2}); counts != (i == 0) {
 			t.Errorf("%+v: counts %v", answer, counts)
 		}

@@ -68,7 +68,7 @@ func TestLeaderProvesItsTermFirst(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, all []*member) {
 		m := all[0]
 		time.Sleep(time.Second)
-		if _, known := m.trans.currentAt(); known {
+		if _, known := m.trans.replication.currentAt(); known {
 			t.Error("current before it has applied a command of its term")
 		}
 		if _, err := m.cons.ReadIndex(t.Context()); err != nil || m.fsm.Applied() == 0 {
@@ -115,7 +115,7 @@ func TestCheckedWriteStaysInItsTerm(t *testing.T) {
 		}
 		entry := m.nextEntry().Entries[0]
 		entry.Extensions = binary.LittleEndian.AppendUint64([]byte(termMark), past)
-		if err := m.trans.early.StoreLog(entry); !errors.Is(err, errOtherTerm) {
+		if err := m.trans.log.StoreLog(entry); !errors.Is(err, errOtherTerm) {
 			t.Errorf("behind Raft: %v", err)
 		}
 	})

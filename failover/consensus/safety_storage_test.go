@@ -120,9 +120,9 @@ func TestFormerLeaderFinishesStoring(t *testing.T) {
 
 // failToStore puts m into the state after a failed write of entries.
 func (m *member) failToStore(entries ...*raft.Log) {
-	m.trans.early.mu.Lock()
-	defer m.trans.early.mu.Unlock()
-	m.trans.early.waiting, m.trans.early.failure = entries, errFull
+	m.trans.log.mu.Lock()
+	defer m.trans.log.mu.Unlock()
+	m.trans.log.waiting, m.trans.log.failure = entries, errFull
 }
 
 // sendSlowly sends a request through a new pipeline to a follower that takes slowWrite to store it.
@@ -180,8 +180,8 @@ func TestOnlyCompactedEntriesGoUncompared(t *testing.T) {
 	inSettled(t, func(t *testing.T, leader, _ *member, _ []*member) {
 		leader.write(t, 5)
 		must(t, leader.trans.log.DeleteRange(1, 3))
-		kept := leader.trans.withoutCompacted(&raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 9})
-		gone := leader.trans.withoutCompacted(&raft.AppendEntriesRequest{PrevLogEntry: 2, LeaderCommitIndex: 6})
+		kept := leader.trans.replication.withoutCompacted(&raft.AppendEntriesRequest{PrevLogEntry: 4, PrevLogTerm: 9})
+		gone := leader.trans.replication.withoutCompacted(&raft.AppendEntriesRequest{PrevLogEntry: 2, LeaderCommitIndex: 6})
 		if kept.PrevLogTerm != 9 || gone.PrevLogEntry != 0 || gone.LeaderCommitIndex != 0 {
 			t.Errorf("after a kept entry: %+v; after a deleted one: %+v", kept, gone)
 		}
@@ -197,7 +197,7 @@ func TestWhichSnapshotsANodeHas(t *testing.T) {
 		term, commit := m.raft.CurrentTerm(), m.raft.CommitIndex()
 		m.confirms(leader.nextEntry())
 		expect := func(what string, want bool, term, index, lastTerm uint64) {
-			if m.trans.overtook(&raft.InstallSnapshotRequest{Term: term, LastLogIndex: index, LastLogTerm: lastTerm}) != want {
+			if m.trans.snapshots.overtook(&raft.InstallSnapshotRequest{Term: term, LastLogIndex: index, LastLogTerm: lastTerm}) != want {
 				t.Errorf("%s: want %v", what, want)
 			}
 		}

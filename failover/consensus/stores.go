@@ -78,7 +78,7 @@ func (s Stores) Replace(index, term uint64, voters raft.Configuration, write fun
 	if err := s.Stable.SetUint64(keyCurrentTerm, term); err != nil {
 		return err
 	}
-	sink, err := s.Snapshots.Create(raft.SnapshotVersionMax, index, term, voters, index, new(Transport))
+	sink, err := s.Snapshots.Create(raft.SnapshotVersionMax, index, term, voters, index, peerNames)
 	if err != nil {
 		return err
 	}

@@ -93,14 +93,11 @@ func (c *Consensus) awaitReach(ctx context.Context, patience time.Duration, epoc
 	voter protocol.NodeID, leads func() bool) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	r, l := c.Raft(), c.transport.lease
+	r := c.Raft()
 	look := time.NewTicker(transferPoll)
 	defer look.Stop()
 	for {
-		l.mu.Lock()
-		index := l.reach.of(epoch, voter)
-		l.mu.Unlock()
-		if index >= r.LastIndex() || !leads() {
+		if c.transport.reached(epoch, voter) >= r.LastIndex() || !leads() {
 			return nil
 		}
 		select {
@@ -111,18 +108,4 @@ func (c *Consensus) awaitReach(ctx context.Context, patience time.Duration, epoc
 			return fmt.Errorf("%w: %w", errLag, context.Cause(ctx))
 		}
 	}
-}
-
-// furthest returns the other voter with the longest known part of this leader's log, NoNode
-// if there is none.
-func (l *lease) furthest(epoch protocol.Epoch) protocol.NodeID {
-	var best protocol.NodeID
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, id := range votersOf(l.current()) {
-		if id != l.local && (best == protocol.NoNode || l.reach.of(epoch, id) > l.reach.of(epoch, best)) {
-			best = id
-		}
-	}
-	return best
 }

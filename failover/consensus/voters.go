@@ -94,10 +94,7 @@ func (c *Consensus) Addresses() map[protocol.NodeID]string {
 
 // Reached returns the index up to which a node has the log of this leader, 0 if unknown.
 func (c *Consensus) Reached(id protocol.NodeID) uint64 {
-	l := c.transport.lease
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.reach.of(protocol.Epoch(c.Raft().CurrentTerm()), id)
+	return c.transport.reached(protocol.Epoch(c.Raft().CurrentTerm()), id)
 }
 
 // watchedFSM notes the index of every configuration that Raft has committed, and restores
@@ -120,4 +117,25 @@ func (f watchedFSM) Restore(from io.ReadCloser) error {
 		return errors.Join(from.Close(), r.restore())
 	}
 	return f.FSM.Restore(from)
+}
+
+// votersOf returns the voters of Raft's latest configuration, ascending.
+func votersOf(r *raft.Raft) []protocol.NodeID {
+	future := r.GetConfiguration()
+	if future.Error() != nil {
+		return nil
+	}
+	return votersIn(future.Configuration())
+}
+
+// votersIn returns the voters of a configuration, ascending.
+func votersIn(c raft.Configuration) []protocol.NodeID {
+	var voters []protocol.NodeID
+	for _, s := range c.Servers {
+		if id := ParseServerID(s.ID); s.Suffrage == raft.Voter && id != protocol.NoNode {
+			voters = append(voters, id)
+		}
+	}
+	slices.Sort(voters)
+	return voters
 }

@@ -65,7 +65,7 @@ func TestNodeWithoutVoteNeverLeads(t *testing.T) {
 		if err := leader.inner.TimeoutNow("", target.inner.LocalAddr(), handOver, &raft.TimeoutNowResponse{}); err == nil {
 			t.Error("a node without a vote took TimeoutNow")
 		}
-		if err := target.trans.standNow(t.Context()); err == nil {
+		if err := target.trans.elections.standNow(t.Context()); err == nil {
 			t.Error("a node without a vote stands for election by itself")
 		}
 		time.Sleep(time.Second)

@@ -1,0 +1,112 @@
+package consensus
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/protocol"
+	"github.com/hashicorp/raft"
+)
+
+// host is what the parts of a Transport share: the running Raft, its log, and whether this node may take part.
+type host struct {
+	local   protocol.NodeID
+	clock   func() time.Duration
+	inner   *Inner                    // Transport.Inner, which callers may replace before Raft runs
+	raft    atomic.Pointer[raft.Raft] // set before running is closed; Restart replaces it
+	running chan struct{}             // closed by Transport.serve
+	apart   atomic.Bool               // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
+
+	log           earlyLog    // what Raft uses; its LogStore is set before running is closed
+	replaced      replacedLog // between log and the store
+	writeInFlight func() time.Time
+	stallLimit    atomic.Int64 // ns
+
+	consumer chan raft.RPC // Raft takes its messages from here
+	done     chan struct{}
+	tasks    sync.WaitGroup
+}
+
+func newHost(inner *Inner, o Options) *host {
+	h := &host{local: o.Local, clock: o.Clock, inner: inner, running: make(chan struct{}),
+		log: earlyLog{stored: make(chan struct{})}, writeInFlight: o.WriteInFlight,
+		consumer: make(chan raft.RPC), done: make(chan struct{})}
+	if h.clock == nil {
+		began := time.Now()
+		h.clock = func() time.Duration { return time.Since(began) }
+	}
+	h.stallLimit.Store(int64(cmp.Or(o.StallLimit, MinStallLimit)))
+	return h
+}
+
+func (h *host) wire() Inner { return *h.inner }
+
+// current returns the Raft that runs now, or the last one during a restart.
+func (h *host) current() *raft.Raft { return h.raft.Load() }
+
+// StallLimit returns how long a write may take before the disk counts as hung: four
+// heartbeat timeouts, but at least MinStallLimit.
+func StallLimit(heartbeatTimeout time.Duration) time.Duration {
+	return max(4*heartbeatTimeout, MinStallLimit)
+}
+
+// MinStallLimit is longer than a sync takes on a busy disk.
+const MinStallLimit = 500 * time.Millisecond
+
+// Stalled returns an error that wraps failover.ErrStalled while a write takes longer than
+// the limit.
+func (h *host) Stalled() error {
+	if h.writeInFlight == nil {
+		return nil
+	}
+	since := h.writeInFlight()
+	if since.IsZero() || time.Since(since) <= time.Duration(h.stallLimit.Load()) {
+		return nil
+	}
+	return fmt.Errorf("%w: a write has been under way for %v", failover.ErrStalled,
+		time.Since(since).Round(time.Millisecond))
+}
+
+// errNotJoined is the answer of a node without state, or that was removed. It has no votes to give,
+// because it may have lost the promises and the log of a voter.
+var errNotJoined = errors.New("this node does not take part in the cluster")
+
+// maySend returns an error if this node must send nothing that another one could follow. A leader with a
+// hung disk would otherwise send heartbeats forever, and the others would elect nobody.
+func (h *host) maySend() error {
+	if h.apart.Load() {
+		return errNotJoined
+	}
+	return cmp.Or(h.log.fails(), h.Stalled())
+}
+
+func (h *host) hand(rpc raft.RPC) bool {
+	select {
+	case h.consumer <- rpc:
+		return true
+	case <-h.done:
+		return false
+	}
+}
+
+func (h *host) reply(rpc raft.RPC, answer raft.RPCResponse) bool {
+	select {
+	case rpc.RespChan <- answer:
+		return true
+	case <-h.done:
+		return false
+	}
+}
+
+// refuse answers a message with an error. Like hand and reply, it returns false when the transport is closed.
+func (h *host) refuse(rpc raft.RPC, why error) bool {
+	return h.reply(rpc, raft.RPCResponse{Error: why})
+}
+
+// header is the header of the messages that this package makes up.
+var header = raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax}
