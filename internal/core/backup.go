@@ -42,7 +42,7 @@ func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOp
 	if plan.NewRevisions != nil {
 		limited, cancel := context.WithTimeout(ctx, r.patience)
 		defer cancel()
-		if _, err := n.propose(limited, plan.NewRevisions); err != nil {
+		if _, err := n.propose(limited, plan.NewRevisions, nil); err != nil {
 			return 0, fmt.Errorf("begin new revisions: %w", err)
 		}
 		r.report()

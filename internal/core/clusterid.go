@@ -150,7 +150,7 @@ func (c *Custodian) settleCluster() error {
 		}
 		write, err := factCommand(clusterKey, cmp.Or(id, custody.ClusterID(map[protocol.NodeID]string{n.cfg.Local: own.ID})))
 		if err == nil {
-			_, err = n.proposeIf(n.life, write, 0)
+			_, err = n.propose(n.life, write, new(uint64(0)))
 		}
 		return err
 	}

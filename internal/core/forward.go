@@ -12,7 +12,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -46,38 +45,53 @@ func (n *Node) Switchover(ctx context.Context, to protocol.NodeID) error {
 	})
 }
 
-// atLeader sends r to the Raft leader, which may be this node. While it is certain that
-// nothing was done, it tries again until ctx ends. Then it checks whether a quorum is
-// missing, and returns that as the reason.
+// budget is the time of a request. try ends earlier than all, which leaves time to find the reason of a failure.
+type budget struct {
+	all, try context.Context
+	cancel   func()
+}
+
+func newBudget(ctx context.Context) budget {
+	all, cancelAll := bounded(ctx)
+	deadline, _ := all.Deadline()
+	try, cancel := context.WithDeadline(all, deadline.Add(-min(quorumProbeTimeout, time.Until(deadline)/4)))
+	return budget{all, try, func() { cancel(); cancelAll() }}
+}
+
+// atLeader sends r to the Raft leader, which may be this node.
 func (n *Node) atLeader(ctx context.Context, r request) error {
 	if n.life.Err() != nil {
 		return failover.ErrClosed
 	}
-	ctx, cancelAll := bounded(ctx)
-	defer cancelAll()
-	deadline, _ := ctx.Deadline()
-	// The rest of the time is for finding the reason of the failure.
-	try, cancel := context.WithDeadline(ctx, deadline.Add(-min(quorumProbeTimeout, time.Until(deadline)/4)))
-	defer cancel()
+	limit := newBudget(ctx)
+	defer limit.cancel()
+	return n.insist(limit, nil, r)
+}
 
+// insist repeats a request while it is certain that nothing was done. When the time is over, it checks whether a
+// quorum is missing, and returns that as the reason. err is the failure of a first attempt, nil if there was none.
+func (n *Node) insist(limit budget, err error, r request) error {
 	for {
-		err := n.askLeader(try, r)
+		if err == nil || errors.Is(err, failover.ErrNotLeader) && !errors.Is(err, failover.ErrOutcomeUnknown) {
+			err = n.askLeader(limit.try, r)
+		}
 		switch {
 		case err == nil:
 			return nil
 		case errors.Is(err, failover.ErrOutcomeUnknown):
-			return n.explain(ctx, r.what, true, err)
+			return n.explain(limit.all, r.what, true, err)
 		case errors.As(err, new(*fsm.RevisionError)):
 			return err // the leader's answer
-		case !errors.Is(err, failover.ErrNotLeader) && !errors.Is(err, failover.ErrNotSent) && try.Err() == nil:
+		case !errors.Is(err, failover.ErrNotLeader) && !errors.Is(err, failover.ErrNotSent) && limit.try.Err() == nil:
 			return fmt.Errorf("%s: %w", r.what, err)
 		}
 		select {
-		case <-try.Done():
-			return n.explain(ctx, r.what, false, err)
+		case <-limit.try.Done():
+			return n.explain(limit.all, r.what, false, err)
 		case <-n.life.Done():
 			return failover.ErrClosed
 		case <-time.After(leaderPollInterval):
+			err = nil
 		}
 	}
 }
@@ -173,13 +187,8 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 	var payload []byte
 	var err error
 	switch r.Kind {
-	case protocol.ForwardPropose:
-		var result fsm.Result
-		if result, err = n.proposeHere(ctx, r.Payload); err == nil {
-			payload, err = json.Marshal(result)
-		}
-	case protocol.ForwardProposeIf:
-		payload, err = n.serveProposeIf(ctx, r.Payload)
+	case protocol.ForwardPropose, protocol.ForwardProposeIf:
+		payload, err = n.serveProposal(ctx, r)
 	case protocol.ForwardIntroduce:
 		payload, err = json.Marshal(n.introduction())
 	case protocol.ForwardWrites:
@@ -210,26 +219,6 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 		err = fmt.Errorf("request of unknown kind %d: node %s runs another version; upgrade the older one", r.Kind, from)
 	}
 	return forwardReply(payload, err)
-}
-
-func (n *Node) serveProposeIf(ctx context.Context, payload []byte) ([]byte, error) {
-	if len(payload) < 8 {
-		return nil, fmt.Errorf("a conditional write of %d bytes: the revision alone takes 8", len(payload))
-	}
-	revision, data := binary.LittleEndian.Uint64(payload), payload[8:]
-	c, err := command.Decode(data)
-	if err != nil {
-		return nil, err
-	}
-	write, ok := c.(command.KvWrite)
-	if !ok {
-		return nil, fmt.Errorf("a %s cannot depend on a revision", c.Name())
-	}
-	result, err := n.proposeIfHere(ctx, data, write.Key, revision)
-	if err != nil {
-		return nil, err
-	}
-	return json.Marshal(result)
 }
 
 func forwardReply(payload []byte, err error) protocol.ForwardReply {

@@ -10,7 +10,6 @@ import (
 	"sync"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -162,16 +161,8 @@ func (c *Custodian) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *
 	if err != nil {
 		return err
 	}
-	data, err := command.Encode(write)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := bounded(ctx)
-	defer cancel()
 	// Not through the gate: it has been passed for the identity that this one replaces, and a node may be down.
-	response, _, err := c.node.Consensus.Propose(ctx, data)
-	result, err := resultOf(response, err)
-	if err = cmp.Or(err, result.Err()); err != nil {
+	if err := c.node.commitHere(ctx, write, entry{ungated: true}); err != nil {
 		return fmt.Errorf("commit the identity of the database: %w", err)
 	}
 	return nil

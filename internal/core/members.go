@@ -166,7 +166,7 @@ func (n *Node) commitChange(ctx context.Context, c fsm.MemberChange) error {
 	if err != nil {
 		return refuse("%s", err)
 	}
-	_, err = n.proposeIf(ctx, write, c.Revision)
+	_, err = n.propose(ctx, write, &c.Revision)
 	return err
 }
 
@@ -388,7 +388,7 @@ func (n *Node) dispensable(ctx context.Context, id protocol.NodeID) error {
 
 // forget removes what the replicated state has about a node that was removed.
 func (n *Node) forget(ctx context.Context, id protocol.NodeID) error {
-	_, err := n.propose(ctx, command.RemoveNode{NodeID: id})
+	_, err := n.propose(ctx, command.RemoveNode{NodeID: id}, nil)
 	return errors.Join(err, n.CommitRule(ctx, fsm.NoWitnessCommand(id), nil),
 		n.CommitRule(ctx, fsm.EndMaintenanceCommand(id), nil))
 }

@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"encoding/json"
@@ -24,42 +25,32 @@ func (n *Node) Propose(ctx context.Context, c command.Command) (fsm.Result, erro
 			return fsm.Result{}, err
 		}
 	}
-	return n.propose(ctx, c)
+	return n.propose(ctx, c, nil)
 }
 
-// Submit is Propose, or ProposeIf if revision is not nil, in two steps: the second waits for the outcome. Of the
-// writes that one goroutine submits in a row at the leader, those without a revision are stored together.
-func (n *Node) Submit(ctx context.Context, write command.KvWrite,
-	revision *uint64) (wait func() (fsm.Result, error)) {
-	if revision != nil {
-		return begin(func() (fsm.Result, error) { return n.ProposeIf(ctx, write, *revision) })
-	}
+// Submit is Propose, or ProposeIf if revision is not nil, in two steps: the second waits for the outcome, and must
+// be called once. Of the writes that one goroutine submits in a row at the leader, those without a revision are
+// stored together.
+func (n *Node) Submit(ctx context.Context, write command.KvWrite, revision *uint64) func() (fsm.Result, error) {
 	if err := refuseReserved(write); err != nil {
-		return func() (fsm.Result, error) { return fsm.Result{}, err }
+		return settled(fsm.Result{}, err)
 	}
-	again := func() (fsm.Result, error) { return n.Propose(ctx, write) }
-	data, err := command.Encode(write)
-	if leader, _ := n.Consensus.Leader(); leader != n.cfg.Local || err != nil {
-		return begin(again)
+	wait, begun := n.submit(ctx, write, revision)
+	if begun {
+		return wait
 	}
-	outcome := n.Consensus.Submit(ctx, data)
-	return func() (fsm.Result, error) {
-		response, _, err := outcome()
-		result, err := resultOf(response, err)
-		switch {
-		case err == nil:
-			return result, result.Err()
-		case errors.Is(err, failover.ErrOutcomeUnknown):
-			return fsm.Result{}, n.explain(ctx, "propose "+write.Name(), true, err)
-		case errors.Is(err, failover.ErrNotLeader): // nothing was done
-			return again()
-		}
-		return fsm.Result{}, fmt.Errorf("propose %s: %w", write.Name(), err)
-	}
+	return begin(wait)
+}
+
+// outcome waits for the result of a proposal.
+type outcome = func() (fsm.Result, error)
+
+func settled(result fsm.Result, err error) outcome {
+	return func() (fsm.Result, error) { return result, err }
 }
 
 // begin runs f in a goroutine, and returns a function that waits for its result.
-func begin(f func() (fsm.Result, error)) (wait func() (fsm.Result, error)) {
+func begin(f outcome) outcome {
 	var result fsm.Result
 	var err error
 	done := make(chan struct{})
@@ -87,34 +78,7 @@ func (n *Node) ProposeIf(ctx context.Context, write command.KvWrite, revision ui
 	if err := refuseReserved(write); err != nil {
 		return fsm.Result{}, err
 	}
-	return n.proposeIf(ctx, write, revision)
-}
-
-// proposeIf is ProposeIf for reserved keys too.
-func (n *Node) proposeIf(ctx context.Context, write command.KvWrite, revision uint64) (fsm.Result, error) {
-	data, err := command.Encode(write)
-	if err != nil {
-		return fsm.Result{}, fmt.Errorf("encode %s: %w", write.Name(), err)
-	}
-	var result fsm.Result
-	var differs *fsm.RevisionError
-	err = n.atLeader(ctx, request{
-		what: "propose " + write.Name(),
-		here: func(ctx context.Context) (err error) {
-			result, err = n.proposeIfHere(ctx, data, write.Key, revision)
-			return err
-		},
-		forward: protocol.ForwardRequest{Kind: protocol.ForwardProposeIf,
-			Payload: append(binary.LittleEndian.AppendUint64(nil, revision), data...)},
-		reply: func(payload []byte) error { return json.Unmarshal(payload, &result) },
-	})
-	switch {
-	case errors.As(err, &differs):
-		return fsm.Result{}, &fsm.RevisionError{Key: bytes.Clone(write.Key), Want: revision, Have: differs.Have}
-	case err != nil:
-		return fsm.Result{}, err
-	}
-	return result, result.Err()
+	return n.propose(ctx, write, &revision)
 }
 
 // CommitRule commits a write of a reserved key, and returns when this node has applied it. Callers
@@ -125,7 +89,7 @@ func (n *Node) CommitRule(ctx context.Context, c command.KvWrite, err error) err
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	result, err := n.propose(ctx, c)
+	result, err := n.propose(ctx, c, nil)
 	if err == nil {
 		_ = n.FSM.Wait(ctx, result.Index) // the rule is committed, even if this node lags
 	}
@@ -137,74 +101,132 @@ func (n *Node) Mark(reason string) fsm.Mark {
 	return fsm.Mark{At: time.Now().UTC(), Node: n.cfg.Local, Reason: reason}
 }
 
-// propose is Propose for reserved keys too.
-func (n *Node) propose(ctx context.Context, c command.Command) (fsm.Result, error) {
+// propose is submit in one step.
+func (n *Node) propose(ctx context.Context, c command.Command, revision *uint64) (fsm.Result, error) {
+	wait, _ := n.submit(ctx, c, revision)
+	return wait()
+}
+
+// submit commits a command at the leader, also for a reserved key. With a revision, it is a write that takes place
+// only if its key has that revision. begun is false if nothing happens before wait is called.
+func (n *Node) submit(ctx context.Context, c command.Command, revision *uint64) (wait outcome, begun bool) {
 	data, err := command.Encode(c)
 	if err != nil {
-		return fsm.Result{}, fmt.Errorf("encode %s: %w", c.Name(), err)
+		return settled(fsm.Result{}, fmt.Errorf("encode %s: %w", c.Name(), err)), true
 	}
-	var result fsm.Result
-	err = n.atLeader(ctx, request{
-		what: "propose " + c.Name(),
-		here: func(ctx context.Context) (err error) {
-			result, err = n.proposeHere(ctx, data)
-			return err
-		},
-		forward: protocol.ForwardRequest{Kind: protocol.ForwardPropose, Payload: data},
-		reply:   func(payload []byte) error { return json.Unmarshal(payload, &result) },
-	})
-	if err != nil {
-		return fsm.Result{}, err
+	if n.life.Err() != nil {
+		return settled(fsm.Result{}, failover.ErrClosed), true
 	}
-	return result, result.Err()
-}
-
-// upgradeGate returns why a canonical command may not be committed yet, "" if every node knows it.
-func (n *Node) upgradeGate(data []byte) string {
-	if name := command.Needs(data); name != "" {
-		if id := n.lacksCommands(name); id != protocol.NoNode {
-			return fmt.Sprintf("node %s may not know the command: start it, and upgrade it if its version is older", id)
+	write, _ := c.(command.KvWrite)
+	e, limit := entry{data: data}, newBudget(ctx)
+	forward := protocol.ForwardRequest{Kind: protocol.ForwardPropose, Payload: data}
+	var first outcome
+	if revision != nil {
+		e.holds, forward.Kind = hasRevision(write.Key, *revision), protocol.ForwardProposeIf
+		forward.Payload = append(binary.LittleEndian.AppendUint64(nil, *revision), data...)
+	} else if leader, _ := n.Consensus.Leader(); leader == n.cfg.Local {
+		first = n.appendHere(limit.try, e)
+	}
+	return func() (result fsm.Result, err error) {
+		defer limit.cancel()
+		if first != nil {
+			if result, err = first(); err == nil {
+				return result, result.Err()
+			}
 		}
-	}
-	return ""
-}
-
-// proposeHere commits a canonical command if this node leads.
-func (n *Node) proposeHere(ctx context.Context, data []byte) (fsm.Result, error) {
-	if why := n.upgradeGate(data); why != "" {
-		return fsm.Result{Refused: why}, nil
-	}
-	response, _, err := n.Consensus.Propose(ctx, data)
-	return resultOf(response, err)
-}
-
-// proposeIfHere is proposeHere for a write of key that depends on its revision.
-func (n *Node) proposeIfHere(ctx context.Context, data, key []byte, revision uint64) (fsm.Result, error) {
-	if why := n.upgradeGate(data); why != "" {
-		return fsm.Result{Refused: why}, nil
-	}
-	response, _, err := n.Consensus.ProposeIf(ctx, data, func() error {
-		// A halted state machine lacks everything that was committed since.
-		if err := n.FSM.Halted(); err != nil {
-			return err
+		var again fsm.Result // on the heap, unlike result
+		err = n.insist(limit, err, request{
+			what: "propose " + c.Name(),
+			here: func(ctx context.Context) (err error) {
+				again, err = n.appendHere(ctx, e)()
+				return err
+			},
+			forward: forward,
+			reply:   func(payload []byte) error { return json.Unmarshal(payload, &again) },
+		})
+		if differs, is := errors.AsType[*fsm.RevisionError](err); is && revision != nil {
+			err = &fsm.RevisionError{Key: bytes.Clone(write.Key), Want: *revision, Have: differs.Have}
 		}
-		var have uint64
-		n.FSM.Read(func(s *fsm.State) { have = s.KVRevision(key) })
-		if have != revision {
-			return &fsm.RevisionError{Key: bytes.Clone(key), Want: revision, Have: have}
+		return again, cmp.Or(err, again.Err())
+	}, first != nil
+}
+
+// entry is a canonical command on its way into Raft's log.
+type entry struct {
+	data    []byte
+	holds   func(*fsm.State) error // must return nil for the state that the entry follows; nil: no condition
+	ungated bool                   // it is committed even if a member may not know the command
+}
+
+// hasRevision returns the condition that a key has a revision.
+func hasRevision(key []byte, want uint64) func(*fsm.State) error {
+	return func(s *fsm.State) error {
+		if have := s.KVRevision(key); have != want {
+			return &fsm.RevisionError{Key: bytes.Clone(key), Want: want, Have: have}
 		}
 		return nil
-	})
-	return resultOf(response, err)
+	}
 }
 
-func resultOf(response any, err error) (fsm.Result, error) {
-	if err != nil {
-		return fsm.Result{}, err
+// commitHere commits a write under the conditions of e, only if this node leads.
+func (n *Node) commitHere(ctx context.Context, write command.KvWrite, e entry) (err error) {
+	if e.data, err = command.Encode(write); err != nil {
+		return err
 	}
+	ctx, cancel := bounded(ctx)
+	defer cancel()
+	result, err := n.appendHere(ctx, e)()
+	return cmp.Or(err, result.Err())
+}
+
+// appendHere passes an entry to Raft, if this node leads. Every proposal of this package ends here.
+func (n *Node) appendHere(ctx context.Context, e entry) outcome {
+	if name := command.Needs(e.data); name != "" && !e.ungated {
+		if id := n.lacksCommands(name); id != protocol.NoNode {
+			return settled(fsm.Result{Refused: fmt.Sprintf(
+				"node %s may not know the command: start it, and upgrade it if its version is older", id)}, nil)
+		}
+	}
+	if e.holds == nil {
+		wait := n.Consensus.Submit(ctx, e.data)
+		return func() (fsm.Result, error) { return resultOf(wait()) }
+	}
+	return settled(resultOf(n.Consensus.ProposeIf(ctx, e.data, func() (err error) {
+		if err = n.FSM.Halted(); err == nil { // a halted state machine lacks everything that was committed since
+			n.FSM.Read(func(s *fsm.State) { err = e.holds(s) })
+		}
+		return err
+	})))
+}
+
+func resultOf(response any, _ uint64, err error) (fsm.Result, error) {
 	result, ok := response.(fsm.Result)
-	if !ok {
-		return fsm.Result{}, fmt.Errorf("the state machine answered with a %T", response)
+	if err == nil && !ok {
+		err = fmt.Errorf("the state machine answered with a %T", response)
 	}
-	return result, nil
+	return result, err
+}
+
+// serveProposal answers protocol.ForwardPropose and protocol.ForwardProposeIf.
+func (n *Node) serveProposal(ctx context.Context, r protocol.ForwardRequest) ([]byte, error) {
+	e := entry{data: r.Payload}
+	if r.Kind == protocol.ForwardProposeIf {
+		if len(r.Payload) < 8 {
+			return nil, fmt.Errorf("a conditional write of %d bytes: the revision alone takes 8", len(r.Payload))
+		}
+		c, err := command.Decode(r.Payload[8:])
+		if err != nil {
+			return nil, err
+		}
+		write, ok := c.(command.KvWrite)
+		if !ok {
+			return nil, fmt.Errorf("a %s cannot depend on a revision", c.Name())
+		}
+		e = entry{data: r.Payload[8:], holds: hasRevision(write.Key, binary.LittleEndian.Uint64(r.Payload))}
+	}
+	result, err := n.appendHere(ctx, e)()
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(result)
 }

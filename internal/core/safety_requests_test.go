@@ -41,7 +41,7 @@ func TestLaterCommandWaitsForEveryMember(t *testing.T) {
 		r.primary.introduce(time.Second)
 		_, err = r.replica.Propose(r.Context(), batch)
 		r.refused(err, "may not know")
-		result, _ := r.primary.proposeIfHere(r.Context(), data, []byte("k"), 0)
+		result, _ := r.primary.appendHere(r.Context(), entry{data: data, holds: hasRevision([]byte("k"), 0)})()
 		r.refused(result.Err(), "may not know")
 		r.third.answer.Store(nil)
 		r.primary.introduce(time.Second)
@@ -110,5 +110,22 @@ func TestDiskKeepsTermsAndVotes(t *testing.T) {
 		if term, err := store.GetUint64([]byte(logstore.KeyLastVoteTerm)); term != 7 {
 			r.Errorf("the vote is stored for term %d: %v", term, err)
 		}
+	})
+}
+
+// Raft's connections are cut, but all nodes answer. So the error must not blame a missing quorum.
+func TestSubmitFailsLikePropose(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.primary.cut()
+		ctx, cancel := context.WithTimeout(r.Context(), 100*time.Millisecond)
+		defer cancel()
+		_, err := r.primary.Submit(ctx, command.KvWrite{Key: []byte("k")}, nil)()
+		if !errors.Is(err, failover.ErrOutcomeUnknown) || errors.As(err, new(*failover.QuorumError)) || ctx.Err() != nil {
+			r.Errorf("got %v; context: %v", err, ctx.Err())
+		}
+		limit := newBudget(r.Context())
+		defer limit.cancel()
+		_ = r.primary.insist(limit, errors.Join(failover.ErrNotLeader, failover.ErrOutcomeUnknown),
+			request{here: func(context.Context) error { r.Error("repeated after an unknown outcome"); return nil }})
 	})
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/timeouts"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -354,13 +353,8 @@ func (n *Node) proposeTiming() error {
 	if err != nil {
 		return err
 	}
-	data, err := command.Encode(write)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(n.life, DefaultRequestTimeout)
-	defer cancel()
-	if _, err = n.proposeIfHere(ctx, data, write.Key, 0); errors.As(err, new(*fsm.RevisionError)) {
+	err = n.commitHere(n.life, write, entry{holds: hasRevision(write.Key, 0)})
+	if errors.As(err, new(*fsm.RevisionError)) {
 		return nil // an operator was faster
 	}
 	return err

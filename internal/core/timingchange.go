@@ -195,7 +195,7 @@ func (n *Node) commitReset() error {
 	}
 	write, err := fsm.TimingCommand(*own.reset)
 	if err == nil {
-		_, err = n.proposeIf(n.life, write, revision)
+		_, err = n.propose(n.life, write, &revision)
 	}
 	return err
 }

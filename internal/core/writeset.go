@@ -10,7 +10,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -97,14 +96,7 @@ func (n *Node) replaceWriteSet(epoch protocol.Epoch, from, to machine.WriteSet) 
 			return err
 		}
 	}
-	data, err := command.Encode(write)
-	if err != nil {
-		return err
-	}
-	_, _, err = n.Consensus.ProposeIf(ctx, data, func() error {
-		if err := n.FSM.Halted(); err != nil {
-			return err
-		}
+	return n.commitHere(ctx, write, entry{holds: func(*fsm.State) error {
 		state := cluster{n.FSM}
 		last := protocol.Fork{}
 		if history := state.History(); len(history) > 0 {
@@ -117,8 +109,7 @@ func (n *Node) replaceWriteSet(epoch protocol.Epoch, from, to machine.WriteSet) 
 			return errors.New("the write quorum has changed meanwhile")
 		}
 		return nil
-	})
-	return err
+	}})
 }
 
 // copies records how well other nodes keep up with the database of this primary.
