@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -75,6 +76,9 @@ type State interface {
 // this node rejects every message of other nodes until Join is called. Start sets
 // conf.NotifyCh.
 func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state State, s Stores) error {
+	if warning := raftversion.Warning(); warning != "" && conf.Logger != nil {
+		conf.Logger.Warn(warning)
+	}
 	used, err := raft.HasExistingState(s.Log, s.Stable, s.Snapshots)
 	if err != nil {
 		return fmt.Errorf("start Raft: %w", err)
