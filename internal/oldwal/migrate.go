@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -108,7 +109,7 @@ func (m migration) convert() error {
 		func() error { return os.MkdirAll(m.path(barName), 0o700) },
 		func() error { return os.Rename(m.path(logName), m.path(keptName)) },
 	} {
-		if err := errors.Join(step(), vfs.OS{}.SyncDir(m.dir)); err != nil {
+		if err := errors.Join(step(), durable.Sync(m.dir)); err != nil {
 			return err
 		}
 		m.stepDone()
@@ -119,11 +120,7 @@ func (m migration) convert() error {
 
 // readFlushed flushes a file before reading it, so that a power failure cannot leave it shorter than its copy.
 func readFlushed(path string) ([]byte, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+	if err := durable.Sync(path); err != nil {
 		return nil, err
 	}
 	return os.ReadFile(path)

@@ -4,13 +4,14 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/internal/textinput"
-	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
 // identityName is the name of the file with the identity of the directory.
@@ -47,19 +48,8 @@ func (f *Files) SaveIdentity(identity core.Identity) error {
 
 // replaceFile replaces a file in a directory, durably.
 func replaceFile(dir, name string, text []byte) error {
-	path := filepath.Join(dir, name)
-	temp := path + ".tmp"
-	const ownerOnly fs.FileMode = 0o600
-	file, err := os.OpenFile(temp, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, ownerOnly)
-	if err != nil {
+	return durable.Replace(filepath.Join(dir, name), func(w io.Writer) error {
+		_, err := w.Write(append(text, '\n'))
 		return err
-	}
-	_, err = file.Write(append(text, '\n'))
-	if err = errors.Join(err, file.Sync(), file.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(temp, path); err != nil {
-		return err
-	}
-	return vfs.OS{}.SyncDir(dir)
+	})
 }

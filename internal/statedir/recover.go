@@ -18,8 +18,8 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
-	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -179,17 +179,10 @@ func copyDir(to, from string) error {
 	if err := os.CopyFS(to, os.DirFS(from)); err != nil {
 		return err
 	}
-	return filepath.WalkDir(to, func(path string, d fs.DirEntry, err error) error {
+	return filepath.WalkDir(to, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() {
-			return vfs.OS{}.SyncDir(path)
-		}
-		file, err := os.Open(path) //nolint:gosec // nobody else can write in this directory
-		if err != nil {
-			return err
-		}
-		return errors.Join(file.Sync(), file.Close())
+		return durable.Sync(path)
 	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -50,7 +51,7 @@ func (s *snapshots) Create(version raft.SnapshotVersion, index, term uint64, con
 		return nil, err
 	}
 	path := filepath.Join(s.dir, sink.ID()+incompleteSuffix, snapshotData)
-	return &snapshotSink{sink, s, path, vfs.SyncedWriter{To: sink, Sync: func() error { return syncFile(path) }}}, nil
+	return &snapshotSink{sink, s, path, vfs.SyncedWriter{To: sink, Sync: func() error { return durable.Sync(path) }}}, nil
 }
 
 // Open implements raft.SnapshotStore. The snapshot stays until it is closed.
@@ -109,7 +110,7 @@ func (s *snapshots) remove(id string) error {
 	if err != nil {
 		return err
 	}
-	if err := (vfs.OS{}).SyncDir(s.dir); err != nil {
+	if err := durable.Sync(s.dir); err != nil {
 		return err
 	}
 	if err := vfs.RemoveLarge(vfs.OS{}, filepath.Join(path+incompleteSuffix, snapshotData)); err != nil {
@@ -138,13 +139,4 @@ func (s *snapshotSink) Close() error {
 func (s *snapshotSink) Write(data []byte) (int, error) { return s.writer.Write(data) }
 
 // Sync syncs the data that has been written so far, except for a small buffer.
-func (s *snapshotSink) Sync() error { return syncFile(s.path) }
-
-func syncFile(path string) error {
-	f, err := os.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	defer f.Close() // nothing is written through f
-	return f.Sync()
-}
+func (s *snapshotSink) Sync() error { return durable.Sync(s.path) }
