@@ -197,7 +197,8 @@ func TestWhichSnapshotsANodeHas(t *testing.T) {
 		term, commit := m.raft.CurrentTerm(), m.raft.CommitIndex()
 		m.confirms(leader.nextEntry())
 		expect := func(what string, want bool, term, index, lastTerm uint64) {
-			if m.trans.snapshots.overtook(&raft.InstallSnapshotRequest{Term: term, LastLogIndex: index, LastLogTerm: lastTerm}) != want {
+			request := &raft.InstallSnapshotRequest{Term: term, LastLogIndex: index, LastLogTerm: lastTerm}
+			if m.trans.snapshots.overtook(request) != want {
 				t.Errorf("%s: want %v", what, want)
 			}
 		}

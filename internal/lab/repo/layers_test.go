@@ -32,6 +32,7 @@ var layers = map[string][]string{
 	"failover/machine": {"protocol", "health", "election", "fencing"},
 	"fsm":              {"protocol", "fsm/command", "github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
 	"failover/consensus": {"protocol", "failover", "failover/machine", "fencing", "fsm", "fsm/command",
+		"internal/raftversion",
 		"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
 	"postgres": {"protocol", "failover", "internal/pgwire", "internal/durable", "github.com/hashicorp/go-hclog",
 		"golang.org/x/sys/unix"},
