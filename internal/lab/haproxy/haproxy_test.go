@@ -1,0 +1,136 @@
+package haproxy
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"strconv"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+const patience = time.Minute
+
+// stage has three nodes behind HAProxy. Each answers with its number, and never ends a session.
+type stage struct {
+	*testing.T
+	*Balancer
+	primary, frozen atomic.Int64
+	refused         [4]atomic.Int64 // probes of /primary, by node
+}
+
+func newStage(t *testing.T) *stage {
+	s := &stage{T: t}
+	var servers []Server
+	for id := int64(1); id <= 3; id++ {
+		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.answer(id, w, r) }))
+		t.Cleanup(node.Close)
+		servers = append(servers, Server{Data: node.Listener.Addr().String(), Probe: node.Listener.Addr().String()})
+	}
+	var err error
+	if s.Balancer, err = Start("../../../deploy/haproxy/haproxy.cfg", t.TempDir(), servers); err != nil {
+		if errors.Is(err, ErrNotInstalled) {
+			t.Skip(err)
+		}
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if log := s.Stop(); t.Failed() {
+			t.Log(log)
+		}
+	})
+	s.await("HAProxy has asked all nodes", func() bool { // until then it takes them for healthy
+		return min(s.refused[1].Load(), s.refused[2].Load(), s.refused[3].Load()) > 2
+	})
+	return s
+}
+
+func (s *stage) answer(id int64, w http.ResponseWriter, r *http.Request) {
+	switch primary := s.primary.Load() == id; {
+	case r.URL.Path == "/":
+		fmt.Fprint(w, id)
+	case s.frozen.Load() == id:
+		<-r.Context().Done()
+	case r.URL.Path == "/primary" && !primary:
+		s.refused[id].Add(1)
+		w.WriteHeader(http.StatusServiceUnavailable)
+	case r.URL.Path == "/replica" && primary:
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+}
+
+func (s *stage) await(what string, condition func() bool) {
+	s.Helper()
+	deadline := time.Now().Add(patience)
+	for tick := time.Tick(10 * time.Millisecond); !condition(); {
+		if (<-tick).After(deadline) {
+			s.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+// session connects until it reaches a node, or with 0 until HAProxy closes the connection.
+func (s *stage) session(address string, node int64) (conn net.Conn) {
+	s.Helper()
+	s.await(fmt.Sprint("a connection leads to node ", node), func() bool {
+		if conn != nil {
+			conn.Close()
+		}
+		var err error
+		conn, err = net.Dial("tcp", address)
+		return err == nil && ask(conn) == node
+	})
+	s.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// ask returns the node at the other end, or 0.
+func ask(conn net.Conn) int64 {
+	conn.SetDeadline(time.Now().Add(patience))
+	fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: node\r\n\r\n")
+	answer, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return 0
+	}
+	body, _ := io.ReadAll(answer.Body)
+	id, _ := strconv.ParseInt(string(body), 10, 64)
+	return id
+}
+
+func TestSessionsSurviveAPause(t *testing.T) {
+	t.Parallel()
+	s := newStage(t)
+	for node := int64(1); node <= 3; node++ {
+		s.primary.Store(node)
+		conn := s.session(s.Primary, node)
+		s.frozen.Store(node)
+		s.session(s.Primary, 0)
+		s.frozen.Store(0)
+		s.session(s.Primary, node)
+		if ask(conn) != node {
+			t.Errorf("a session to node %d has ended, although no other node was primary", node)
+		}
+	}
+}
+
+func TestSessionsEndWithANewPrimary(t *testing.T) {
+	t.Parallel()
+	s := newStage(t)
+	s.primary.Store(1)
+	for _, next := range []int64{2, 3, 1, 3, 2, 1} { // every pair of nodes
+		old := s.primary.Load()
+		conn := s.session(s.Primary, old)
+		s.frozen.Store(old)
+		s.primary.Store(next)
+		if _, err := conn.Read(make([]byte, 1)); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Fatalf("node %d is primary, and a session to node %d continues: %v", next, old, err)
+		}
+	}
+	s.session(s.Replicas, 3)
+}
