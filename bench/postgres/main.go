@@ -4,20 +4,15 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
-	"path/filepath"
-	"regexp"
-	"strconv"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/bench/pgbench"
 	"github.com/aiondb/aiondb-ha/bench/turns"
 	"github.com/aiondb/aiondb-ha/postgres"
 )
@@ -61,11 +56,8 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 		return fmt.Errorf("%d rounds of %v with scale %d: want at least 1 round of 1s with scale 1", o.rounds, o.length,
 			o.scale)
 	}
-	if o.bin, err = postgres.FindBin(); err != nil {
+	if o.bin, err = pgbench.Find(); err != nil {
 		return err
-	}
-	if _, err := os.Stat(filepath.Join(o.bin, "pgbench")); err != nil {
-		return fmt.Errorf("pgbench is not installed: install it, in Debian with the package postgresql: %w", err)
 	}
 	guard, err := postgres.FindGuard(o.bin)
 	if err != nil {
@@ -129,40 +121,11 @@ func measure(ctx context.Context, o options, c contestant, clients []int, first 
 		return nil, err
 	}
 	defer func() { err = cmp.Or(err, c.stop()) }()
-	bench := func(args ...string) ([]byte, error) {
-		args = append([]string{"-h", socket, "-p", strconv.Itoa(port), "-U", postgres.AdminRole}, append(args, "postgres")...)
-		text, err := exec.CommandContext(ctx, filepath.Join(o.bin, "pgbench"), args...).CombinedOutput()
-		if err != nil {
-			return nil, fmt.Errorf("pgbench: %w: %s", err, bytes.TrimSpace(text))
-		}
-		return text, nil
-	}
+	server := pgbench.Server{Bin: o.bin, Socket: socket, Port: port}
 	if first {
-		if _, err := bench("-i", "-q", "-s", strconv.Itoa(o.scale)); err != nil {
+		if err := server.Fill(ctx, o.scale); err != nil {
 			return nil, err
 		}
 	}
-	for _, n := range clients {
-		// Checkpoints come when they are due, so both begin with one.
-		psql := exec.CommandContext(ctx, filepath.Join(o.bin, "psql"), "-h", socket, "-p", strconv.Itoa(port), "-U",
-			postgres.AdminRole, "-c", "CHECKPOINT", "postgres")
-		if text, err := psql.CombinedOutput(); err != nil {
-			return nil, fmt.Errorf("psql: %w: %s", err, bytes.TrimSpace(text))
-		}
-		text, err := bench("-n", "-c", strconv.Itoa(n), "-j", strconv.Itoa(min(n, 2)), "-T",
-			strconv.Itoa(int(o.length.Seconds())))
-		if err != nil {
-			return nil, err
-		}
-		found := regexp.MustCompile(`tps = ([0-9.]+)`).FindSubmatch(text)
-		if found == nil {
-			return nil, fmt.Errorf("pgbench reports no rate: %s", text)
-		}
-		rate, err := strconv.ParseFloat(string(found[1]), 64)
-		if err != nil || rate == 0 {
-			return nil, errors.Join(fmt.Errorf("pgbench reports a rate of %s", found[1]), err)
-		}
-		rates = append(rates, rate)
-	}
-	return rates, nil
+	return server.Rates(ctx, clients, o.length)
 }

@@ -1,0 +1,149 @@
+// Command patroni compares aiondb-ha with Patroni and etcd, each with three PostgreSQL servers on this machine.
+// Both get the same clients, faults and pgbench. One of them runs at a time, and they take turns. It needs Linux.
+package main
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/bench/pgbench"
+	"github.com/aiondb/aiondb-ha/bench/turns"
+	"github.com/aiondb/aiondb-ha/internal/lab/haproxy"
+	"github.com/aiondb/aiondb-ha/postgres"
+)
+
+type options struct {
+	binary, patroni, etcd string
+	bin                   string // PostgreSQL's programs
+	balancer              string
+	startTimeoutS         int
+	scale, rounds         int
+	length                time.Duration
+}
+
+var (
+	names    = [2]string{"aiondb-ha", "Patroni"}
+	starters = [2]func(options) (*cluster, error){newOurs, newPatroni}
+	// pgbenchClients has the numbers of clients with which pgbench runs.
+	pgbenchClients = []int{1, 16}
+)
+
+func main() { turns.Main("bench/patroni", execute) }
+
+func execute(ctx context.Context, args []string, out, progress io.Writer) error {
+	var o options
+	flags := flag.NewFlagSet("patroni", flag.ContinueOnError)
+	flags.SetOutput(progress)
+	flags.StringVar(&o.binary, "binary", "../bin/aiondb-ha", "the `program` aiondb-ha")
+	flags.StringVar(&o.patroni, "patroni", "patroni", "the `program` patroni, version 4 or later")
+	flags.StringVar(&o.etcd, "etcd", "etcd", "the `program` etcd")
+	flags.StringVar(&o.balancer, "haproxy-config", "../deploy/haproxy/haproxy.cfg", "the example `file` for HAProxy")
+	flags.IntVar(&o.startTimeoutS, "primary-start-timeout", 300,
+		"Patroni's setting, in `seconds`; with 0 it fails over instead of restarting a killed server")
+	flags.IntVar(&o.scale, "scale", 10, "pgbench's scale factor; 10 makes 150 MB of data")
+	flags.IntVar(&o.rounds, "rounds", 3, "make each measurement this many times, and print the medians")
+	flags.DurationVar(&o.length, "length", 10*time.Second, "the length of a run of pgbench, in whole seconds")
+	if err := flags.Parse(args); err != nil {
+		return err
+	}
+	if o.rounds < 1 || o.length < time.Second || o.scale < 1 {
+		return fmt.Errorf("%d rounds of %v with scale %d: want at least 1 round of 1s with scale 1", o.rounds, o.length,
+			o.scale)
+	}
+	if err := o.findPrograms(ctx, out); err != nil {
+		return err
+	}
+	var results table
+	err := turns.Take(o.rounds, names, progress, func(who int) error {
+		c, err := starters[who](o)
+		if err != nil {
+			return err
+		}
+		err = round(ctx, o, c, func(r row, value float64) { results.add(r, who, value) })
+		keep := err != nil && ctx.Err() == nil
+		if c.close(keep); keep {
+			return fmt.Errorf("%w; the logs are in %s", err, c.Dir())
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return results.print(out)
+}
+
+// findPrograms completes the paths of the programs, and prints their versions.
+func (o *options) findPrograms(ctx context.Context, out io.Writer) (err error) {
+	if o.bin, err = pgbench.Find(); err != nil {
+		return err
+	}
+	balancer, err := haproxy.Find()
+	if err != nil {
+		return err
+	}
+	const pip = "run pip install 'patroni[etcd3,psycopg2-binary]>=4', or name the program with -patroni"
+	for _, p := range []struct {
+		path         *string
+		flag, remedy string
+	}{
+		{&o.binary, "version", "run make build"},
+		{&o.patroni, "--version", pip},
+		{&o.etcd, "--version", "install it, in Debian the package etcd-server, or name the program with -etcd"},
+		{new(filepath.Join(o.bin, "postgres")), "--version", "install PostgreSQL again"},
+		{&balancer, "-v", "install HAProxy again"},
+	} {
+		text, err := exec.CommandContext(ctx, *p.path, p.flag).Output() //nolint:gosec // G204: the user names it
+		if err != nil {
+			return fmt.Errorf("%s: %w: %s", *p.path, err, p.remedy)
+		}
+		version, _, _ := strings.Cut(string(text), "\n")
+		var major int
+		if _, err := fmt.Sscanf(version, "patroni %d.", &major); err == nil && major < 4 {
+			return fmt.Errorf("%s has no quorum commit: %s", version, pip)
+		}
+		fmt.Fprintln(out, version)
+		if strings.ContainsRune(*p.path, os.PathSeparator) {
+			if *p.path, err = filepath.Abs(*p.path); err != nil {
+				return err
+			}
+		}
+	}
+	guard, err := postgres.FindGuard(o.bin)
+	fmt.Fprintf(out, "aiondb_guard is installed: %t\n\n", guard != "")
+	return err
+}
+
+// round starts a new cluster, and makes each measurement once.
+func round(ctx context.Context, o options, c *cluster, record func(row, float64)) error {
+	if err := c.StartAll(); err != nil {
+		return err
+	}
+	if err := injectAll(ctx, o, c, record); err != nil {
+		return err
+	}
+	// HAProxy has ended, so pgbench does not compete with answers to its probes.
+	primary, err := c.settle(ctx)
+	if err != nil {
+		return err
+	}
+	server := pgbench.Server{Bin: o.bin, Socket: primary.PostgresDir(), Port: primary.PostgresPort()}
+	if err := server.Fill(ctx, o.scale); err != nil {
+		return err
+	}
+	if primary, err = c.settle(ctx); err != nil {
+		return err
+	}
+	server.Socket, server.Port = primary.PostgresDir(), primary.PostgresPort()
+	rates, err := server.Rates(ctx, pgbenchClients, o.length)
+	for i, rate := range rates {
+		record(row{fmt.Sprintf("pgbench -c %d, transactions/s", pgbenchClients[i]), 0}, rate)
+	}
+	return err
+}

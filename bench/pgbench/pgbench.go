@@ -1,0 +1,77 @@
+// Package pgbench measures the throughput of a PostgreSQL server on this machine with pgbench.
+package pgbench
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strconv"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/postgres"
+)
+
+// Find returns the directory with pgbench and the other programs of PostgreSQL.
+func Find() (string, error) {
+	bin, err := postgres.FindBin()
+	if err != nil {
+		return "", err
+	}
+	if _, err := os.Stat(filepath.Join(bin, "pgbench")); err != nil {
+		return "", fmt.Errorf("pgbench is not installed: install it, in Debian with the package postgresql: %w", err)
+	}
+	return bin, nil
+}
+
+// Server is a primary that accepts this process as its superuser.
+type Server struct {
+	Bin    string // from Find
+	Socket string // the directory of its socket
+	Port   int
+}
+
+func (s Server) run(ctx context.Context, program string, args ...string) ([]byte, error) {
+	args = append(args, "-h", s.Socket, "-p", strconv.Itoa(s.Port), "-U", postgres.AdminRole, "postgres")
+	//nolint:gosec // G204: a program of the installed PostgreSQL
+	text, err := exec.CommandContext(ctx, filepath.Join(s.Bin, program), args...).CombinedOutput()
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w: %s", program, err, bytes.TrimSpace(text))
+	}
+	return text, nil
+}
+
+// Fill creates the tables of pgbench with a scale factor.
+func (s Server) Fill(ctx context.Context, scale int) error {
+	_, err := s.run(ctx, "pgbench", "-i", "-q", "-s", strconv.Itoa(scale))
+	return err
+}
+
+// Rates returns the transactions per second for each number of clients.
+func (s Server) Rates(ctx context.Context, clients []int, length time.Duration) (rates []float64, err error) {
+	for _, n := range clients {
+		// Checkpoints come when they are due, so every measurement begins with one.
+		if _, err := s.run(ctx, "psql", "-c", "CHECKPOINT"); err != nil {
+			return nil, err
+		}
+		text, err := s.run(ctx, "pgbench", "-n", "-c", strconv.Itoa(n), "-j", strconv.Itoa(min(n, 2)), "-T",
+			strconv.Itoa(int(length.Seconds())))
+		if err != nil {
+			return nil, err
+		}
+		found := regexp.MustCompile(`tps = ([0-9.]+)`).FindSubmatch(text)
+		if found == nil {
+			return nil, fmt.Errorf("pgbench reports no rate: %s", text)
+		}
+		rate, err := strconv.ParseFloat(string(found[1]), 64)
+		if err != nil || rate == 0 {
+			return nil, errors.Join(fmt.Errorf("pgbench reports a rate of %s", found[1]), err)
+		}
+		rates = append(rates, rate)
+	}
+	return rates, nil
+}
