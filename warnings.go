@@ -10,7 +10,7 @@ import (
 )
 
 // warnings has all conditions that need the attention of an operator although the node works. The table in
-// docs/operations.md has a row for each.
+// docs/warnings.md has a row for each.
 var warnings = []struct {
 	rows  []string // how the texts begin; … stands for what varies
 	texts func(n *Node, s Status) []string

@@ -38,6 +38,6 @@
 // is promoted.
 //
 // Package machine contains the decisions. Package consensus implements [Consensus] and
-// [Lease] with hashicorp/raft. docs/failover.md explains the protocol and the invariants
+// [Lease] with hashicorp/raft. docs/failover.md explains the protocol, and docs/invariants.md the invariants
 // I1 to I7 that comments refer to.
 package failover

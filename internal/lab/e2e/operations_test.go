@@ -16,19 +16,25 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// section returns a section of docs/operations.md. Each of the pairs old, new replaces what belongs to the reader's
+// section returns a section of the manual. Each of the pairs old, new replaces what belongs to the reader's
 // machines.
 func section(t *testing.T, name string, replace ...string) string {
 	t.Helper()
-	raw, err := os.ReadFile("../../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
+	pages, _ := filepath.Glob("../../../docs/*.md")
+	var found []string
+	for _, page := range pages {
+		raw, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, text, has := strings.Cut(string(raw), "# "+name+"\n"); has {
+			found = append(found, text)
+		}
 	}
-	_, text, found := strings.Cut(string(raw), "\n## "+name+"\n")
-	if !found {
-		t.Fatalf("docs/operations.md has no section %q", name)
+	if len(found) != 1 {
+		t.Fatalf("the manual has %d sections %q, want one", len(found), name)
 	}
-	text, _, _ = strings.Cut(text, "\n## ")
+	text, _, _ := strings.Cut(found[0], "\n## ")
 	return strings.NewReplacer(replace...).Replace(strings.ReplaceAll(text, "\\\n", " "))
 }
 

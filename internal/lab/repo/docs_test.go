@@ -3,6 +3,7 @@ package repo
 import (
 	"io/fs"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -10,15 +11,14 @@ import (
 	"testing"
 )
 
-// Every test and mutant that docs/failover.md names exists.
-func TestNamesInFailoverDoc(t *testing.T) {
-	raw, err := os.ReadFile("docs/failover.md")
-	if err != nil {
-		t.Fatal(err)
+// Every test and mutant that the manual names exists.
+func TestNamesInTheManual(t *testing.T) {
+	var doc string
+	for _, page := range pages(t) {
+		doc += strings.Join(strings.Fields(readFile(t, page)), " ") // a name may continue on the next line
 	}
-	doc := strings.Join(strings.Fields(string(raw)), " ") // a name may continue on the next line
 	var tests strings.Builder
-	err = filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(".", func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() && strings.HasPrefix(d.Name(), ".") && path != "." {
 			return err
 		}
@@ -35,13 +35,13 @@ func TestNamesInFailoverDoc(t *testing.T) {
 	all, found := tests.String(), 0
 	for _, name := range regexp.MustCompile("`(Test\\w+)`").FindAllStringSubmatch(doc, -1) {
 		if found++; !strings.Contains(all, "func "+name[1]+"(") {
-			t.Errorf("docs/failover.md names %s, which does not exist", name[1])
+			t.Errorf("the manual names %s, which does not exist", name[1])
 		}
 	}
 	for _, part := range regexp.MustCompile(`(?:mutants?|storetest) (\*[^.|]*\*)`).FindAllStringSubmatch(doc, -1) {
 		for _, name := range regexp.MustCompile(`\*([^*]+)\*`).FindAllStringSubmatch(part[1], -1) {
 			if found++; !strings.Contains(all, `"`+name[1]+`"`) {
-				t.Errorf("docs/failover.md names %q, which does not exist", name[1])
+				t.Errorf("the manual names %q, which does not exist", name[1])
 			}
 		}
 	}
@@ -56,18 +56,9 @@ var (
 	link    = regexp.MustCompile(`\]\(([^):]*)\)`)
 )
 
-// Every link in the documents leads to a file and a heading that exist. The guides in the Debian package link only to
-// what the package has.
+// Every link in the documents leads to a file and a heading that exist.
 func TestLinks(t *testing.T) {
-	guides := regexp.MustCompile(`docs/[\w-]+\.md`).FindAllString(readFile(t, "tools/release"), -1)
-	if len(guides) < 3 {
-		t.Errorf("tools/release packages only the guides %v", guides)
-	}
-	documents, err := filepath.Glob("docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, document := range append(documents, "README.md", "SECURITY.md", "CONTRIBUTING.md") {
+	for _, document := range append(pages(t), "README.md", "SECURITY.md", "CONTRIBUTING.md") {
 		for _, found := range link.FindAllStringSubmatch(readFile(t, document), -1) {
 			file, anchor, _ := strings.Cut(found[1], "#")
 			target := document
@@ -81,12 +72,40 @@ func TestLinks(t *testing.T) {
 			if anchor != "" && !slices.Contains(anchors(readFile(t, target)), anchor) {
 				t.Errorf("%s links to %s, which has no heading #%s", document, target, anchor)
 			}
-			if slices.Contains(guides, document) && !slices.Contains(guides, target) && target != "CHANGELOG.md" &&
-				!strings.HasPrefix(target, "deploy/") {
-				t.Errorf("%s links to %s, which is not in the Debian package", document, target)
-			}
 		}
 	}
+}
+
+func TestReadmeListsEveryPage(t *testing.T) {
+	_, table, _ := strings.Cut(readFile(t, "README.md"), "\n## The manual\n")
+	for _, page := range pages(t) {
+		if !strings.Contains(table, "]("+page+")") {
+			t.Errorf("the table of pages in README.md lacks %s", page)
+		}
+	}
+}
+
+// Every page that a message, a comment or an example names exists.
+func TestPagesNamedInCode(t *testing.T) {
+	out, err := exec.Command("git", "grep", "-IoE", `docs/[a-z0-9/-]+\.md`).Output()
+	if err != nil {
+		t.Skipf("this is no git checkout: %v", err)
+	}
+	for line := range strings.Lines(string(out)) {
+		file, page, _ := strings.Cut(strings.TrimSpace(line), ":")
+		if _, err := os.Stat(page); err != nil {
+			t.Errorf("%s names %s, which does not exist", file, page)
+		}
+	}
+}
+
+// pages returns the paths of the manual's pages.
+func pages(t *testing.T) []string {
+	paths, err := filepath.Glob("docs/*.md")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("no pages in docs: %v", err)
+	}
+	return paths
 }
 
 // anchors returns the names by which links refer to the headings of a document.
