@@ -24,6 +24,7 @@ const nodes = 3
 type ours struct {
 	cluster *localcluster.Cluster
 	client  *api.Client
+	url     string // of the leader
 }
 
 func startOurs(ctx context.Context, o options) (store, error) {
@@ -46,6 +47,7 @@ func startOurs(ctx context.Context, o options) (store, error) {
 	}
 	primary, err := c.WaitWhole(ctx)
 	if err == nil {
+		s.url = "http://" + c.Node(primary.NodeID).APIAddr
 		s.client, err = api.NewClient(api.Config{Addresses: []string{c.Node(primary.NodeID).APIAddr}})
 	}
 	if err != nil {
@@ -64,6 +66,8 @@ func (s *ours) get(ctx context.Context, key string) error {
 	_, err := s.client.Get(ctx, key)
 	return err
 }
+
+func (s *ours) plain() client { return oursPlain{newPlain(s.url)} }
 
 func (s *ours) close() {
 	if s.client != nil {
@@ -162,6 +166,8 @@ func (s *etcd) get(ctx context.Context, key string) error {
 	}
 	return err
 }
+
+func (s *etcd) plain() client { return etcdPlain{newPlain(s.client.Endpoints()[0])} }
 
 func (s *etcd) close() {
 	if s.client != nil {

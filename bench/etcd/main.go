@@ -1,7 +1,7 @@
 // Command etcd compares the replicated state of aiondb-ha with etcd: writes and linearizable
 // reads of small keys in clusters of three nodes on this machine. One of them runs at a time, and they
-// take turns. Each is used through its own Go client, aiondb-ha by HTTP and etcd by gRPC, connected to
-// the leader.
+// take turns. Each is used through its own Go client, aiondb-ha by HTTP and etcd by gRPC, and through a
+// plain HTTP client. All clients are connected to the leader.
 package main
 
 import (
@@ -13,8 +13,8 @@ import (
 	"math"
 	"os"
 	"slices"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/bench/turns"
@@ -29,12 +29,27 @@ const (
 	callTimeout = 10 * time.Second
 )
 
-// store is a running cluster.
-type store interface {
+// clientCounts lists the numbers of concurrent clients.
+var clientCounts = []int{1, 16, 64}
+
+// client writes and reads keys.
+type client interface {
 	put(ctx context.Context, key string, value []byte) error
 	get(ctx context.Context, key string) error
+}
+
+// store is a running cluster with its own Go client.
+type store interface {
+	client
+	plain() client
 	close()
 }
+
+// The kinds of clients.
+const (
+	goClient = iota
+	plainClient
+)
 
 type options struct {
 	binary string
@@ -73,19 +88,19 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 type measurement struct {
 	name    string
 	clients int
-	do      func(ctx context.Context, s store, key string) error
+	do      func(ctx context.Context, c client, key string) error
 }
 
 func measurements() (all []measurement) {
-	value := []byte(strings.Repeat("x", valueLen))
-	for _, clients := range []int{1, 16, 64} {
-		all = append(all, measurement{"write", clients, func(ctx context.Context, s store, key string) error {
-			return s.put(ctx, key, value)
+	var writes atomic.Int64 // every value is new, because aiondb-ha has less to do for an unchanged one
+	for _, clients := range clientCounts {
+		all = append(all, measurement{"write", clients, func(ctx context.Context, c client, key string) error {
+			return c.put(ctx, key, fmt.Appendf(nil, "%0*d", valueLen, writes.Add(1)))
 		}})
 	}
-	for _, clients := range []int{1, 16, 64} {
-		all = append(all, measurement{"read", clients, func(ctx context.Context, s store, key string) error {
-			return s.get(ctx, key)
+	for _, clients := range clientCounts {
+		all = append(all, measurement{"read", clients, func(ctx context.Context, c client, key string) error {
+			return c.get(ctx, key)
 		}})
 	}
 	return all
@@ -95,7 +110,7 @@ func measurements() (all []measurement) {
 func compare(ctx context.Context, o options, out, progress io.Writer) error {
 	contestants := []func(context.Context, options) (store, error){startOurs, startEtcd}
 	all := measurements()
-	results := make([][2][]result, len(all))
+	results := make([][2][2][]result, len(all)) // by measurement, contestant, kind of client and round
 	err := turns.Take(o.rounds, [2]string{"aiondb-ha", "etcd"}, progress, func(who int) error {
 		starting, cancel := context.WithTimeout(ctx, startTimeout)
 		defer cancel()
@@ -105,30 +120,50 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 		}
 		defer s.close()
 		// The keys exist before the first read.
-		if r := run(ctx, s, all[0], startTimeout, keys); r.err != nil {
+		if r := run(ctx, s, all[1], startTimeout, keys); r.err != nil {
 			return r.err
 		}
-		for i, m := range all {
-			r := run(ctx, s, m, o.length, math.MaxInt)
-			if r.err != nil {
-				return r.err
+		for kind, c := range []client{goClient: s, plainClient: s.plain()} {
+			for i, m := range all {
+				r := run(ctx, c, m, o.length, math.MaxInt)
+				if r.err != nil {
+					return r.err
+				}
+				results[i][who][kind] = append(results[i][who][kind], r)
 			}
-			results[i][who] = append(results[i][who], r)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "%-6s %7s  %12s %12s %6s  %10s %10s\n",
-		"", "clients", "aiondb-ha/s", "etcd/s", "ratio", "p99", "etcd's p99")
-	for i, m := range all {
-		ours, etcd := results[i][0], results[i][1]
-		rate, p99 := func(r result) float64 { return r.rate }, func(r result) float64 { return r.p99.Seconds() * 1000 }
-		fmt.Fprintf(out, "%-6s %7d  %12.0f %12.0f %5.2f×  %7.2f ms %7.2f ms\n", m.name, m.clients, median(ours, rate),
-			median(etcd, rate), median(ours, rate)/median(etcd, rate), median(ours, p99), median(etcd, p99))
+	for _, table := range []struct {
+		title      string
+		ours, etcd int
+	}{
+		{"Each with its own Go client", goClient, goClient},
+		{"Both with plain HTTP, one request a call", plainClient, plainClient},
+		{"aiondb-ha with plain HTTP, etcd with its gRPC client", plainClient, goClient},
+	} {
+		fmt.Fprintf(out, "\n%s\n%-6s %7s  %12s %12s %6s %12s  %10s %10s\n", table.title,
+			"", "clients", "aiondb-ha/s", "etcd/s", "ratio", "of rounds", "p99", "etcd's p99")
+		for i, m := range all {
+			printRow(out, m, results[i][0][table.ours], results[i][1][table.etcd])
+		}
 	}
 	return nil
+}
+
+// printRow prints the medians of a measurement, and the lowest and the highest ratio of a round.
+func printRow(out io.Writer, m measurement, ours, etcd []result) {
+	rate, p99 := func(r result) float64 { return r.rate }, func(r result) float64 { return r.p99.Seconds() * 1000 }
+	ratios := make([]float64, len(ours))
+	for round := range ours {
+		ratios[round] = ours[round].rate / etcd[round].rate
+	}
+	fmt.Fprintf(out, "%-6s %7d  %12.0f %12.0f %5.2f× %4.2f to %4.2f  %7.2f ms %7.2f ms\n", m.name, m.clients,
+		median(ours, rate), median(etcd, rate), turns.Median(ratios), slices.Min(ratios), slices.Max(ratios),
+		median(ours, p99), median(etcd, p99))
 }
 
 type result struct {
@@ -138,7 +173,7 @@ type result struct {
 }
 
 // run makes requests from all clients, until the time or the number of requests has run out.
-func run(ctx context.Context, s store, m measurement, length time.Duration, requests int) result {
+func run(ctx context.Context, c client, m measurement, length time.Duration, requests int) result {
 	var (
 		mu     sync.Mutex
 		next   int
@@ -160,7 +195,7 @@ func run(ctx context.Context, s store, m measurement, length time.Duration, requ
 				}
 				begin := time.Now()
 				call, cancel := context.WithTimeout(ctx, callTimeout)
-				err := m.do(call, s, key(n))
+				err := m.do(call, c, key(n))
 				cancel()
 				own = append(own, time.Since(begin))
 				if err != nil {
