@@ -33,7 +33,8 @@ fn varint(rest: &mut &[u8]) -> Option<usize> {
     shortest.then(|| bytes.iter().rev().fold(0, |n, byte| n << 7 | usize::from(byte & 0x7f)))
 }
 
-fn base64(text: &str) -> Option<Vec<u8>> {
+/// Decodes padded base64.
+pub(crate) fn base64(text: &str) -> Option<Vec<u8>> {
     const DIGITS: &str = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let digits = text.trim_end_matches('=');
     let (mut raw, mut pending, mut bits) = (Vec::new(), 0, 0);

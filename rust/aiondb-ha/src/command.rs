@@ -1,6 +1,6 @@
-use std::fmt::Write;
+use serde_json::json;
 
-use crate::json::{self, write_bytes, write_text, Value};
+use crate::json::{self, Value};
 use crate::{batch, Error, NodeId};
 
 /// A command for the replicated state.
@@ -66,44 +66,26 @@ impl RaftCommand {
     /// assert_eq!(command.to_json(), r#"{"RemoveNode":{"node_id":4}}"#);
     /// ```
     pub fn to_json(&self) -> String {
-        let mut out = String::new();
-        // Writing to a String cannot fail.
-        _ = match self {
-            RaftCommand::Noop => return "\"Noop\"".to_owned(),
-            RaftCommand::AddNode { node_id, address } => {
-                _ = write!(out, "{{\"AddNode\":{{\"node_id\":{node_id},\"address\":");
-                write_text(&mut out, address);
-                write!(out, "}}}}")
+        // The order of the fields is part of the encoding, and a Value does not keep it.
+        let (name, fields) = match self {
+            Self::Noop => return r#""Noop""#.to_owned(),
+            Self::AddNode { node_id, address } => {
+                ("AddNode", format!(r#""node_id":{node_id},"address":{}"#, json!(address)))
             }
-            RaftCommand::RemoveNode { node_id } => write!(out, "{{\"RemoveNode\":{{\"node_id\":{node_id}}}}}"),
-            RaftCommand::AssignShard { table_id, shard_id, node_id } => write!(
-                out,
-                "{{\"AssignShard\":{{\"table_id\":{table_id},\"shard_id\":{shard_id},\"node_id\":{node_id}}}}}"
+            Self::RemoveNode { node_id } => ("RemoveNode", format!(r#""node_id":{node_id}"#)),
+            Self::AssignShard { table_id, shard_id, node_id } => {
+                ("AssignShard", format!(r#""table_id":{table_id},"shard_id":{shard_id},"node_id":{node_id}"#))
+            }
+            Self::TransferShard { table_id, shard_id, from_node, to_node } => (
+                "TransferShard",
+                format!(r#""table_id":{table_id},"shard_id":{shard_id},"from_node":{from_node},"to_node":{to_node}"#),
             ),
-            RaftCommand::TransferShard { table_id, shard_id, from_node, to_node } => write!(
-                out,
-                "{{\"TransferShard\":{{\"table_id\":{table_id},\"shard_id\":{shard_id},\
-                 \"from_node\":{from_node},\"to_node\":{to_node}}}}}"
-            ),
-            RaftCommand::UpdateConfig { key, value } => {
-                out.push_str("{\"UpdateConfig\":{\"key\":");
-                write_text(&mut out, key);
-                out.push_str(",\"value\":");
-                write_text(&mut out, value);
-                write!(out, "}}}}")
+            Self::UpdateConfig { key, value } => {
+                ("UpdateConfig", format!(r#""key":{},"value":{}"#, json!(key), json!(value)))
             }
-            RaftCommand::KvWrite { key, value } => {
-                out.push_str("{\"KvWrite\":{\"key\":");
-                write_bytes(&mut out, key);
-                out.push_str(",\"value\":");
-                match value {
-                    Some(value) => write_bytes(&mut out, value),
-                    None => out.push_str("null"),
-                }
-                write!(out, "}}}}")
-            }
+            Self::KvWrite { key, value } => ("KvWrite", format!(r#""key":{},"value":{}"#, json!(key), json!(value))),
         };
-        out
+        format!(r#"{{"{name}":{{{fields}}}}}"#)
     }
 
     /// Reads a command as it is in `raft_log.jsonl`.
@@ -126,9 +108,9 @@ impl RaftCommand {
 
     // KvBatch is no variant, because one more would break every `match` of the enum in other programs.
     pub(crate) fn all_from_value(value: &Value) -> Result<Vec<Self>, Error> {
-        match value {
-            Value::Object(object) if object.len() == 1 && object[0].0 == "KvBatch" => {
-                let writes = object[0].1.get("writes").as_text().and_then(batch::writes);
+        match only_field(value) {
+            Some(("KvBatch", fields)) => {
+                let writes = fields["writes"].as_str().and_then(batch::writes);
                 writes.ok_or_else(|| Error::invalid("KvBatch: the field writes is missing or wrong"))
             }
             _ => Ok(vec![Self::from_value(value)?]),
@@ -136,18 +118,17 @@ impl RaftCommand {
     }
 
     pub(crate) fn from_value(value: &Value) -> Result<Self, Error> {
-        let (name, fields) = match value {
-            Value::Text(name) if name == "Noop" => return Ok(RaftCommand::Noop),
-            Value::Object(object) if object.len() == 1 => (object[0].0.as_str(), &object[0].1),
-            _ => return Err(Error::invalid("this is not a command")),
-        };
+        if value == "Noop" {
+            return Ok(RaftCommand::Noop);
+        }
+        let (name, fields) = only_field(value).ok_or_else(|| Error::invalid("this is not a command"))?;
         let missing = |field: &str| Error::invalid(format!("{name}: the field {field} is missing or wrong"));
-        let number = |field: &str| fields.get(field).as_u64().ok_or_else(|| missing(field));
+        let number = |field: &str| fields[field].as_u64().ok_or_else(|| missing(field));
         let node = |field: &str| number(field).map(NodeId::new);
         let shard = || u32::try_from(number("shard_id")?).map_err(|_| missing("shard_id"));
-        let text = |field: &str| fields.get(field).as_text().map(str::to_owned).ok_or_else(|| missing(field));
+        let text = |field: &str| fields[field].as_str().map(str::to_owned).ok_or_else(|| missing(field));
         let bytes = |field: &str| {
-            let list = fields.get(field).as_list().ok_or_else(|| missing(field))?;
+            let list = fields[field].as_array().ok_or_else(|| missing(field))?;
             let byte = |v: &Value| v.as_u64().and_then(|n| u8::try_from(n).ok());
             list.iter().map(byte).collect::<Option<Vec<u8>>>().ok_or_else(|| missing(field))
         };
@@ -168,10 +149,15 @@ impl RaftCommand {
             "UpdateConfig" => RaftCommand::UpdateConfig { key: text("key")?, value: text("value")? },
             "KvWrite" => RaftCommand::KvWrite {
                 key: bytes("key")?,
-                value: if *fields.get("value") == Value::Null { None } else { Some(bytes("value")?) },
+                value: if fields["value"].is_null() { None } else { Some(bytes("value")?) },
             },
             "KvBatch" => return Err(Error::invalid("a KvBatch is several commands: read it with all_from_json")),
             _ => return Err(Error::invalid(format!("there is no command {name}"))),
         })
     }
+}
+
+fn only_field(value: &Value) -> Option<(&str, &Value)> {
+    let (name, value) = value.as_object().filter(|object| object.len() == 1)?.iter().next()?;
+    Some((name, value))
 }

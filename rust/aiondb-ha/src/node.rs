@@ -2,8 +2,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::json::{self, Fields};
 use crate::state::{Entry, Event, Member, Outcome, Shard, Status};
-use crate::{json, lease, sys, Database, Error, NodeId, RaftCommand};
+use crate::{lease, sys, Database, Error, NodeId, RaftCommand};
 
 /// A running member of the cluster. Its methods may be called from any thread and block; an async
 /// server calls them with `spawn_blocking`. Dropping a node closes it.

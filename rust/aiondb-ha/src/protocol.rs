@@ -230,10 +230,10 @@ fn decode_payload(tag: u8, payload: &[u8]) -> Result<HaMessage, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::json::{self, Value};
+    use crate::json::{self, Fields, Value};
 
     fn unhex(value: &Value) -> Vec<u8> {
-        let text = value.as_text().unwrap();
+        let text = value.as_str().unwrap();
         (0..text.len()).step_by(2).map(|i| u8::from_str_radix(&text[i..i + 2], 16).unwrap()).collect()
     }
 
@@ -282,8 +282,8 @@ mod tests {
         assert!(vectors.lines().count() > 10);
         for line in vectors.lines() {
             let vector = json::parse(line).unwrap();
-            let (frame, secret) = (unhex(vector.get("frame_hex")), unhex(vector.get("secret_hex")));
-            let message = described(vector.get("message"));
+            let (frame, secret) = (unhex(&vector["frame_hex"]), unhex(&vector["secret_hex"]));
+            let message = described(&vector["message"]);
             assert_eq!(decode_authenticated(&frame, &secret).unwrap(), message);
             assert_eq!(encode_authenticated(&message, &secret).unwrap(), frame);
         }
@@ -295,7 +295,7 @@ mod tests {
         assert!(vectors.lines().count() > 10);
         for line in vectors.lines() {
             let vector = json::parse(line).unwrap();
-            let (frame, secret) = (unhex(vector.get("frame_hex")), unhex(vector.get("secret_hex")));
+            let (frame, secret) = (unhex(&vector["frame_hex"]), unhex(&vector["secret_hex"]));
             assert!(decode_authenticated(&frame, &secret).is_err(), "{}", vector.text("case"));
         }
     }

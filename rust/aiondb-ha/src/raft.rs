@@ -2,7 +2,7 @@ use std::fs::{self, File};
 use std::io::{ErrorKind as IoErrorKind, Write};
 use std::path::{Path, PathBuf};
 
-use crate::json::{self, Value};
+use crate::json::{self, Fields, Value};
 use crate::{Error, ErrorKind, NodeId, RaftCommand};
 
 const STATE: &str = "raft_state.json";
@@ -66,7 +66,7 @@ impl RaftNode {
             nodes,
             // AionDB's crate may leave a log without a state; the term is then at least that of the log.
             term: state.u64("current_term").max(log.last().map_or(0, |entry| entry.term)),
-            vote: state.get("voted_for").as_u64().map(NodeId::new),
+            vote: state["voted_for"].as_u64().map(NodeId::new),
             commit: state.u64("commit_index"),
             log,
         })
@@ -177,8 +177,8 @@ fn parse_line(line: &str) -> Result<Vec<RaftEntry>, String> {
         }
     }
     let value = json::parse(line).map_err(|e| e.to_string())?;
-    let number = |name: &str| value.get(name).as_u64().ok_or_else(|| format!("the field {name} is missing"));
-    let commands = RaftCommand::all_from_value(value.get("command")).map_err(|e| e.to_string())?;
+    let number = |name: &str| value[name].as_u64().ok_or_else(|| format!("the field {name} is missing"));
+    let commands = RaftCommand::all_from_value(&value["command"]).map_err(|e| e.to_string())?;
     let (index, term) = (number("index")?, number("term")?);
     Ok(commands.into_iter().map(|command| RaftEntry { index, term, command }).collect())
 }

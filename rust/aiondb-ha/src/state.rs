@@ -1,4 +1,5 @@
-use crate::json::{self, Value};
+use crate::batch::base64;
+use crate::json::{self, Fields, Value};
 use crate::{Epoch, Error, NodeId, NodeRole, Position};
 
 /// Returns the node in a field, None for 0.
@@ -7,7 +8,7 @@ fn node(value: &Value, name: &str) -> Option<NodeId> {
 }
 
 fn role(value: &Value) -> NodeRole {
-    match value.get("role").as_text() {
+    match value["role"].as_str() {
         Some("primary") => NodeRole::Primary,
         Some("replica") => NodeRole::Replica,
         _ => NodeRole::Standalone,
@@ -53,7 +54,7 @@ pub struct Status {
 impl Status {
     pub(crate) fn parse(text: String) -> Result<Self, Error> {
         let value = json::parse(&text)?;
-        let (position, quorum) = (value.get("position"), value.get("quorum"));
+        let (position, quorum) = (&value["position"], &value["quorum"]);
         Ok(Status {
             node_id: NodeId::new(value.u64("node_id")),
             role: role(&value),
@@ -72,7 +73,7 @@ impl Status {
             },
             blocked: value.text("blocked"),
             halted: value.text("halted"),
-            warnings: value.list("warnings").iter().filter_map(|w| w.as_text().map(str::to_owned)).collect(),
+            warnings: value.list("warnings").iter().filter_map(|w| w.as_str().map(str::to_owned)).collect(),
             nodes: value.list("nodes").iter().map(NodeInfo::from_value).collect(),
             json: text,
         })
@@ -132,7 +133,7 @@ impl NodeInfo {
             alive: value.bool("alive"),
             role: role(value),
             lsn: value.u64("lsn"),
-            lag: value.get("lag").as_u64(),
+            lag: value["lag"].as_u64(),
             primary: value.bool("primary"),
             leader: value.bool("leader"),
             voter: value.bool("voter"),
@@ -241,29 +242,12 @@ pub struct Entry {
 
 impl Entry {
     pub(crate) fn from_value(value: &Value) -> Result<Self, Error> {
-        let bytes = |name: &str| match value.get(name).as_text() {
+        let bytes = |name: &str| match value[name].as_str() {
             Some(text) => Ok(text.as_bytes().to_owned()),
-            None => base64(&value.text(&format!("{name}_base64"))),
+            None => base64(&value.text(&format!("{name}_base64"))).ok_or_else(|| Error::invalid("invalid base64")),
         };
         Ok(Entry { key: bytes("key")?, value: bytes("value")?, revision: value.u64("revision") })
     }
-}
-
-/// Decodes padded base64.
-fn base64(text: &str) -> Result<Vec<u8>, Error> {
-    const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut out = Vec::with_capacity(text.len() / 4 * 3);
-    let (mut bits, mut count) = (0u32, 0);
-    for byte in text.trim_end_matches('=').bytes() {
-        let digit = DIGITS.iter().position(|d| *d == byte).ok_or_else(|| Error::invalid("invalid base64"))?;
-        bits = bits << 6 | digit as u32;
-        count += 6;
-        if count >= 8 {
-            count -= 8;
-            out.push((bits >> count) as u8);
-        }
-    }
-    Ok(out)
 }
 
 #[cfg(test)]
