@@ -50,8 +50,8 @@ func requests(s *service) map[string]Scope {
 		"GET /v1/kv/../status": ScopeRead, "PUT /v1/kv/%2e%2e/%2e%2e/health": ScopeAdmin, "PUT /v1//kv/a": ScopeRead,
 		"PUT /v1/%6bv/a": ScopeRead,
 	}
-	for pattern, row := range s.routes {
-		all[strings.NewReplacer("{id}", "2", "{$}", "").Replace(pattern)] = row.need
+	for pattern, row := range s.endpoints {
+		all[pathParameter.ReplaceAllString(pattern, "2")] = row.need
 	}
 	return all
 }

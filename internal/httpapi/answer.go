@@ -8,11 +8,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
@@ -153,109 +150,4 @@ func writeList[T any](w http.ResponseWriter, document any, items []T) error {
 	}
 	_, _ = io.WriteString(w, "]"+end)
 	return nil
-}
-
-// request has the parameters of the query string.
-type request struct {
-	query       url.Values
-	timeout     time.Duration
-	consistency fsm.Consistency
-}
-
-// parse reads the query string. It rejects parameters that are not in params:
-// without ?stale, a misspelt ?stael would change the meaning of the answer.
-func parse(r *http.Request, params ...string) (request, error) {
-	return parseQuery(r.URL.RawQuery, params...)
-}
-
-func parseQuery(text string, params ...string) (request, error) {
-	query, err := url.ParseQuery(text)
-	if err != nil {
-		return request{}, badRequest("invalid query string: %v", err)
-	}
-	for name, values := range query {
-		if name != "timeout" && !slices.Contains(params, name) {
-			return request{}, badRequest("unknown parameter %q: want %s", name, strings.Join(append(params, "timeout"), ", "))
-		}
-		if len(values) > 1 && name != paramKey {
-			return request{}, badRequest("parameter %q occurs %d times: give it once", name, len(values))
-		}
-	}
-	req := request{query: query, timeout: api.DefaultTimeout}
-	if text := query.Get("timeout"); text != "" {
-		d, err := time.ParseDuration(text)
-		if err != nil || d <= 0 || d > api.MaxTimeout {
-			return request{}, badRequest("timeout %q: want a duration such as 500ms or 2s, at most %s", text, api.MaxTimeout)
-		}
-		req.timeout = d
-	}
-	stale, err := req.flag("stale", false)
-	if err != nil {
-		return request{}, err
-	}
-	if stale {
-		req.consistency = fsm.Stale
-	}
-	return req, nil
-}
-
-// flag returns a boolean parameter. ?name without a value means true.
-func (q request) flag(name string, byDefault bool) (bool, error) {
-	if !q.query.Has(name) {
-		return byDefault, nil
-	}
-	text := q.query.Get(name)
-	if text == "" {
-		return true, nil
-	}
-	on, err := strconv.ParseBool(text)
-	if err != nil {
-		return false, badRequest("parameter %s=%q: want true or false", name, text)
-	}
-	return on, nil
-}
-
-// context returns the context of r with the deadline of the request.
-func (q request) context(r *http.Request) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(r.Context(), q.timeout)
-}
-
-// readJSON decodes the body into target. Unknown fields are an error. An empty body
-// leaves target unchanged.
-func readJSON(r *http.Request, target any) error {
-	body, err := io.ReadAll(r.Body)
-	if err != nil || len(bytes.TrimSpace(body)) == 0 {
-		return err
-	}
-	dec := json.NewDecoder(bytes.NewReader(body))
-	dec.DisallowUnknownFields()
-	if err := dec.Decode(target); err != nil {
-		return badRequest("invalid request body: %s", strings.TrimPrefix(err.Error(), "json: "))
-	}
-	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return badRequest("invalid request body: more than one JSON value")
-	}
-	return nil
-}
-
-// receive reads the whole body into memory, before the request takes a place, so a slow
-// client does not delay others. The body of a PUT may have api.MaxValueLen bytes, any
-// other body api.MaxRequestLen.
-func receive(w http.ResponseWriter, r *http.Request) error {
-	if r.Body == nil {
-		r.Body = http.NoBody
-	}
-	limit := int64(api.MaxRequestLen)
-	if r.Method == http.MethodPut {
-		limit = api.MaxValueLen
-	}
-	if r.ContentLength > limit { // reject it before the client sends it
-		return &http.MaxBytesError{Limit: limit}
-	}
-	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, limit))
-	if err != nil && !errors.As(err, new(*http.MaxBytesError)) {
-		return badRequest("reading the request body: %v", err)
-	}
-	r.Body = io.NopCloser(bytes.NewReader(body))
-	return err
 }

@@ -60,19 +60,6 @@ func hashSource(text string) string {
 	return "'sha256-" + base64.StdEncoding.EncodeToString(sum[:]) + "'"
 }
 
-func (s *service) dashboard(w http.ResponseWriter, r *http.Request) error {
-	s.page.ServeHTTP(w, r)
-	return nil
-}
-
-// overview answers with everything on the dashboard.
-func (s *service) overview(w http.ResponseWriter, r *http.Request) error {
-	if _, err := parse(r); err != nil {
-		return err
-	}
-	return writeJSON(w, http.StatusOK, s.backend.Overview(r.Context()))
-}
-
 func (p page) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
 	h := w.Header()
 	h.Set("Content-Type", "text/html; charset=utf-8")

@@ -2,6 +2,7 @@ package httpapi
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -25,16 +26,12 @@ import (
 // The ID of an event is "boot-number". Numbers start again when a node restarts.
 // The boot shows that a number is from before, so that a client that reconnects
 // gets all events of the new process.
-func (s *service) events(w http.ResponseWriter, r *http.Request) error {
-	q, err := parse(r, "after", "follow")
+func (s *service) events(w http.ResponseWriter, r *request) error {
+	after, err := s.startAfter(r)
 	if err != nil {
 		return err
 	}
-	after, err := s.startAfter(r, q)
-	if err != nil {
-		return err
-	}
-	follow, err := q.flag("follow", true)
+	follow, err := r.flag("follow", true)
 	if err != nil {
 		return err
 	}
@@ -45,34 +42,28 @@ func (s *service) events(w http.ResponseWriter, r *http.Request) error {
 		}
 		return writeJSON(w, http.StatusOK, answer)
 	}
-	leave, ok := s.streams.enter(caller(r))
+	leave, ok := s.streams.enter(caller(r.Request))
 	if !ok {
 		return api.Errorf(http.StatusServiceUnavailable, api.CodeBusy,
 			"the limit of %d open event streams is reached: close one", MaxStreams)
 	}
 	defer leave()
-	s.stream(w, r, after)
+	s.stream(w, r.Request, after)
 	return nil
 }
 
 // failovers answers with the failovers of the cluster.
-func (s *service) failovers(w http.ResponseWriter, r *http.Request) error {
-	q, err := parse(r)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := q.context(r)
-	defer cancel()
+func (s *service) failovers(ctx context.Context, _ *request) (api.Failovers, error) {
 	all, silent := s.backend.Failovers(ctx)
 	answer := api.Failovers{Failovers: overview.Describe(all), Silent: []api.SilentNode{}} // an empty list, not null
 	for _, id := range slices.Sorted(maps.Keys(silent)) {
 		answer.Silent = append(answer.Silent, api.SilentNode{NodeID: id, Reason: silent[id].Error()})
 	}
-	return writeJSON(w, http.StatusOK, answer)
+	return answer, nil
 }
 
 // startAfter returns the number of the last event that the client already has.
-func (s *service) startAfter(r *http.Request, q request) (uint64, error) {
+func (s *service) startAfter(r *request) (uint64, error) {
 	if id := r.Header.Get("Last-Event-ID"); id != "" {
 		boot, number, _ := strings.Cut(id, "-")
 		n, err := strconv.ParseUint(number, 10, 64)
@@ -81,7 +72,7 @@ func (s *service) startAfter(r *http.Request, q request) (uint64, error) {
 		}
 		return n, nil
 	}
-	text := q.query.Get("after")
+	text := r.query.Get("after")
 	if text == "" {
 		return 0, nil
 	}

@@ -10,14 +10,28 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 )
 
-// probes lists the paths for load balancers.
-var probes = []string{api.ProbePrimary, api.ProbeReplica, api.ProbeLeader, api.ProbeHealth, api.ProbeReady,
-	api.ProbeReadWrite, api.ProbeReadOnly, api.ProbeMaster}
+// probeRoutes declares the routes for load balancers.
+func (s *service) probeRoutes() []route {
+	probe := func(name, id, params, summary string) route {
+		return route{pattern: "GET /" + name, id: id, need: ScopePublic, params: params, traits: byOptions,
+			summary: summary, handler: writes(api.Probe{}, s.probe(name))}
+	}
+	return []route{
+		probe(api.ProbePrimary, "probePrimary", "", "200 on a primary that serves"),
+		probe(api.ProbeReadWrite, "probeReadWrite", "", "The same as /primary"),
+		probe(api.ProbeMaster, "probeMaster", "", "The same as /primary"),
+		probe(api.ProbeReplica, "probeReplica", "lag", "200 on a replica that serves"),
+		probe(api.ProbeReadOnly, "probeReadOnly", "lag", "200 on a primary or replica that serves"),
+		probe(api.ProbeLeader, "probeLeader", "", "200 on the Raft leader"),
+		probe(api.ProbeReady, "probeReady", "", "200 on a node that serves and knows the primary"),
+		probe(api.ProbeHealth, "probeHealth", "", "200 on a node that applies commands"),
+	}
+}
 
 // probe answers with status 200 or 503. Only callers with ScopeRead get the reason. Unknown parameters are
 // ignored, because balancers add their own.
-func (s *service) probe(name string) answerer {
-	return func(w http.ResponseWriter, r *http.Request) error {
+func (s *service) probe(name string) func(http.ResponseWriter, *request) error {
+	return func(w http.ResponseWriter, r *request) error {
 		maxLag := uint64(anyLag)
 		if query := r.URL.Query(); query.Has("lag") && (name == api.ProbeReplica || name == api.ProbeReadOnly) {
 			var err error
@@ -26,7 +40,7 @@ func (s *service) probe(name string) answerer {
 			}
 		}
 		answer := s.answerProbe(name, maxLag)
-		if !caller(r).allows(ScopeRead) {
+		if !caller(r.Request).allows(ScopeRead) {
 			answer.Reason = ""
 		}
 		status := http.StatusOK

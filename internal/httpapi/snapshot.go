@@ -16,13 +16,9 @@ import (
 const snapshotTimeout = time.Hour
 
 // snapshotSave answers with the replicated state in the form of fsm.State.WriteSnapshot.
-func (s *service) snapshotSave(w http.ResponseWriter, r *http.Request) error {
-	q, err := parse(r, "stale")
-	if err != nil {
-		return err
-	}
+func (s *service) snapshotSave(w http.ResponseWriter, r *request) error {
 	var view *fsm.State
-	if _, err := s.read(r, q, func(state *fsm.State) { view = state.Clone() }); err != nil {
+	if _, err := s.readFor(r, func(state *fsm.State) { view = state.Clone() }); err != nil {
 		return err
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(snapshotTimeout))
@@ -34,7 +30,7 @@ func (s *service) snapshotSave(w http.ResponseWriter, r *http.Request) error {
 }
 
 // snapshotRestore gives the replicated state the contents of the snapshot in the body.
-func (s *service) snapshotRestore(w http.ResponseWriter, r *http.Request) error {
+func (s *service) snapshotRestore(w http.ResponseWriter, r *request) error {
 	options, err := parseRestore(r)
 	if err != nil {
 		return err
@@ -75,17 +71,13 @@ func (s *service) snapshotRestore(w http.ResponseWriter, r *http.Request) error 
 	return err
 }
 
-func parseRestore(r *http.Request) (o fsm.RestoreOptions, err error) {
-	q, err := parse(r, "partial", "move_shards")
-	if err != nil {
-		return o, err
-	}
-	if q.query.Has("move_shards") {
-		if o.MoveShards, err = api.ParseShardMoves(q.query.Get("move_shards")); err != nil {
+func parseRestore(r *request) (o fsm.RestoreOptions, err error) {
+	if r.query.Has("move_shards") {
+		if o.MoveShards, err = api.ParseShardMoves(r.query.Get("move_shards")); err != nil {
 			return o, badRequest("parameter move_shards: %v", err)
 		}
 	}
-	o.Patience = q.timeout
-	o.Partial, err = q.flag("partial", false)
+	o.Patience = r.timeout
+	o.Partial, err = r.flag("partial", false)
 	return o, err
 }

@@ -16,6 +16,9 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 )
 
+// watchParams lists the parameters of a watch.
+const watchParams = "kind prefix all from after/cursor"
+
 // maxWatchAge is how long a node serves watchers without news from a leader. Then they should continue
 // on another node.
 const maxWatchAge = 10 * time.Second
@@ -26,7 +29,7 @@ const maxWatchAge = 10 * time.Second
 // The ID of an event is the cursor behind it. An event without data has only the ID: it is sent when
 // nothing else was for a while, and when many other updates have passed. So a client can always resume
 // from a recent place, and both ends notice a broken connection.
-func (s *service) watch(w http.ResponseWriter, r *http.Request) error {
+func (s *service) watch(w http.ResponseWriter, r *request) error {
 	filter, after, err := parseWatch(r.URL.RawQuery, r.Header.Get("Last-Event-ID"))
 	if err != nil {
 		return err
@@ -46,12 +49,9 @@ func (s *service) watch(w http.ResponseWriter, r *http.Request) error {
 
 // watches streams the updates of several watches. Each event begins with the position of its watch in the
 // request. A watch can end without the others.
-func (s *service) watches(w http.ResponseWriter, r *http.Request) error {
-	if _, err := parse(r); err != nil {
-		return err
-	}
+func (s *service) watches(w http.ResponseWriter, r *request) error {
 	var body api.Watches
-	if err := readJSON(r, &body); err != nil {
+	if err := r.decode(&body); err != nil {
 		return err
 	}
 	if n := len(body.Watches); n == 0 || n > api.MaxWatchesTogether {
@@ -75,7 +75,7 @@ func (s *service) watches(w http.ResponseWriter, r *http.Request) error {
 		all.Go(func() {
 			defer func() {
 				if p := recover(); p != nil {
-					out.end(s.panicked(r, p))
+					out.end(s.panicked(r.Request, p))
 				}
 			}()
 			mark := fmt.Sprintf("watch: %d\n", i)
@@ -97,7 +97,7 @@ func (s *service) watches(w http.ResponseWriter, r *http.Request) error {
 }
 
 // beginWatches returns an error if this node cannot serve n more watches. leave ends them.
-func (s *service) beginWatches(r *http.Request, n int) (leave func(), err error) {
+func (s *service) beginWatches(r *request, n int) (leave func(), err error) {
 	if err := s.upToDate(r.Context()); err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func (s *service) beginWatches(r *http.Request, n int) (leave func(), err error)
 		}
 	}
 	for range n {
-		f, ok := s.watching.enter(caller(r))
+		f, ok := s.watching.enter(caller(r.Request))
 		if !ok {
 			leave()
 			return nil, api.Errorf(http.StatusServiceUnavailable, api.CodeBusy,
@@ -122,7 +122,7 @@ func (s *service) beginWatches(r *http.Request, n int) (leave func(), err error)
 // parseWatch reads the query string of a watch. last is the ID of the last event that the client has
 // received, "" if it has none.
 func parseWatch(text, last string) (filter fsm.Filter, after fsm.Cursor, err error) {
-	q, err := parseQuery(text, "kind", "prefix", "all", "from", "after")
+	q, err := parseQuery(text, paramNames(watchParams)...)
 	if err != nil {
 		return filter, after, err
 	}
@@ -173,7 +173,7 @@ func (s *service) upToDate(ctx context.Context) error {
 
 // updates writes events until the client has gone or the watcher ends. The last event then has the
 // reason. Each event begins with mark.
-func (s *service) updates(out events, mark string, r *http.Request, watcher *fsm.Watcher) {
+func (s *service) updates(out events, mark string, r *request, watcher *fsm.Watcher) {
 	err := out.raw(fmt.Sprintf("%sretry: 1000\nid: %s\n\n", mark, watcher.Cursor()))
 	for err == nil && r.Method != http.MethodHead {
 		beat, cancel := context.WithTimeout(r.Context(), s.heartbeat)

@@ -95,7 +95,7 @@ func ask(t *testing.T, n localcluster.Node, method, path string) (status int, bo
 func TestRoutesOnlyGrow(t *testing.T) {
 	n := start(t, newCluster(t, localcluster.Config{Nodes: 1, Binary: binary(t, checkout)}))
 	each(t, releases, func(t *testing.T, release string) {
-		old := matches(`"([A-Z]+ /[^"]*)": +\{Scope`, code(t, release, "internal/httpapi"))
+		old := matches(`"([A-Z]+ /[^"]*)"(?:: +\{Scope|, id: )`, code(t, release, "internal/httpapi"))
 		for _, probe := range matches(`Probe\w+ += "([a-z-]+)"`, code(t, release, "api")+
 			code(t, release, "internal/httpapi")) {
 			old = append(old, "GET /"+probe, "OPTIONS /"+probe)

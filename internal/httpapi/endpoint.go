@@ -1,0 +1,102 @@
+package httpapi
+
+import (
+	"bytes"
+	"net/http"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/failover"
+)
+
+// maxRecordedBody bounds the part of a body that the journal shows, in bytes.
+const maxRecordedBody = 256
+
+// endpoint does for a route what all routes have in common.
+type endpoint struct {
+	route
+	service  *service
+	accepted []string // names of parameters
+	named    string   // see namedPath
+}
+
+// ServeHTTP answers a request, also after an error or a panic.
+func (e *endpoint) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	defer func() {
+		p := recover()
+		if p == http.ErrAbortHandler { //nolint:errorlint // a panic value, not a wrapped error
+			panic(p) // the server closes the connection, so that the client notices
+		}
+		if p != nil {
+			e.service.fail(w, r, e.service.panicked(r, p))
+		}
+	}()
+	if err := e.admit(w, &request{Request: r, options: options{timeout: api.DefaultTimeout}}); err != nil {
+		e.service.fail(w, r, err)
+	}
+}
+
+// admit responds within the limits of the route, and adds changes to the journal.
+func (e *endpoint) admit(w http.ResponseWriter, r *request) error {
+	if e.traits&upload == 0 {
+		if err := r.receive(w); err != nil {
+			return err
+		}
+	}
+	if e.traits&unlimited != 0 {
+		return e.respond(w, r)
+	}
+	leave, ok := e.service.inFlight.enter(caller(r.Request))
+	if !ok {
+		return api.Errorf(http.StatusServiceUnavailable, api.CodeBusy,
+			"the limit of %d concurrent requests is reached: try again", MaxInFlight)
+	}
+	defer leave()
+	err := e.respond(w, r)
+	if e.need == ScopeAdmin && e.traits&unrecorded == 0 {
+		e.service.backend.RecordRequest(failover.Operator(r.Context()), describe(r, err))
+	}
+	return err
+}
+
+// respond checks the path and the parameters, calls the handler and writes its answer.
+func (e *endpoint) respond(w http.ResponseWriter, r *request) (err error) {
+	if e.named != "" {
+		prefix, _ := namedPath(r.URL.Path)
+		if r.name = r.URL.Path[len(prefix):]; r.name == "" {
+			return badRequest("the %s in the path is empty: for a list omit the last /", e.named)
+		}
+		if err := checkName(e.named, r.name); err != nil {
+			return err
+		}
+	}
+	if e.traits&lenient == 0 && r.URL.RawQuery != "" {
+		if r.options, err = parseQuery(r.URL.RawQuery, e.accepted...); err != nil {
+			return err
+		}
+	}
+	document, err := e.serve(w, r)
+	if err != nil || document == nil {
+		return err
+	}
+	switch document.(type) {
+	case api.Result, api.WriteResults:
+		if !e.service.backend.Leads() { // tell the client that writes are faster at another node
+			w.Header().Set(api.ForwardedHeader, "true")
+		}
+	}
+	return writeJSON(w, http.StatusOK, document)
+}
+
+// describe returns a request and its outcome as the journal shows them.
+func describe(r *request, err error) string {
+	what := r.Method + " " + r.URL.RequestURI()
+	if r.Method != http.MethodPut { // the value of a setting, or a backup
+		text := bytes.ToValidUTF8(bytes.TrimSpace(r.body[:min(len(r.body), maxRecordedBody)]), []byte("?"))
+		what = strings.TrimSpace(what + " " + string(text))
+	}
+	if err != nil {
+		what += ": " + classify(err).Message
+	}
+	return what
+}

@@ -1,0 +1,150 @@
+package httpapi
+
+import (
+	"context"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Operator is the part of a Backend that controls the cluster.
+type Operator interface {
+	// Switchover makes another node primary, the best replica for protocol.NoNode.
+	Switchover(ctx context.Context, to protocol.NodeID) error
+	Rules() api.Rules
+	// Pause and Resume affect the whole cluster.
+	Pause(ctx context.Context, reason string) error
+	Resume(ctx context.Context) error
+	BeginMaintenance(ctx context.Context, id protocol.NodeID, reason string) error
+	EndMaintenance(ctx context.Context, id protocol.NodeID) error
+	// AddMember adds a node to the cluster, and returns its ID.
+	AddMember(ctx context.Context, m api.AddMember) (protocol.NodeID, error)
+	// RemoveMember removes a node from the cluster for good.
+	RemoveMember(ctx context.Context, m api.RemoveMember) error
+	// ReplaceMember makes a node that has lost its state directory a voter again.
+	ReplaceMember(ctx context.Context, m api.Replace) error
+	// Timing returns the timing of the cluster, and SetTiming changes it.
+	Timing() api.ClusterTiming
+	SetTiming(ctx context.Context, timing api.Timing, reason string) error
+	// ResetTiming changes it without a quorum.
+	ResetTiming(ctx context.Context, timing api.Timing, reason string) (api.TimingReset, error)
+	// DiscardData orders a node to give up data that is not the cluster's.
+	DiscardData(ctx context.Context, id protocol.NodeID, reason string) error
+	// PermitFailover lets one node become primary next although failover is paused
+	// or the node is too far behind.
+	PermitFailover(ctx context.Context, id protocol.NodeID, reason string) error
+}
+
+// operatorRoutes declares the routes that control the cluster.
+func (s *service) operatorRoutes() []route {
+	return []route{
+		{pattern: "POST /v1/switchover", id: "switchover", need: ScopeAdmin, summary: "Make another node primary",
+			example: `{"to": 2}`, handler: accepts(s.switchover)},
+		{pattern: "GET /v1/pause", id: "rules", need: ScopeRead, params: "stale",
+			summary: "The rules for failover", handler: shows(s.backend.Rules)},
+		{pattern: "POST /v1/pause", id: "pause", need: ScopeAdmin,
+			summary: "Pause failover, or put a node into maintenance", example: `{"reason": "a new switch"}`,
+			handler: accepts(s.pause)},
+		{pattern: "DELETE /v1/pause", id: "resume", need: ScopeAdmin, params: "node",
+			summary: "End the pause, or the maintenance of a node", handler: answers(s.resume)},
+		{pattern: "POST /v1/failover", id: "permitFailover", need: ScopeAdmin,
+			summary: "Let a node take over, although writes may be lost",
+			example: `{"to": 2, "reason": "node 1 is lost"}`, handler: accepts(s.permit)},
+		{pattern: "GET /v1/timing", id: "timing", need: ScopeRead, summary: "The timeouts of the cluster",
+			handler: shows(s.backend.Timing)},
+		{pattern: "POST /v1/timing", id: "setTiming", need: ScopeAdmin, summary: "Change the timeouts",
+			example: `{"health_check_timeout_ms": 1000}`, handler: accepts(s.setTiming)},
+		{pattern: "POST /v1/timing/reset", id: "resetTiming", need: ScopeAdmin,
+			summary: "Change the timeouts without a quorum", example: `{"health_check_timeout_ms": 1000}`,
+			handler: accepts(s.resetTiming)},
+		{pattern: "POST /v1/members", id: "addMember", need: ScopeAdmin, summary: "Add a node to the cluster",
+			example: `{"address": "10.0.0.4:7600"}`, handler: accepts(s.memberAdd)},
+		{pattern: "POST /v1/members/remove", id: "removeMember", need: ScopeAdmin,
+			summary: "Remove a node for good", example: `{"node": 4}`, handler: accepts(s.memberRemove)},
+		{pattern: "POST /v1/replace", id: "replaceMember", need: ScopeAdmin,
+			summary: "Accept the new state directory of a node", example: `{"node": 2}`, handler: accepts(s.replace)},
+		{pattern: "POST /v1/discard", id: "discardData", need: ScopeAdmin,
+			summary: "Order a node to give up data that is not the cluster's", example: `{"node": 2}`,
+			handler: accepts(s.discard)},
+	}
+}
+
+// switchover answers after the new primary has taken over.
+func (s *service) switchover(ctx context.Context, body api.Switchover) (api.Status, error) {
+	err := s.backend.Switchover(ctx, body.To)
+	return s.backend.Status(), err
+}
+
+// rulesAfter returns the rules for failover after a change, with the error of that change.
+func (s *service) rulesAfter(err error) (api.Rules, error) { return s.backend.Rules(), err }
+
+func (s *service) pause(ctx context.Context, body api.Pause) (api.Rules, error) {
+	if body.Node != protocol.NoNode {
+		return s.rulesAfter(s.backend.BeginMaintenance(ctx, body.Node, body.Reason))
+	}
+	return s.rulesAfter(s.backend.Pause(ctx, body.Reason))
+}
+
+func (s *service) resume(ctx context.Context, r *request) (api.Rules, error) {
+	text := r.query.Get("node")
+	if text == "" {
+		return s.rulesAfter(s.backend.Resume(ctx))
+	}
+	id, err := protocol.ParseNodeID(text)
+	if err != nil {
+		return api.Rules{}, badRequest("%v", err)
+	}
+	return s.rulesAfter(s.backend.EndMaintenance(ctx, id))
+}
+
+func (s *service) permit(ctx context.Context, body api.PermitFailover) (api.Rules, error) {
+	if body.To == protocol.NoNode {
+		return api.Rules{}, badRequest(`want {"to": 2, "reason": "..."}: name the node that may take over`)
+	}
+	return s.rulesAfter(s.backend.PermitFailover(ctx, body.To, body.Reason))
+}
+
+func (s *service) setTiming(ctx context.Context, body api.SetTiming) (api.ClusterTiming, error) {
+	if body.HealthCheckTimeoutMS == 0 {
+		return api.ClusterTiming{}, badRequest(`want {"health_check_timeout_ms": 500, "reason": "..."}`)
+	}
+	err := s.backend.SetTiming(ctx, body.Timing, body.Reason)
+	return s.backend.Timing(), err
+}
+
+func (s *service) resetTiming(ctx context.Context, body api.SetTiming) (api.TimingReset, error) {
+	if body.HealthCheckTimeoutMS == 0 {
+		return api.TimingReset{}, badRequest(`want {"health_check_timeout_ms": 1000, "reason": "..."}`)
+	}
+	return s.backend.ResetTiming(ctx, body.Timing, body.Reason)
+}
+
+func (s *service) memberAdd(ctx context.Context, body api.AddMember) (api.MemberChanged, error) {
+	if body.Address == "" {
+		return api.MemberChanged{}, badRequest(`want {"address": "10.0.0.4:7600", "reason": "..."}`)
+	}
+	id, err := s.backend.AddMember(ctx, body)
+	return api.MemberChanged{NodeID: id}, err
+}
+
+func (s *service) memberRemove(ctx context.Context, body api.RemoveMember) (api.MemberChanged, error) {
+	if body.Node == protocol.NoNode {
+		return api.MemberChanged{}, badRequest(`want {"node": 3, "reason": "..."}`)
+	}
+	return api.MemberChanged{NodeID: body.Node}, s.backend.RemoveMember(ctx, body)
+}
+
+func (s *service) replace(ctx context.Context, body api.Replace) (api.Rules, error) {
+	if body.Node == protocol.NoNode {
+		return api.Rules{}, badRequest(`want {"node": 2, "reason": "..."}: name the node that has lost its state directory`)
+	}
+	return s.rulesAfter(s.backend.ReplaceMember(ctx, body))
+}
+
+func (s *service) discard(ctx context.Context, body api.Discard) (api.Rules, error) {
+	if body.Node == protocol.NoNode {
+		return api.Rules{}, badRequest(
+			`want {"node": 2, "reason": "..."}: name the node that has data which is not the cluster's`)
+	}
+	return s.rulesAfter(s.backend.DiscardData(ctx, body.Node, body.Reason))
+}
