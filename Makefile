@@ -182,7 +182,7 @@ sim-operator: ## simulate the mistakes of an operator with 10,000 seeds (SEEDS=n
 
 .PHONY: crash-images
 crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the number)
-	CRASH_IMAGES=$(IMAGES) $(GO) test -count=1 -timeout 60m -v -run '^TestCrash' ./jsonlstore
+	CRASH_IMAGES=$(IMAGES) $(GO) test -count=1 -timeout 60m -v -run '^TestCrash' ./jsonlstore/...
 
 .PHONY: check
 check: format vet lint tidy test ## run format, vet, lint, tidy and test, which every change must pass
