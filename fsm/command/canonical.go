@@ -9,9 +9,9 @@ import (
 	"unicode/utf8"
 )
 
-// IsCanonical reports whether data is the canonical encoding of a command. It does
-// not allocate, except for a KvBatch. Otherwise it shares no code with Encode and Decode, so that tests can compare
-// them.
+// IsCanonical reports whether data is the canonical encoding of a command. For the commands of the first version
+// it does not allocate, and shares no code with Encode and Decode, so that tests can compare them. It decodes later
+// ones, so a new row of the table needs no case here.
 func IsCanonical(data []byte) bool {
 	if len(data) > MaxCommandLen {
 		return false
@@ -37,12 +37,11 @@ func IsCanonical(data []byte) bool {
 			c.literal(`,"from_node":`) && c.number(math.MaxUint64) && c.literal(`,"to_node":`) && c.number(math.MaxUint64)
 	case c.literal(`UpdateConfig":{"key":`):
 		ok = c.text() && c.literal(`,"value":`) && c.text()
-	case IsBatch(data):
-		text, end, _ := bytes.Cut(data[len(batchPrefix):], []byte{'"'})
-		_, err := decodeWrites(text)
-		ok, c.rest = err == nil, end
 	case c.literal(`KvWrite":{"key":`):
 		ok = c.byteString() && c.literal(`,"value":`) && (c.literal(`null`) || c.byteString())
+	case Needs(data) != "":
+		later, err := Decode(data)
+		return err == nil && bytes.Equal(appendCommand(nil, later), data)
 	}
 	return ok && c.literal(`}}`) && len(c.rest) == 0
 }

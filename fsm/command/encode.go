@@ -11,7 +11,17 @@ import (
 
 // Encode returns the canonical encoding of c in a new slice. Its errors are those of
 // Append.
-func Encode(c Command) ([]byte, error) { return Append(nil, c) }
+func Encode(c Command) ([]byte, error) {
+	var room []byte
+	if w, is := c.(KvWrite); is && len(w.Key)+len(w.Value) <= MaxDataLen { // one allocation for the most frequent
+		room = make([]byte, 0, len(`{"KvWrite":{"key":[],"value":null}}`)+4*(len(w.Key)+len(w.Value)))
+	}
+	data, err := Append(room, c)
+	if err != nil {
+		return nil, err
+	}
+	return data, nil
+}
 
 // Append appends the canonical encoding of c to dst and returns the extended slice.
 // It returns an error and an unchanged dst for text that is not UTF-8, a delete with a
@@ -55,7 +65,11 @@ func check(c Command) error {
 	case KvBatch:
 		return c.check()
 	default:
-		return fmt.Errorf("%w: %T is not a command", ErrMalformed, c)
+		if !slices.ContainsFunc(kinds, func(k kind) bool { return k.is(c) }) {
+			return fmt.Errorf("%w: %T is not a command", ErrMalformed, c)
+		}
+		_, err := Decode(appendCommand(nil, c)) // so a row needs no case here
+		return err
 	}
 	if n := len(texts[0]) + len(texts[1]); n > MaxCommandLen {
 		return tooLong(n)

@@ -13,12 +13,15 @@ type kind struct {
 	read func(*parser) (Command, error)
 	// write appends the canonical fields, without the braces around them.
 	write func(dst []byte, c Command) []byte
+	// is reports whether c has the type of this row.
+	is func(c Command) bool
 }
 
 // kinds is the table of commands. A command without a row can be neither encoded nor decoded, and a row
 // with a later version puts it behind the upgrade gate; see Needs.
 var kinds = []kind{
-	{name: nameNoop, since: firstVersion, read: func(p *parser) (Command, error) { return Noop{}, p.word("null") }},
+	{name: nameNoop, since: firstVersion, read: func(p *parser) (Command, error) { return Noop{}, p.word("null") },
+		is: isA[Noop]},
 	row(firstVersion, func(p *parser) (c AddNode, err error) {
 		err = p.fields(field{"node_id", node(&c.NodeID)}, field{"address", text(&c.Address)})
 		return c, err
@@ -94,9 +97,15 @@ func row[C Command](since int, read func(*parser) (C, error), write func([]byte,
 	return kind{
 		name:  zero.Name(),
 		since: since,
+		is:    isA[C],
 		read:  func(p *parser) (Command, error) { return read(p) },
 		write: func(dst []byte, c Command) []byte { return write(dst, c.(C)) },
 	}
+}
+
+func isA[C Command](c Command) bool {
+	_, is := c.(C)
+	return is
 }
 
 // kindOf returns the row of a command, or nil.
