@@ -107,17 +107,27 @@ func writeError(w http.ResponseWriter, e *api.Error) {
 // writeJSON answers with one JSON document and a line break. If the document
 // cannot be encoded, it returns the error and writes nothing.
 func writeJSON(w http.ResponseWriter, status int, document any) error {
-	var buf bytes.Buffer
-	enc := json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(document); err != nil {
+	text, err := encode(document)
+	if err != nil {
 		return fmt.Errorf("encoding the answer: %w", err)
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
-	w.Header().Set("Content-Length", strconv.Itoa(buf.Len()))
+	w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 	w.WriteHeader(status)
-	_, _ = w.Write(buf.Bytes()) // there is nobody to report an error to
+	_, _ = w.Write(text) // there is nobody to report an error to
 	return nil
+}
+
+// encode returns JSON without HTML escapes, and a line break.
+func encode(document any) ([]byte, error) {
+	if kv, is := document.(api.KeyValue); is {
+		return kv.MarshalJSON() // it has that form, and an encoder would parse and copy it
+	}
+	var buf bytes.Buffer
+	enc := json.NewEncoder(&buf)
+	enc.SetEscapeHTML(false)
+	err := enc.Encode(document)
+	return buf.Bytes(), err
 }
 
 // writeList answers with document, whose first field is an empty list, and inserts items

@@ -17,6 +17,13 @@ import (
 // bodyTimeout limits the time to receive the body of a request.
 const bodyTimeout = 15 * time.Second
 
+// The headers of every answer, in canonical form.
+var (
+	protectionNames = [...]string{"Cache-Control", "X-Content-Type-Options", "X-Frame-Options", "Referrer-Policy",
+		"Cross-Origin-Resource-Policy"}
+	protectionValues = [len(protectionNames)]string{"no-store", "nosniff", "DENY", "no-referrer", "same-origin"}
+)
+
 // Auth protects the handlers of a node's API.
 type Auth struct {
 	access      *Access
@@ -50,11 +57,10 @@ func NewAuth(access *Access, logger hclog.Logger) *Auth {
 func (a *Auth) Wrap(need func(*http.Request) Scope, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
-		h.Set("Cache-Control", "no-store")
-		h.Set("X-Content-Type-Options", "nosniff")
-		h.Set("X-Frame-Options", "DENY")
-		h.Set("Referrer-Policy", "no-referrer")
-		h.Set("Cross-Origin-Resource-Policy", "same-origin")
+		values := protectionValues // one allocation for all, and next may change its copy
+		for i, name := range protectionNames {
+			h[name] = values[i : i+1 : i+1]
+		}
 		control := http.NewResponseController(w)
 		if r.Body != nil && r.Body != http.NoBody {
 			// Where this is not supported, the limits of the server apply.
@@ -146,6 +152,9 @@ func listenerOf(r *http.Request) listenerKind {
 	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
 	if !ok {
 		return otherListener
+	}
+	if tcp, is := local.(*net.TCPAddr); is && tcp != nil && tcp.IP.IsLoopback() { // without formatting it
+		return loopbackListener
 	}
 	addr, err := netip.ParseAddrPort(local.String())
 	switch {
