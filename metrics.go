@@ -85,7 +85,7 @@ func (b backend) Metrics() []metrics.Sample {
 			float64(cert.ExpiresS))
 		flag("api_certificate_fault", "A newer certificate of the API cannot be used", cert.Fault != "")
 	}
-	return slices.Concat(samples, conditionMetrics(s.Condition), b.failoverMetrics(), metrics.Libraries())
+	return slices.Concat(samples, conditionMetrics(s.Condition), b.failoverMetrics())
 }
 
 // failoverMetrics returns the metrics with labels: those by node, by cause and by step.

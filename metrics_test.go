@@ -15,7 +15,7 @@ import (
 	gometrics "github.com/hashicorp/go-metrics"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials/pki"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/exporter"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -27,20 +27,28 @@ const (
 
 // The metrics that the alerts and the dashboard use exist, and Prometheus accepts them.
 func TestMetricsOfDashboardAndAlerts(t *testing.T) {
-	if err := metrics.CollectLibraries(); err != nil {
+	if err := exporter.CollectLibraries(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(gometrics.Shutdown)
 	c := newTestCluster(t)
+	exporters := map[protocol.NodeID]http.Handler{}
+	for id, n := range c.nodes {
+		exporters[id] = exporter.New(n, n.config.Logger)
+	}
 	old := c.primary(protocol.NoNode)
 	if err := c.nodes[old].Switchover(c.context(), protocol.NoNode); err != nil {
 		t.Fatal(err)
 	}
-	c.primary(old)
+	next := c.primary(old)
+	for _, name := range []string{"commit", "log_sync", "failover"} {
+		counted := regexp.MustCompile("aiondb_ha_" + name + `_duration_seconds_count\S* [1-9]`)
+		await(t, counted.String(), func() bool { return counted.MatchString(scrapeFrom(t, exporters[next])) })
+	}
 	await(t, "the round trips are measured", func() bool { return strings.Contains(scrape(t, c.nodes[1]), "round_trip") })
 	texts := []string{scrape(t, withCertificates(t, c.config(1)))}
 	for _, n := range c.nodes {
-		texts = append(texts, scrape(t, n))
+		texts = append(texts, scrapeFrom(t, exporters[n.ID()]))
 	}
 	if all := strings.Join(texts, ""); !regexp.MustCompile(`failovers_total{cause="handover"} [1-9]`).MatchString(all) {
 		t.Error("the switchover was not counted as a failover")
@@ -95,7 +103,12 @@ func readFile(t *testing.T, name string) string {
 
 func scrape(t *testing.T, n *Node) string {
 	t.Helper()
-	server := httptest.NewServer(n.Handler())
+	return scrapeFrom(t, n.Handler())
+}
+
+func scrapeFrom(t *testing.T, h http.Handler) string {
+	t.Helper()
+	server := httptest.NewServer(h)
 	defer server.Close()
 	request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, server.URL+"/metrics", nil)
 	if err != nil {

@@ -37,8 +37,8 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/internal/exporter"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -229,7 +229,7 @@ func (n *node) start(ctx context.Context, s settings.Settings, cfg ha.Config, db
 	if err != nil {
 		return invalid("AIONDB_HA_API_ADDR: %w", err)
 	}
-	if err := metrics.CollectLibraries(); err != nil { // nothing else in this library has a sink
+	if err := exporter.CollectLibraries(); err != nil { // nothing else in this library has a sink
 		return errors.Join(err, listener.Close())
 	}
 	cfg.APIAddr = s.Advertise(listener.Addr())
@@ -258,7 +258,9 @@ func (n *node) startWithAPI(ctx context.Context, s settings.Settings, cfg ha.Con
 		return err
 	}
 	n.node.Store(opened)
-	n.http = httpapi.NewServer(opened.Handler(), cfg.Logger.Named("http"))
+	handler := exporter.New(opened, cfg.Logger.Named("metrics"))
+	n.serving.Go(handler.Wait)
+	n.http = httpapi.NewServer(handler, cfg.Logger.Named("http"))
 	n.serving.Go(func() {
 		if err := n.http.Serve(api); !errors.Is(err, http.ErrServerClosed) {
 			cfg.Logger.Error("the HTTP API has stopped", "error", err)

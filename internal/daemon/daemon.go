@@ -20,7 +20,7 @@ import (
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/engines"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/exporter"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
@@ -66,6 +66,7 @@ type server struct {
 	engine   engines.Engine
 	data     engines.Opened // without a database on a witness
 	node     *ha.Node
+	exporter *exporter.Exporter
 	http     *http.Server
 	failed   chan error // gets the error if the API fails
 	told     func()     // returns when the role command has heard of the end of the node
@@ -84,7 +85,7 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 		Name: "aiondb-ha", Level: s.LogLevel, Output: LogTo(p.Stderr, p.getenv), Color: color, JSONFormat: s.LogJSON,
 		TimeFormat: "2006-01-02T15:04:05.000Z07:00",
 	})}
-	if err := metrics.CollectLibraries(); err != nil {
+	if err := exporter.CollectLibraries(); err != nil {
 		return err
 	}
 	for _, w := range s.Warnings {
@@ -167,6 +168,7 @@ func (s *server) close() error {
 	s.log.Info("closing the node")
 	errs := []error{s.node.Close()} // ends the event streams too
 	s.told()
+	s.exporter.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
 	defer cancel()
 	if s.http.Shutdown(ctx) != nil {

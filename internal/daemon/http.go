@@ -9,6 +9,7 @@ import (
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/exporter"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 )
 
@@ -45,14 +46,15 @@ func (s *server) dataHandler() http.Handler {
 
 // serveHTTP starts to serve the API, and the database under /v1/data.
 func (s *server) serveHTTP() {
-	data, node := s.node.ProtectHandler(namePrimaryAPI(s.node.Nodes, s.dataHandler())), s.node.Handler()
+	s.exporter = exporter.New(s.node, s.log.Named("metrics"))
+	data := s.node.ProtectHandler(namePrimaryAPI(s.node.Nodes, s.dataHandler()))
 	// A ServeMux would clean the paths, and with them the keys.
 	s.http = httpapi.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if path := r.URL.EscapedPath(); path == "/v1/data" || strings.HasPrefix(path, "/v1/data/") {
 			data.ServeHTTP(w, r)
 			return
 		}
-		node.ServeHTTP(w, r)
+		s.exporter.ServeHTTP(w, r)
 	}), s.log.Named("http"))
 	go func() {
 		if err := s.http.Serve(s.api); !errors.Is(err, http.ErrServerClosed) {

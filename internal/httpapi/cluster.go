@@ -34,7 +34,11 @@ func (s *service) overview(_ context.Context, r *request) (overview.Overview, er
 }
 
 // metrics answers with the metrics for Prometheus.
-func (s *service) metrics(w http.ResponseWriter, _ *request) error {
+func (s *service) metrics(w http.ResponseWriter, r *request) error {
+	if format := metrics.FormatOf(r.Context()); format != nil {
+		format(s.backend.Metrics()).ServeHTTP(w, r.Request)
+		return nil
+	}
 	text, err := metrics.Text(s.backend.Metrics())
 	if err != nil {
 		s.log.Error("invalid metrics", "error", err)

@@ -1,10 +1,13 @@
-// Package metrics writes samples in the text format of Prometheus.
+// Package metrics writes samples in the text format of Prometheus, so that a program that embeds a node needs
+// no client library. Package exporter takes its place in the binary.
 package metrics
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +21,22 @@ type Sample struct {
 	Value  float64
 	Count  uint64 // of a summary: the number of observations, whose sum is Value
 	Labels map[string]string
+}
+
+// Format returns the handler that answers a scrape with samples.
+type Format func([]Sample) http.Handler
+
+type formatKey struct{}
+
+// WithFormat returns the context of a scrape that f answers instead of Text.
+func WithFormat(ctx context.Context, f Format) context.Context {
+	return context.WithValue(ctx, formatKey{}, f)
+}
+
+// FormatOf returns the argument of WithFormat, or nil.
+func FormatOf(ctx context.Context) Format {
+	f, _ := ctx.Value(formatKey{}).(Format)
+	return f
 }
 
 // Text returns the samples, sorted by name and with sorted labels. It leaves out

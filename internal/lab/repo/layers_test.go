@@ -70,6 +70,7 @@ var belowRoot = []string{
 	"internal/credentials",
 	"internal/credentials/pki",
 	"internal/demodb",
+	"internal/exporter",
 	"internal/hosts",
 	"internal/httpapi",
 	"internal/lab/fakenode",
@@ -206,5 +207,14 @@ func TestRaftStartsInOnePlace(t *testing.T) {
 	}
 	if !slices.Equal(found, want) {
 		t.Errorf("raft.NewRaft is called in %q, want %q", found, want)
+	}
+}
+
+// A program that embeds a node does not link the client library of Prometheus.
+func TestEmbeddersDoNotLinkPrometheus(t *testing.T) {
+	for _, p := range list(t, "-deps", module) {
+		if strings.HasPrefix(p.ImportPath, "github.com/prometheus/") {
+			t.Errorf("the root package depends on %s: use it in internal/exporter only", p.ImportPath)
+		}
 	}
 }
