@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/aiondb/aiondb-ha/internal/daemon"
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
@@ -34,14 +36,7 @@ type app struct {
 	environ        []string // in the form of os.Environ
 }
 
-func (a *app) getenv(name string) string {
-	for _, pair := range slices.Backward(a.environ) {
-		if value, ok := strings.CutPrefix(pair, name+"="); ok {
-			return value
-		}
-	}
-	return ""
-}
+func (a *app) getenv(name string) string { return engines.Getenv(a.environ, name) }
 
 // style returns the colours for stdout.
 func (a *app) style() term.Style { return term.For(a.stdout, a.getenv) }
@@ -188,6 +183,9 @@ type input struct {
 	node    nodeFlags
 	timeout timeoutFlag
 }
+
+// optional returns the argument of a command that has at most one, or "".
+func (in *input) optional() string { return cmp.Or(in.args...) }
 
 // runner executes a command.
 type runner func(a *app, in *input) error

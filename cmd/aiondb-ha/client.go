@@ -79,6 +79,27 @@ func (a *app) client(in *input) (*api.Client, error) {
 	return a.clientWith(in, cmp.Or(time.Duration(in.timeout), api.DefaultTimeout))
 }
 
+// request makes a call to the node. It prints the answer with --json, and otherwise passes it to show.
+func request[T any](a *app, in *input, call func(*api.Client) (T, error), show func(T) error) error {
+	c, err := a.client(in)
+	if err != nil {
+		return err
+	}
+	answer, err := call(c)
+	if err != nil {
+		return err
+	}
+	if in.json {
+		return a.object(answer)
+	}
+	return show(answer)
+}
+
+// requestLine is like request, for an answer that takes one line of text.
+func requestLine[T any](a *app, in *input, call func(*api.Client) (T, error), line func(T) string) error {
+	return request(a, in, call, func(answer T) error { return a.result(in, answer, "%s", line(answer)) })
+}
+
 // clientWith is like client, with a different timeout.
 func (a *app) clientWith(in *input, timeout time.Duration) (*api.Client, error) {
 	a, err := a.withConfig(in.node.config)

@@ -18,6 +18,15 @@ func (a *app) object(document any) error {
 	return enc.Encode(document)
 }
 
+// result prints the document with --json, and otherwise a line of text.
+func (a *app) result(in *input, document any, format string, args ...any) error {
+	if in.json {
+		return a.object(document)
+	}
+	_, err := fmt.Fprintf(a.stdout, format+"\n", args...)
+	return err
+}
+
 // shown returns a value for standard output. A terminal would obey its control characters.
 func (a *app) shown(value string) string {
 	if term.IsTerminal(a.stdout) {

@@ -88,9 +88,6 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		if in.json {
-			return a.object(receipt)
-		}
 		removed := ""
 		if len(receipt.GivenUp) > 0 {
 			removed = fmt.Sprintf("nodes %s are removed: empty their directories, and add them with new IDs\n"+
@@ -100,11 +97,10 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		if n := len(receipt.Shards); n > 0 {
 			removed += fmt.Sprintf("%d shards have no node any more: assign them again; recovery.json lists them\n", n)
 		}
-		_, err = fmt.Fprintf(a.stdout, "node %s is a cluster of its own: start it\n"+
-			"missing may be: replicated state after term %d, index %d, and data after %s\n%sthe directory as it was: %s\n",
+		return a.result(in, receipt, "node %s is a cluster of its own: start it\n"+
+			"missing may be: replicated state after term %d, index %d, and data after %s\n%sthe directory as it was: %s",
 			receipt.Node, receipt.Raft.Term, receipt.Raft.Index, describePosition(receipt.Position), removed,
 			term.Safe(receipt.Backup))
-		return err
 	}
 }
 

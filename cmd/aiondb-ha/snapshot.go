@@ -95,13 +95,9 @@ func (a *app) readSnapshot(path string) (contents, error) {
 }
 
 func (a *app) showContents(in *input, c contents) error {
-	if in.json {
-		return a.object(c)
-	}
-	_, err := fmt.Fprintf(a.stdout, "index %s, term %d, epoch %d: %s keys, %s settings, %s shards, %s nodes, %s bytes\n",
+	return a.result(in, c, "index %s, term %d, epoch %d: %s keys, %s settings, %s shards, %s nodes, %s bytes",
 		count(c.Index), c.Term, c.Epoch, count(c.Keys), count(c.Settings), count(c.Shards),
 		count(c.Nodes), count(c.Bytes))
-	return err
 }
 
 func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadOption) error {
@@ -214,9 +210,5 @@ func runSnapshotRestore(a *app, in *input, o api.RestoreOptions) error {
 	if err != nil {
 		return err
 	}
-	if in.json {
-		return a.object(restored)
-	}
-	_, err = fmt.Fprintf(a.stdout, "restored %s with %s changes\n", term.Safe(in.args[0]), count(restored.Changed))
-	return err
+	return a.result(in, restored, "restored %s with %s changes", term.Safe(in.args[0]), count(restored.Changed))
 }

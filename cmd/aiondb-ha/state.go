@@ -189,15 +189,11 @@ func setupKVList(fs *pflag.FlagSet) runner {
 		if *all {
 			options = append(options, api.Reserved())
 		}
-		prefix := ""
-		if len(in.args) > 0 {
-			prefix = in.args[0]
-		}
 		c, err := a.client(in)
 		if err != nil {
 			return err
 		}
-		return runKVList(a, in, c, prefix, *limit, options...)
+		return runKVList(a, in, c, in.optional(), *limit, options...)
 	}
 }
 
@@ -247,11 +243,7 @@ func setupKVWatch(fs *pflag.FlagSet) runner {
 		if *all {
 			options = append(options, api.Reserved())
 		}
-		prefix := ""
-		if len(in.args) > 0 {
-			prefix = in.args[0]
-		}
-		return receive(a, c.Watch(a.ctx, prefix, options...), func(u api.Update) error { return a.update(in, u) })
+		return receive(a, c.Watch(a.ctx, in.optional(), options...), func(u api.Update) error { return a.update(in, u) })
 	}
 }
 
@@ -298,11 +290,7 @@ func runConfigDel(a *app, in *input) error {
 }
 
 func runConfigList(a *app, in *input, c *api.Client, options ...api.ReadOption) error {
-	prefix := ""
-	if len(in.args) > 0 {
-		prefix = in.args[0]
-	}
-	list, err := c.AllSettings(a.ctx, prefix, options...)
+	list, err := c.AllSettings(a.ctx, in.optional(), options...)
 	if err != nil {
 		return err
 	}
@@ -373,4 +361,18 @@ func runShardTransfer(a *app, in *input) error {
 			return c.TransferShard(a.ctx, table, shard, nodes[0], nodes[1])
 		},
 	)
+}
+
+// write changes replicated state and prints the result.
+func (a *app) write(in *input, sentence string, change func(*api.Client) (api.Result, error)) error {
+	return requestLine(a, in, change, func(result api.Result) string {
+		note := "index " + count(result.Index)
+		if !result.Changed {
+			note += ", no change"
+		}
+		if n := len(result.Removed); n > 0 {
+			note += fmt.Sprintf(", shard assignments removed: %d", n)
+		}
+		return fmt.Sprintf("%s (%s)", sentence, note)
+	})
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func runTiming(a *app, in *input) error {
-	return a.timing(in, func(c *api.Client) (api.ClusterTiming, error) { return c.Timing(a.ctx) })
+	return requestLine(a, in, func(c *api.Client) (api.ClusterTiming, error) { return c.Timing(a.ctx) }, describeTiming)
 }
 
 func setupTimingSet(fs *pflag.FlagSet) runner {
@@ -23,25 +23,9 @@ func setupTimingSet(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		return a.timing(in, func(c *api.Client) (api.ClusterTiming, error) { return c.SetTiming(a.ctx, wanted, *reason) })
+		return requestLine(a, in,
+			func(c *api.Client) (api.ClusterTiming, error) { return c.SetTiming(a.ctx, wanted, *reason) }, describeTiming)
 	}
-}
-
-// timing prints the timing of the cluster that get returns.
-func (a *app) timing(in *input, get func(*api.Client) (api.ClusterTiming, error)) error {
-	c, err := a.client(in)
-	if err != nil {
-		return err
-	}
-	t, err := get(c)
-	if err != nil {
-		return err
-	}
-	if in.json {
-		return a.object(t)
-	}
-	_, err = fmt.Fprintln(a.stdout, describeTiming(t))
-	return err
 }
 
 func describeTiming(t api.ClusterTiming) string {
@@ -77,23 +61,14 @@ func setupTimingReset(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		c, err := a.client(in)
-		if err != nil {
-			return err
-		}
-		reset, err := c.ResetTiming(a.ctx, wanted, *reason)
-		if err != nil {
-			return err
-		}
-		if in.json {
-			return a.object(reset)
-		}
-		if len(reset.Missed) > 0 {
-			fmt.Fprintf(a.stderr, "these nodes have not confirmed it, and follow when there is a primary: %s\n",
-				protocol.ListNodes(reset.Missed))
-		}
-		_, err = fmt.Fprintf(a.stdout, "the health check timeout is %s now: see `aiondb-ha status` for the next primary\n",
-			millis(reset.HealthCheckTimeoutMS))
-		return err
+		call := func(c *api.Client) (api.TimingReset, error) { return c.ResetTiming(a.ctx, wanted, *reason) }
+		return requestLine(a, in, call, func(reset api.TimingReset) string {
+			if len(reset.Missed) > 0 {
+				fmt.Fprintf(a.stderr, "these nodes have not confirmed it, and follow when there is a primary: %s\n",
+					protocol.ListNodes(reset.Missed))
+			}
+			return fmt.Sprintf("the health check timeout is %s now: see `aiondb-ha status` for the next primary",
+				millis(reset.HealthCheckTimeoutMS))
+		})
 	}
 }
