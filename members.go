@@ -54,7 +54,7 @@ func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (
 		return id, &fsm.RefusedError{Reason: "the node at " + address + " is starting: try again"}
 	}
 	n.addresses.learn(map[protocol.NodeID]string{id: address})
-	return id, n.core.Add(ctx, id, n.memberOptions(ctx, o))
+	return id, n.core.Members.Add(ctx, id, n.memberOptions(ctx, o))
 }
 
 // RemoveMember removes a node from the cluster for good, and returns when that is done. A primary
@@ -71,7 +71,7 @@ func (n *Node) RemoveMember(ctx context.Context, id protocol.NodeID, o MemberOpt
 		return &fsm.RefusedError{Reason: fmt.Sprintf("node %s has shard assignments (%d), which would be dropped: move "+
 			"them with `aiondb-ha shard transfer`, or repeat the command with --yes", id, shards)}
 	}
-	return n.core.Remove(ctx, id, n.memberOptions(ctx, o))
+	return n.core.Members.Remove(ctx, id, n.memberOptions(ctx, o))
 }
 
 // ReplaceNode makes a node that has lost its state directory a voter again. The node must run
@@ -83,7 +83,7 @@ func (n *Node) ReplaceNode(ctx context.Context, id protocol.NodeID, reason strin
 
 // ReplaceMember is ReplaceNode with options.
 func (n *Node) ReplaceMember(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
-	return n.core.Replace(ctx, id, n.memberOptions(ctx, o))
+	return n.core.Members.Replace(ctx, id, n.memberOptions(ctx, o))
 }
 
 // ReplaceMember implements httpapi.Backend.

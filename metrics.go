@@ -58,12 +58,12 @@ func (b backend) Metrics() []metrics.Sample {
 		max(0, time.Until(s.CoolDownUntil).Seconds()))
 
 	gauge("fsync_p99_seconds", "99th percentile of recent log writes, including fsync.", float64(s.FsyncUS)/1e6)
-	flag("disk_too_slow", "That takes more than a fifth of the health check timeout", b.core.DiskWarning() != "")
+	flag("disk_too_slow", "That takes more than a fifth of the health check timeout", b.core.Disk.SpeedWarning() != "")
 	gauge("leader_silence_seconds", "Longest recent silence of a leader that was not replaced.",
 		b.core.Consensus.LongestSilence().Seconds())
 	gauge("state_dir_bytes", "Size of the state directory.", float64(s.Disk.UsedBytes))
 	gauge("state_dir_limit_bytes", "Size that the state directory should stay below.", float64(s.Disk.LimitBytes))
-	flag("disk_full", "Nothing more can be written to the disk of the state directory", b.core.DiskFull() != "")
+	flag("disk_full", "Nothing more can be written to the disk of the state directory", b.core.Disk.Full() != "")
 	count("connections_accepted_total", "Authenticated connections to the HA port.", port.Accepted)
 	count("connections_rejected_total", "Connections to the HA port that were closed before they were authenticated.",
 		port.Rejected)

@@ -61,7 +61,7 @@ func (n *Node) Nodes() []NodeInfo {
 		if removed[id] && id != n.config.NodeID {
 			continue
 		}
-		i.Leader, i.Primary, i.Priority = id == leader, id == driver.Primary, n.core.Priority(id)
+		i.Leader, i.Primary, i.Priority = id == leader, id == driver.Primary, n.core.Roster.Priority(id)
 		switch { // the role in a heartbeat may be older than the last change of the primary
 		case i.Primary:
 			i.Role = protocol.RolePrimary

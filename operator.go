@@ -14,7 +14,7 @@ import (
 // protocol.NoNode. It may be called on any node. It returns nil when the old primary knows
 // that the new one is primary. This node may learn it a moment later.
 func (n *Node) Switchover(ctx context.Context, to protocol.NodeID) error {
-	return n.core.Switchover(ctx, to)
+	return n.core.Handovers.Switchover(ctx, to)
 }
 
 // rules returns the rules as they are stored.
@@ -65,10 +65,10 @@ func (n *Node) EndMaintenance(ctx context.Context, id protocol.NodeID) error {
 // although the node is further behind than Config.MaxFailoverLag. The caller accepts the
 // loss of the writes that this node lacks.
 //
-// The permit holds for the next promotion only, for five minutes, and while the node has all that it
-// has now. A quorum commits it, and the journal of every node records it. It does not replace the
-// votes of a quorum. The error is a *fsm.RefusedError while there is a primary, or if the node does
-// not answer or has another database.
+// The permit applies only to the next promotion. It expires after five minutes, or earlier if the node loses data
+// that it has now. A quorum commits it, and the journal of every node records it. It does not replace the votes of a
+// quorum. The error is a *fsm.RefusedError while there is a primary, or if the node does not answer or has another
+// database.
 func (n *Node) PermitFailover(ctx context.Context, id protocol.NodeID, reason string) error {
 	return n.core.Custodian.Permit(ctx, id, n.mark(ctx, reason))
 }

@@ -25,7 +25,7 @@ func (b backend) Probe(name string) api.Probe {
 	case api.ProbeLeader:
 		return api.Probe{OK: s.Leader == s.NodeID, Reason: nodeOrNone("the Raft leader is", s.Leader)}
 	case api.ProbeReady:
-		if why := cmp.Or(s.Halted, b.core.DiskFull(), b.logFault(), fault); why != "" {
+		if why := cmp.Or(s.Halted, b.core.Disk.Full(), b.logFault(), fault); why != "" {
 			return api.Probe{Reason: why}
 		}
 		return api.Probe{OK: s.Leader != protocol.NoNode && s.Primary != protocol.NoNode, Reason: primary}

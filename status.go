@@ -34,7 +34,7 @@ func (n *Node) Status() Status {
 	driver := n.core.Driver.Status()
 	leader, term := n.core.Consensus.Leader()
 	voters := n.core.Consensus.Voters()
-	disk := n.core.DiskUse()
+	disk := n.core.Disk.Use()
 	s := Status{
 		NodeID:        n.config.NodeID,
 		Version:       n.config.Version,
@@ -52,7 +52,7 @@ func (n *Node) Status() Status {
 		Timing:        n.Timing(),
 		Rules:         n.Rules(),
 		Aside:         driver.Ineligible,
-		FsyncUS:       n.core.WriteTime().Microseconds(),
+		FsyncUS:       n.core.Disk.P99().Microseconds(),
 		Disk:          api.DiskUse{UsedBytes: disk.Total, LimitBytes: disk.Limit()},
 		CoolDownUntil: driver.CoolDownUntil,
 		Blocked:       driver.Blocked,
@@ -77,7 +77,7 @@ func (n *Node) Status() Status {
 	for _, m := range n.gossip.Members() {
 		alive[m.NodeID] = alive[m.NodeID] || m.Alive
 	}
-	lost := n.core.LostVoters()
+	lost := n.core.Roster.LostVoters()
 	for _, id := range voters {
 		if alive[id] && !slices.Contains(lost, id) {
 			s.Quorum.Reachable++

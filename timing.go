@@ -8,7 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/timeouts"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -21,9 +21,9 @@ type (
 
 // Timing returns the timing of the cluster as far as this node knows it.
 func (n *Node) Timing() ClusterTiming {
-	committed, there, adopted := n.core.ClusterTiming()
+	committed, there, adopted := n.core.Timing.Committed()
 	if !there {
-		own := n.core.Settings()
+		own := n.core.Timing.Settings()
 		return ClusterTiming{Timing: timing(own.CheckTimeout, own.CheckInterval, own.ElectionTimeout)}
 	}
 	return ClusterTiming{Timing: timing(committed.CheckTimeout, committed.CheckInterval, committed.ElectionTimeout),
@@ -44,7 +44,7 @@ func (n *Node) SetTiming(ctx context.Context, t Timing, reason string) error {
 	if err != nil {
 		return err
 	}
-	return n.core.SetTiming(ctx, wanted)
+	return n.core.Timing.Set(ctx, wanted)
 }
 
 // ResetTiming makes all nodes that answer use a timing at once. It needs no quorum, and is the way back from a
@@ -55,7 +55,7 @@ func (n *Node) ResetTiming(ctx context.Context, t Timing, reason string) (api.Ti
 	if err != nil {
 		return api.TimingReset{}, err
 	}
-	missed, err := n.core.ResetTiming(ctx, wanted)
+	missed, err := n.core.Timing.Reset(ctx, wanted)
 	return api.TimingReset{Timing: timing(wanted.CheckTimeout, wanted.CheckInterval, wanted.ElectionTimeout),
 		Missed: append([]protocol.NodeID{}, missed...)}, err
 }
@@ -100,13 +100,13 @@ func unfitTiming(s Status, nodes []NodeInfo, timeout time.Duration) string {
 		}
 	}
 	const begin = "the timing may prevent a primary: "
-	advised := min(max(timeouts.Advised(slowest), time.Second), timeouts.MaxUnattended)
+	advised := min(max(plan.Advised(slowest), time.Second), plan.MaxUnattended)
 	switch {
 	case s.Primary != protocol.NoNode && s.Leader != protocol.NoNode || s.Quorum.Reachable < s.Quorum.Needed:
-	case timeout < timeouts.TripsPerTimeout*slowest:
+	case timeout < plan.TripsPerTimeout*slowest:
 		return fmt.Sprintf(begin+"a round trip or a write takes %v, and the health check timeout is %v: "+
 			"run `aiondb-ha timing reset %v`", slowest.Round(time.Millisecond), timeout, advised)
-	case timeout > timeouts.MaxUnattended && s.Leader == protocol.NoNode:
+	case timeout > plan.MaxUnattended && s.Leader == protocol.NoNode:
 		return fmt.Sprintf(begin+"an election waits for %v or longer: run `aiondb-ha timing reset %v`", timeout, advised)
 	}
 	return ""
@@ -114,11 +114,11 @@ func unfitTiming(s Status, nodes []NodeInfo, timeout time.Duration) string {
 
 // timingWarnings compares the timing of the cluster with that of this node and its settings.
 func (n *Node) timingWarnings() (warnings []string) {
-	committed, there, adopted := n.core.ClusterTiming()
+	committed, there, adopted := n.core.Timing.Committed()
 	if !there {
 		return nil
 	}
-	if now := n.core.Settings(); !adopted && now.CheckTimeout != committed.CheckTimeout {
+	if now := n.core.Timing.Settings(); !adopted && now.CheckTimeout != committed.CheckTimeout {
 		warnings = append(warnings, fmt.Sprintf("this node still uses a health check timeout of %v instead of %v: "+
 			"the primary changes one node after the other", now.CheckTimeout, committed.CheckTimeout))
 	}

@@ -17,12 +17,13 @@ var warnings = []struct {
 }{
 	{[]string{"the database of node … does not serve", "the database of node … warns"},
 		func(n *Node, _ Status) []string { return conditionWarnings(n.Nodes()) }},
-	{[]string{"the disk takes up to …"}, func(n *Node, _ Status) []string { return some(n.core.DiskWarning()) }},
-	{[]string{"the leader was silent for …"}, func(n *Node, _ Status) []string { return some(n.core.SilenceWarning()) }},
+	{[]string{"the disk takes up to …"}, func(n *Node, _ Status) []string { return some(n.core.Disk.SpeedWarning()) }},
+	{[]string{"the leader was silent for …"},
+		func(n *Node, _ Status) []string { return some(n.core.Timing.SilenceWarning()) }},
 	{[]string{"the disk of the state directory takes no more data"},
-		func(n *Node, _ Status) []string { return some(n.core.DiskFull()) }},
+		func(n *Node, _ Status) []string { return some(n.core.Disk.Full()) }},
 	{[]string{"another program has changed the files …"}, func(n *Node, _ Status) []string { return some(n.logFault()) }},
-	{[]string{"the state directory has …"}, func(n *Node, _ Status) []string { return some(n.core.SizeWarning()) }},
+	{[]string{"the state directory has …"}, func(n *Node, _ Status) []string { return some(n.core.Disk.SizeWarning()) }},
 	{[]string{"the list of cluster nodes has …"}, func(n *Node, _ Status) []string { return some(n.listWarning()) }},
 	{[]string{"the role command failed …"}, func(n *Node, _ Status) []string { // or what another embedder warns of
 		if own := n.warning.Load(); own != nil {
@@ -36,16 +37,17 @@ var warnings = []struct {
 		func(n *Node, _ Status) []string { return n.timingWarnings() }},
 	{[]string{"the timing may prevent a primary"},
 		func(n *Node, s Status) []string {
-			return some(unfitTiming(s, n.Nodes(), n.core.Settings().CheckTimeout))
+			return some(unfitTiming(s, n.Nodes(), n.core.Timing.Settings().CheckTimeout))
 		}},
 	{[]string{"node … has no vote yet", "node … is being removed"},
-		func(n *Node, _ Status) []string { return n.core.PendingChanges() }},
+		func(n *Node, _ Status) []string { return n.core.Members.Pending() }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
 		"node … cannot become primary"}, func(n *Node, _ Status) []string { return n.core.Custodian.Troubles() }},
-	{[]string{"node … runs a version that is too old"}, func(n *Node, _ Status) []string { return n.core.Downgraded() }},
+	{[]string{"node … runs a version that is too old"},
+		func(n *Node, _ Status) []string { return n.core.Roster.Downgraded() }},
 	{[]string{"a permit lets node … become primary"}, func(n *Node, _ Status) []string { return some(n.permitWarning()) }},
 	{[]string{"node … has lost its state directory"},
-		func(n *Node, s Status) []string { return lostWarnings(s.Quorum, n.core.LostVoters()) }},
+		func(n *Node, s Status) []string { return lostWarnings(s.Quorum, n.core.Roster.LostVoters()) }},
 	{[]string{"failover is paused", "too few voters with data answer", "no write can reach a quorum"},
 		func(_ *Node, s Status) []string { return ruleWarnings(s) }},
 }

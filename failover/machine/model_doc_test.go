@@ -53,7 +53,7 @@ package machine
 // # What it does not cover
 //
 //   - goroutines and locks of the driver and of Raft, and bytes on disk
-//   - clusters of more than three nodes, and changes of the voters; see voters_test.go
+//   - clusters of more than three nodes, and changes of the voters; see internal/plan
 //   - stalled disks, witnesses and max_failover_lag
 //   - delays of an AppendEntries on its way to a voter; they would only shorten the lease
 //   - the timers of Timing: except for the lease, a timer may expire at any time

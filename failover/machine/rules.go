@@ -29,7 +29,7 @@ type Rules struct {
 // WriteSet lets a cluster with witnesses write while fewer voters with data answer than a write
 // quorum needs. The zero value means that the usual write quorum counts.
 //
-// A primary replaces it. See adjustWriteSet in internal/core for the order of the steps (I3).
+// A primary replaces it. See Copies in internal/plan for the order of the steps (I3).
 type WriteSet struct {
 	// Nodes must all have a write before it is acknowledged, ascending.
 	Nodes []protocol.NodeID

@@ -42,7 +42,7 @@ func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOp
 	if plan.NewRevisions != nil {
 		limited, cancel := context.WithTimeout(ctx, r.patience)
 		defer cancel()
-		if _, err := n.propose(limited, plan.NewRevisions, nil); err != nil {
+		if _, err := n.proposer.propose(limited, plan.NewRevisions, nil); err != nil {
 			return 0, fmt.Errorf("begin new revisions: %w", err)
 		}
 		r.report()
@@ -69,11 +69,11 @@ type restoration struct {
 func (r *restoration) prepare(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (fsm.RestorePlan, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.patience)
 	defer cancel()
-	var now *fsm.State
-	if _, err := r.node.Read(ctx, fsm.Linearizable, func(s *fsm.State) { now = s }); err != nil {
+	now, err := r.node.env.leader.latest(ctx)
+	if err != nil {
 		return fsm.RestorePlan{}, err
 	}
-	return now.PlanRestore(from, o, r.node.lacksCommands(command.RevisionOffsetKey), time.Now())
+	return now.PlanRestore(from, o, r.node.Roster.lacksCommand(command.RevisionOffsetKey), time.Now())
 }
 
 // inSteps groups commands by stepCommands and stepBytes.
@@ -132,10 +132,10 @@ func (r *restoration) try(ctx context.Context, step []command.Command) ([]comman
 		}
 	}
 	data, err := command.Encode(batch)
-	if err != nil || len(batch.Writes) < len(step) || n.lacksCommands(command.RevisionOffsetKey) != protocol.NoNode {
+	if err != nil || len(batch.Writes) < len(step) || n.Roster.lacksCommand(command.RevisionOffsetKey) != protocol.NoNode {
 		return proposeAll(ctx, n, step) // the version that introduced that key also introduced the request
 	}
-	err = n.atLeader(ctx, request{
+	err = n.env.leader.do(ctx, request{
 		what: "write keys",
 		here: func(ctx context.Context) (err error) {
 			step, err = proposeAll(ctx, n, step)

@@ -14,7 +14,7 @@ var ErrClone = errors.New("the state directory is a clone")
 
 // identified is told every identity of the directory, the first before any other call.
 func (c *Custodian) identified(own Identity) {
-	cfg := &c.node.cfg
+	cfg := &c.cfg
 	cfg.Port.SetCluster(own.ClusterID())
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -33,7 +33,7 @@ func (c *Custodian) identified(own Identity) {
 
 // checkStart returns an error if this directory is a clone, or another copy of it was started since.
 func (c *Custodian) checkStart(others map[protocol.NodeID]introduction) error {
-	local := c.node.cfg.Local
+	local := c.cfg.Local
 	if err := c.checkClone(others); err != nil {
 		return errors.Join(err, c.save(func(*Memo) {}))
 	}
@@ -52,16 +52,15 @@ func (c *Custodian) checkStart(others map[protocol.NodeID]introduction) error {
 //
 // It looks once, when it meets a node that has not moved along. Clones that meet only each other do no harm.
 func (c *Custodian) checkClone(others map[protocol.NodeID]introduction) error {
-	n := c.node
 	var old, original string
 	c.locked(func() { old, original = c.movedFrom, c.memo.Original })
 	for id, other := range others {
 		if old == "" || other.Custody != nil && Relocated(other.Nodes, other.Custody.Members) &&
-			slices.Contains(other.Nodes, n.cfg.Address) || n.removed(id) {
+			slices.Contains(other.Nodes, c.cfg.Address) || c.roster.removed(id) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(n.life, joinTimeout)
-		if n.cfg.Port.Twin(ctx, old) {
+		ctx, cancel := context.WithTimeout(c.life, joinTimeout)
+		if c.cfg.Port.Twin(ctx, old) {
 			original = old
 		}
 		cancel()
@@ -72,13 +71,13 @@ func (c *Custodian) checkClone(others map[protocol.NodeID]introduction) error {
 		return nil
 	}
 	return fmt.Errorf("%w: node %s ran at %s with the same ID when it was started. Empty it, and add this machine with a "+
-		"new ID. To move the node here, stop it there, and copy its directories again", ErrClone, n.cfg.Local, original)
+		"new ID. To move the node here, stop it there, and copy its directories again", ErrClone, c.cfg.Local, original)
 }
 
 // started counts this start. A node with a full disk starts uncounted.
 func (c *Custodian) started() {
-	if err := c.save(func(m *Memo) { m.Starts, m.Address = m.Starts+1, c.node.cfg.Address }); err != nil {
-		c.node.cfg.Logger.Warn("cannot store that this node was started", "error", err)
+	if err := c.save(func(m *Memo) { m.Starts, m.Address = m.Starts+1, c.cfg.Address }); err != nil {
+		c.cfg.Logger.Warn("cannot store that this node was started", "error", err)
 	}
 }
 

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -31,28 +30,12 @@ type Port interface {
 	Twin(ctx context.Context, address string) bool
 }
 
-// ClusterID returns the identity of the directory's cluster, "" if it has none yet.
-func (i Identity) ClusterID() string {
-	if i.Cluster != "" {
-		return i.Cluster
-	}
-	return custody.ClusterID(i.Founders)
-}
-
-func (i Identity) side() custody.Side { return custody.Side{Recovery: i.Recovery, Since: i.Since} }
-
-// fellow reports whether another directory shares the history of this one.
-func (i Identity) fellow(other Identity) bool {
-	return other.Joined && other.Dismissed == nil && i.ClusterID() == other.ClusterID() &&
-		!i.side().Supersedes(other.side()) && !other.side().Supersedes(i.side())
-}
-
 // Identities returns those of the cluster and of its database. Each is empty until it is known.
 func (c *Custodian) Identities() (cluster, database string) {
 	if f, _, _ := c.facts(allEpochs); f.Database != nil {
 		database = f.Database.ID
 	}
-	return c.node.member.own().ClusterID(), database
+	return c.dir.own().ClusterID(), database
 }
 
 // otherCluster returns the cluster that the error of a call names, "" if it names none.
@@ -67,7 +50,7 @@ func otherCluster(err error) string {
 // admit takes the result of an introduction. It returns an error if the node belongs to another cluster, which the
 // port cannot notice of an older version.
 func (c *Custodian) admit(id protocol.NodeID, other introduction, err error) error {
-	own, foreign := c.node.member.own().ClusterID(), otherCluster(err)
+	own, foreign := c.dir.own().ClusterID(), otherCluster(err)
 	if err == nil && custody.Strangers(own, other.ClusterID()) {
 		foreign = other.ClusterID()
 		err = fmt.Errorf("node %s belongs to another cluster, %s, and this node to %s", id, foreign, own)
@@ -75,8 +58,8 @@ func (c *Custodian) admit(id protocol.NodeID, other introduction, err error) err
 	var before string
 	c.locked(func() { before, c.strangers[id] = c.strangers[id], foreign })
 	if foreign != "" && foreign != before {
-		c.node.Health.forget(id) // gossip may have heard its floor, which would count against the right disk
-		c.node.cfg.Logger.Warn(c.Trouble(id))
+		c.health.forget(id) // gossip may have heard its floor, which would count against the right disk
+		c.cfg.Logger.Warn(c.Trouble(id))
 	}
 	if err == nil {
 		c.learn(id, other)
@@ -93,8 +76,7 @@ func (c *Custodian) stranger(id protocol.NodeID) bool {
 
 // checkCluster returns an error if most nodes belong to one other cluster. With fewer, they may be the wrong ones.
 func (c *Custodian) checkCluster() error {
-	n := c.node
-	others, own := n.cfg.Others(), n.member.own().ClusterID()
+	others, own := c.cfg.Others(), c.dir.own().ClusterID()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, foreign := range c.strangers {
@@ -102,7 +84,7 @@ func (c *Custodian) checkCluster() error {
 		if foreign != "" && len(of) > (len(others)+1)/2 {
 			return fmt.Errorf("%w, %s, and nodes %s belong to %s. Use the right directory, or move this one and its database "+
 				"away and run `aiondb-ha node replace %s` on another node", ErrOtherCluster, own, protocol.ListNodes(of), foreign,
-				n.cfg.Local)
+				c.cfg.Local)
 		}
 	}
 	return nil
@@ -111,14 +93,12 @@ func (c *Custodian) checkCluster() error {
 // alone reports whether no cluster calls this node, which has no state and lists no other. It may be the first
 // node of a cluster that has grown, and have lost its disk.
 func (c *Custodian) alone(ctx context.Context) (bool, error) {
-	for end := time.Now().Add(foundingWait); !c.node.cfg.Port.Expected(); {
+	for end := time.Now().Add(foundingWait); !c.cfg.Port.Expected(); {
 		if time.Now().After(end) {
 			return true, nil
 		}
-		select {
-		case <-ctx.Done():
+		if !pause(ctx, joinInterval) {
 			return false, context.Cause(ctx)
-		case <-time.After(joinInterval):
 		}
 	}
 	return false, nil
@@ -126,31 +106,27 @@ func (c *Custodian) alone(ctx context.Context) (bool, error) {
 
 // settleCluster commits the identity of the cluster, and stores it in a directory that is older than it.
 func (c *Custodian) settleCluster() error {
-	n, own := c.node, c.node.member.own()
-	var committed string
-	var recovery custody.Recovery
-	n.FSM.Read(func(s *fsm.State) {
-		committed, _ = readFact[string](s, clusterKey)
-		recovery, _ = readFact[custody.Recovery](s, recoveryKey)
-	})
-	switch leader, _ := n.Consensus.Leader(); {
+	own, s := c.dir.own(), c.state()
+	committed, _ := readFact[string](s, clusterKey)
+	recovery, _ := readFact[custody.Recovery](s, recoveryKey)
+	switch leader, _ := c.raft.Leader(); {
 	case custody.Strangers(committed, own.ClusterID()):
-		n.leave(fmt.Errorf("%w: Raft's log is of cluster %s, and identity.json of %s. Use the files of one directory",
+		c.leave(fmt.Errorf("%w: Raft's log is of cluster %s, and identity.json of %s. Use the files of one directory",
 			ErrOtherCluster, committed, own.ClusterID()))
 	case committed != "" && own.Cluster == "", recovery.Index > own.Recovery.Index:
-		return n.amend(func(i *Identity) {
+		return c.dir.amend(func(i *Identity) {
 			if i.Cluster = cmp.Or(i.Cluster, committed); recovery.Index > i.Recovery.Index {
 				i.Recovery = recovery
 			}
 		})
-	case committed == "" && leader == n.cfg.Local && n.lacksCommands(custodyGate) == protocol.NoNode:
+	case committed == "" && leader == c.cfg.Local && c.roster.lacksCommand(custodyGate) == protocol.NoNode:
 		id := own.ClusterID()
-		for member := range n.Consensus.Addresses() { // all have answered, so no founder can have another one
-			id = cmp.Or(id, n.member.last(member).ClusterID())
+		for member := range c.raft.Addresses() { // all have answered, so no founder can have another one
+			id = cmp.Or(id, c.roster.last(member).ClusterID())
 		}
-		write, err := factCommand(clusterKey, cmp.Or(id, custody.ClusterID(map[protocol.NodeID]string{n.cfg.Local: own.ID})))
+		write, err := factCommand(clusterKey, cmp.Or(id, custody.ClusterID(map[protocol.NodeID]string{c.cfg.Local: own.ID})))
 		if err == nil {
-			_, err = n.propose(n.life, write, new(uint64(0)))
+			_, err = c.proposer.propose(c.life, write, new(uint64(0)))
 		}
 		return err
 	}

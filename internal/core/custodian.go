@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -48,7 +47,9 @@ type report struct {
 
 // Custodian gathers the facts for package custody, and acts on its decisions. It is safe for concurrent use.
 type Custodian struct {
-	node *Node
+	*env
+	roster   *Roster
+	proposer *proposer
 
 	mu        sync.Mutex // never held during a call of another part
 	memo      Memo
@@ -65,11 +66,6 @@ type Custodian struct {
 	saved Memo // owned by the start, and then by keep
 }
 
-func newCustodian(n *Node) *Custodian {
-	return &Custodian{node: n, unread: failover.ErrStarting, marks: map[protocol.NodeID]custody.Mark{},
-		strangers: map[protocol.NodeID]string{}}
-}
-
 func (c *Custodian) locked(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -84,9 +80,9 @@ func (c *Custodian) facts(below protocol.Epoch) (f custody.Facts, own custody.Co
 		for id, mark := range c.marks {
 			confirmed[id] = mark.Position
 		}
-		confirmed[c.node.cfg.Local], own, unread = c.memo.Position, c.copy, c.unread
+		confirmed[c.cfg.Local], own, unread = c.memo.Position, c.copy, c.unread
 	})
-	c.node.FSM.Read(func(s *fsm.State) { f = committedFacts(s, below, time.Now()) })
+	f = committedFacts(c.state(), below, time.Now())
 	f.Confirmed = confirmed
 	return f, own, unread
 }
@@ -95,10 +91,10 @@ func (c *Custodian) facts(below protocol.Epoch) (f custody.Facts, own custody.Co
 func (c *Custodian) Position(ctx context.Context) (protocol.Position, error) {
 	var reads uint64
 	c.locked(func() { reads = c.reads })
-	position, err := c.node.cfg.Database.Position(ctx)
+	position, err := c.cfg.Database.Position(ctx)
 	now, kept := custody.Copy{Position: position}, position
-	now.Upgraded = c.node.cfg.Identity.Joined && c.node.cfg.Memo == Memo{}
-	if db, is := c.node.cfg.Database.(failover.Identifier); is {
+	now.Upgraded = c.cfg.Identity.Joined && c.cfg.Memo == Memo{}
+	if db, is := c.cfg.Database.(failover.Identifier); is {
 		contents := db.Contents()
 		now.Identifies, now.Database, now.Refusal = true, contents.ID, contents.Foreign
 		if contents.Kept != nil && contents.Kept.Compare(position) < 0 {
@@ -142,19 +138,19 @@ func (c *Custodian) committed() uint64 {
 
 // report returns this node's part of its introduction.
 func (c *Custodian) report(own Identity) *report {
-	n, r := c.node, &report{}
-	_, r.Discards = n.cfg.Database.(failover.Discarder)
-	if n.Consensus.Raft() != nil {
-		r.Members, r.Voters = n.Consensus.Addresses(), n.Consensus.Voters()
-		r.Index = n.Consensus.Raft().LastIndex()
-		r.Leader, _ = n.Consensus.Leader()
+	r := &report{}
+	_, r.Discards = c.cfg.Database.(failover.Discarder)
+	if c.raft.Raft() != nil {
+		r.Members, r.Voters = c.raft.Addresses(), c.raft.Voters()
+		r.Index = c.raft.Raft().LastIndex()
+		r.Leader, _ = c.raft.Leader()
 	}
-	applied := n.FSM.Applied()
+	applied := c.fsm.Applied()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	r.Marks, r.Committed, r.Trouble = maps.Clone(c.marks), max(c.memo.Committed, applied), c.trouble
 	if own.Joined {
-		r.Marks[n.cfg.Local] = c.memo.Mark
+		r.Marks[c.cfg.Local] = c.memo.Mark
 	}
 	if c.unread == nil {
 		r.Copy = new(c.copy)
@@ -166,8 +162,8 @@ func (c *Custodian) report(own Identity) *report {
 
 // learn takes over what another node of this cluster remembers.
 func (c *Custodian) learn(id protocol.NodeID, other introduction) {
-	own := c.node.member.own()
-	if other.Custody == nil || !own.Joined || !own.fellow(other.Identity) || c.node.removed(id) {
+	own := c.dir.own()
+	if other.Custody == nil || !own.Joined || !own.fellow(other.Identity) || c.roster.removed(id) {
 		return
 	}
 	c.mu.Lock()
@@ -175,7 +171,7 @@ func (c *Custodian) learn(id protocol.NodeID, other introduction) {
 	for id, mark := range other.Custody.Marks {
 		c.marks[id] = c.marks[id].Merge(mark)
 	}
-	if mark := c.marks[c.node.cfg.Local]; mark.Since == c.memo.Since {
+	if mark := c.marks[c.cfg.Local]; mark.Since == c.memo.Since {
 		c.memo.Position = custody.Later(c.memo.Position, mark.Position)
 	}
 	c.memo.Committed = max(c.memo.Committed, other.Custody.Committed)
@@ -183,23 +179,21 @@ func (c *Custodian) learn(id protocol.NodeID, other introduction) {
 
 // judge notes what is wrong with this node's copy. A state that lags lacks the forks that explain a position.
 func (c *Custodian) judge() {
-	n := c.node
-	leader, term := n.Consensus.Leader()
-	var applied uint64
-	n.FSM.Read(func(s *fsm.State) { _, applied = s.Applied() })
+	leader, term := c.raft.Leader()
+	_, applied := c.state().Applied()
 	f, own, unread := c.facts(allEpochs)
 	var err error
-	switch last := n.Consensus.Raft().LastIndex(); {
+	switch last := c.raft.Raft().LastIndex(); {
 	case leader == protocol.NoNode && last < c.committed():
 		err = fmt.Errorf("node %s lacks committed entries of Raft's log, and cannot lead: it has %d of %d. Start the "+
-			"other nodes; if they are lost, see `aiondb-ha help recover`", n.cfg.Local, last, c.committed())
+			"other nodes; if they are lost, see `aiondb-ha help recover`", c.cfg.Local, last, c.committed())
 	case applied != term && leader != protocol.NoNode:
 		return
 	case applied != term:
 	case unread != nil:
-		err = f.Excluded(n.cfg.Local, own)
+		err = f.Excluded(c.cfg.Local, own)
 	default:
-		err = cmp.Or(f.Excluded(n.cfg.Local, own), f.Lacks(n.cfg.Local, own))
+		err = cmp.Or(f.Excluded(c.cfg.Local, own), f.Lacks(c.cfg.Local, own))
 	}
 	var before, now string
 	c.locked(func() {
@@ -212,20 +206,20 @@ func (c *Custodian) judge() {
 		before, c.trouble = c.trouble, now
 	})
 	if before == "" && now != "" {
-		n.cfg.Logger.Warn(now)
+		c.cfg.Logger.Warn(now)
 	}
 }
 
 // Trouble returns why a node cannot serve or become primary with the disk that it has, "" if nothing is known.
 func (c *Custodian) Trouble(id protocol.NodeID) string {
-	if c.node.Driver.Status().Primary == id {
+	if c.driver.Status().Primary == id {
 		return "" // the last judgement may be older than the promotion
 	}
-	own, other := c.node.member.own(), c.node.member.last(id)
+	own, other := c.dir.own(), c.roster.last(id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	switch {
-	case id == c.node.cfg.Local:
+	case id == c.cfg.Local:
 		return c.trouble
 	case c.strangers[id] != "":
 		return fmt.Sprintf("node %s belongs to another cluster, %s, and this node to %s: start the wrong one with its "+
@@ -238,8 +232,8 @@ func (c *Custodian) Trouble(id protocol.NodeID) string {
 
 // Troubles returns the troubles of all members that run.
 func (c *Custodian) Troubles() (all []string) {
-	reachable := c.node.Health.Reachable()
-	for _, id := range slices.Sorted(maps.Keys(c.node.Consensus.Addresses())) {
+	reachable := c.health.Reachable()
+	for _, id := range c.listed() {
 		if text := c.Trouble(id); text != "" && (slices.Contains(reachable, id) || c.stranger(id)) {
 			all = append(all, text)
 		}
@@ -249,40 +243,30 @@ func (c *Custodian) Troubles() (all []string) {
 
 // keep does what is due after each round of introductions.
 func (c *Custodian) keep() {
-	n := c.node
-	for n.life.Err() == nil {
-		select {
-		case <-n.life.Done(): // the last position is stored too
-		case <-time.After(dismissalInterval):
-			if n.Waiting() != "" {
-				break
-			}
+	for c.life.Err() == nil {
+		if pause(c.life, dismissalInterval) && c.dir.waits() == "" {
 			c.judge()
-			if err := cmp.Or(c.settleCluster(), c.commitDatabase(), c.discard()); err != nil {
-				n.cfg.Logger.Debug("the upkeep of identities has to wait", "error", err)
-			}
+			c.delayed("the upkeep of identities", cmp.Or(c.settleCluster(), c.commitDatabase(), c.discard()))
 		}
-		if err := c.save(func(*Memo) {}); err != nil {
-			n.cfg.Logger.Debug("cannot store how far this node has come", "error", err)
-		}
+		c.delayed("storing how far this node has come", c.save(func(*Memo) {})) // also at the end
 	}
 }
 
 // save stores the memo with a change, if it differs from the stored one. The change counts once it is durable.
 func (c *Custodian) save(change func(*Memo)) error {
-	applied := c.node.FSM.Applied()
+	applied := c.fsm.Applied()
 	var memo Memo
 	c.locked(func() {
 		c.memo.Committed = max(c.memo.Committed, applied)
 		memo = c.memo
-		if mark := c.marks[c.node.cfg.Local]; mark.Since == memo.Since { // this directory is the node by now
+		if mark := c.marks[c.cfg.Local]; mark.Since == memo.Since { // this directory is the node by now
 			memo.Starts = max(memo.Starts, mark.Starts)
 		}
 	})
 	if change(&memo); memo == c.saved {
 		return nil
 	}
-	if err := c.node.cfg.SaveMemo(memo); err != nil {
+	if err := c.cfg.SaveMemo(memo); err != nil {
 		return err
 	}
 	c.saved = memo

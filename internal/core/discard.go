@@ -23,13 +23,12 @@ type discardOrder struct {
 func (c *Custodian) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	var f custody.Facts
-	if _, err := c.node.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
-		f = committedFacts(s, allEpochs, time.Now())
-	}); err != nil {
+	s, err := c.leader.latest(ctx)
+	if err != nil {
 		return err
 	}
-	if _, member := c.node.Consensus.Suffrage(id); !member {
+	f := committedFacts(s, allEpochs, time.Now())
+	if _, member := c.raft.Suffrage(id); !member {
 		return refuse("there is no node %s: `aiondb-ha nodes` lists them", id)
 	}
 	held, err := c.ask(ctx, id)
@@ -49,37 +48,39 @@ func (c *Custodian) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Ma
 	}
 	write, err := factCommand(numberedKey(discardPrefix, id),
 		discardOrder{held.Copy.Database, held.Copy.Position, time.Now().UTC().Add(PermitLifetime), mark})
-	return c.node.CommitRule(ctx, write, err)
+	return c.proposer.commitRule(ctx, write, err)
 }
 
 // dispensable reports whether an order may discard the copy of a node.
 func (c *Custodian) dispensable(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) bool {
 	_, copies := c.census(ctx)
-	_, copies[c.node.cfg.Local], _ = c.facts(allEpochs)
+	_, copies[c.cfg.Local], _ = c.facts(allEpochs)
 	return f.Dispensable(id, held, copies)
 }
 
 // discard carries out an order for this node, and removes it.
 func (c *Custodian) discard() error {
-	n, key := c.node, numberedKey(discardPrefix, c.node.cfg.Local)
-	var order discardOrder
-	var there bool
-	read := func(s *fsm.State) { order, there = readFact[discardOrder](s, key) }
-	if n.FSM.Read(read); !there {
+	key := numberedKey(discardPrefix, c.cfg.Local)
+	if _, there := readFact[discardOrder](c.state(), key); !there {
 		return nil
 	}
-	if _, err := n.Read(n.life, fsm.Linearizable, read); err != nil || !there { // the log may be replayed
+	s, err := c.leader.latest(c.life) // the log may be replayed
+	if err != nil {
 		return err
 	}
+	order, there := readFact[discardOrder](s, key)
+	if !there {
+		return nil
+	}
 	f, own, _ := c.facts(allEpochs)
-	if db, can := n.cfg.Database.(failover.Discarder); can && own.Database == order.Database &&
-		own.Position == order.Position && time.Now().Before(order.Expires) && c.dispensable(n.life, f, n.cfg.Local, own) {
-		n.cfg.Logger.Warn("discarding the data of this node on an operator's order", "database", own.Database,
+	if db, can := c.cfg.Database.(failover.Discarder); can && own.Database == order.Database &&
+		own.Position == order.Position && time.Now().Before(order.Expires) && c.dispensable(c.life, f, c.cfg.Local, own) {
+		c.cfg.Logger.Warn("discarding the data of this node on an operator's order", "database", own.Database,
 			"position", own.Position, "by", order.By, "reason", order.Reason)
-		if err := db.Discard(n.life); err != nil {
-			n.cfg.Logger.Error("cannot discard the data of this node; trying again", "error", err)
+		if err := db.Discard(c.life); err != nil {
+			c.cfg.Logger.Error("cannot discard the data of this node; trying again", "error", err)
 			return err
 		}
 	}
-	return n.CommitRule(n.life, command.KvWrite{Key: []byte(key), Delete: true}, nil)
+	return c.proposer.commitRule(c.life, command.KvWrite{Key: []byte(key), Delete: true}, nil)
 }

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -34,19 +34,19 @@ const (
 	probesPerStall = 2
 )
 
-// disk is the log store as Raft uses it. It measures how long writes take, reports those
+// Disk is the log store as Raft uses it. It measures how long writes take, reports those
 // that hang, and keeps the terms of conditional writes (consensus.KeepTerms).
 //
 // While the node leads, it also writes and syncs a few bytes from time to time. A leader
 // with a hung disk continues to send heartbeats, which need no disk. Without other writes,
 // nobody would notice. By default that costs two small syncs per second.
-type disk struct {
+type Disk struct {
 	logstore.Store
+	*env
 
-	node  *Node
-	since atomic.Pointer[time.Time] // start of the probe under way; nil: none
-	full  atomic.Pointer[error]     // why nothing more can be written; nil: there is room
-	use   atomic.Pointer[DiskUse]   // of the state directory; nil: not measured yet
+	since shared[time.Time] // start of the probe under way; zero: none
+	full  shared[error]     // why nothing more can be written; nil: there is room
+	use   shared[DiskUse]   // of the state directory; zero: not measured yet
 
 	voteTerm uint64 // of the vote that Raft stores next; only its main loop uses it
 
@@ -60,10 +60,8 @@ type disk struct {
 	tasks  sync.WaitGroup
 }
 
-func newDisk(n *Node) *disk { return &disk{Store: n.cfg.Log, node: n, cancel: func() {}} }
-
 // note records the time since at as the duration of one write.
-func (d *disk) note(at time.Time) {
+func (d *Disk) note(at time.Time) {
 	took := time.Since(at)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -80,7 +78,7 @@ func (d *disk) note(at time.Time) {
 
 // writeTime returns how long the slowest recent write took, or how long one has been in progress
 // if that is longer.
-func (d *disk) writeTime() time.Duration {
+func (d *Disk) writeTime() time.Duration {
 	d.mu.Lock()
 	slowest := d.slowest
 	if time.Since(d.at) > slownessHolds {
@@ -93,8 +91,8 @@ func (d *disk) writeTime() time.Duration {
 	return slowest
 }
 
-// p99 returns the 99th percentile of the latest writes, 0 before the first.
-func (d *disk) p99() time.Duration {
+// P99 returns the 99th percentile of the latest writes, 0 before the first.
+func (d *Disk) P99() time.Duration {
 	d.mu.Lock()
 	sorted := slices.Clone(d.samples)
 	d.mu.Unlock()
@@ -106,16 +104,10 @@ func (d *disk) p99() time.Duration {
 }
 
 // StoreLog stores one entry.
-func (d *disk) StoreLog(log *raft.Log) error {
-	if err := consensus.KeepTerms(log); err != nil {
-		return err
-	}
-	defer d.note(time.Now())
-	return d.Store.StoreLog(log)
-}
+func (d *Disk) StoreLog(log *raft.Log) error { return d.StoreLogs([]*raft.Log{log}) }
 
 // StoreLogs stores entries.
-func (d *disk) StoreLogs(logs []*raft.Log) error {
+func (d *Disk) StoreLogs(logs []*raft.Log) error {
 	if err := consensus.KeepTerms(logs...); err != nil {
 		return err
 	}
@@ -125,50 +117,48 @@ func (d *disk) StoreLogs(logs []*raft.Log) error {
 
 // writeInFlight returns when the oldest write in progress began: of the log, of the probe,
 // or of the database. Zero: there is none.
-func (d *disk) writeInFlight() time.Time {
+func (d *Disk) writeInFlight() time.Time {
 	oldest := d.Store.WriteInFlight()
 	older := func(since time.Time) {
 		if !since.IsZero() && (oldest.IsZero() || since.Before(oldest)) {
 			oldest = since
 		}
 	}
-	if since := d.since.Load(); since != nil {
-		older(*since)
-	}
-	if w, is := d.node.cfg.Database.(failover.WriteWatcher); is {
+	older(d.since.load())
+	if w, is := d.cfg.Database.(failover.WriteWatcher); is {
 		older(w.WriteInFlight())
 	}
 	return oldest
 }
 
 // start starts to watch the disk.
-func (d *disk) start(context.Context) error {
+func (d *Disk) start(context.Context) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	d.cancel = cancel
 	d.tasks.Go(func() { d.watch(ctx) })
 	d.tasks.Go(func() { d.watchRoom(ctx) })
-	if d.node.cfg.DiskUse != nil {
+	if d.cfg.DiskUse != nil {
 		d.tasks.Go(func() { d.boundSize(ctx) })
 	}
 	return nil
 }
 
 // stop waits for the probe in progress. It may be called again.
-func (d *disk) stop() error {
+func (d *Disk) stop() error {
 	d.cancel()
 	d.tasks.Wait()
 	return nil
 }
 
-func (d *disk) watch(ctx context.Context) {
-	log := d.node.cfg.Logger.Named("disk")
+func (d *Disk) watch(ctx context.Context) {
+	log := d.cfg.Logger.Named("disk")
 	failing, slow := false, false
 	probe := func() {
 		log.Trace("probe the disk")
 		began := time.Now()
-		d.since.Store(&began)
-		err := d.node.cfg.ProbeDisk()
-		d.since.Store(nil)
+		d.since.store(began)
+		err := d.cfg.ProbeDisk()
+		d.since.store(time.Time{})
 		if err == nil {
 			d.note(began)
 		} else if !failing {
@@ -183,19 +173,17 @@ func (d *disk) watch(ctx context.Context) {
 	for {
 		// A slow disk causes a warning and not an error: a node that does not start is
 		// worse than one that may fail over once too often.
-		warning := d.node.DiskWarning()
+		warning := d.SpeedWarning()
 		if warning != "" && !slow {
 			log.Warn(warning)
 		} else if warning == "" && slow {
-			log.Info("the disk is fast enough again", "p99", d.p99())
+			log.Info("the disk is fast enough again", "p99", d.P99())
 		}
 		slow = warning != ""
-		select {
-		case <-time.After(d.node.times.Load().Stall / probesPerStall):
-		case <-ctx.Done():
+		if !pause(ctx, d.times.Load().Stall/probesPerStall) {
 			return
 		}
-		if leader, _ := d.node.Consensus.Leader(); leader == d.node.cfg.Local {
+		if leader, _ := d.raft.Leader(); leader == d.cfg.Local {
 			probe()
 		}
 	}
@@ -203,55 +191,29 @@ func (d *disk) watch(ctx context.Context) {
 
 // watchRoom finds out whether the disk is full. That takes a goroutine of its own, because it
 // may hang with the disk, which watch has to notice.
-func (d *disk) watchRoom(ctx context.Context) {
-	log := d.node.cfg.Logger.Named("disk")
-	tick := time.NewTicker(roomInterval)
-	defer tick.Stop()
-	for {
-		err, before := d.node.cfg.CheckRoom(), d.full.Load()
-		switch {
-		case err == nil:
-			d.full.Store(nil)
-			if before != nil {
-				log.Info("the disk of the state directory has room again")
-			}
-		default:
-			d.full.Store(&err)
-			if before == nil {
-				log.Error(d.node.DiskFull())
-			}
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
+func (d *Disk) watchRoom(ctx context.Context) {
+	log := d.cfg.Logger.Named("disk")
+	for ok := true; ok; ok = pause(ctx, roomInterval) {
+		err, before := d.cfg.CheckRoom(), d.full.load()
+		if d.full.store(err); err == nil && before != nil {
+			log.Info("the disk of the state directory has room again")
+		} else if err != nil && before == nil {
+			log.Error(d.Full())
 		}
 	}
 }
 
-// DiskFull returns a warning if nothing more can be written to the disk of the state
-// directory. It is "" if there is room.
-func (n *Node) DiskFull() string {
-	err := n.disk.full.Load()
-	if err == nil {
-		return ""
+// Full returns a warning if nothing more can be written to the disk. It is "" if there is room.
+func (d *Disk) Full() string {
+	if err := d.full.load(); err != nil {
+		return fmt.Sprintf("the disk of the state directory takes no more data, free some space: %v", err)
 	}
-	return fmt.Sprintf("the disk of the state directory takes no more data, free some space: %v", *err)
+	return ""
 }
 
-// WriteTime returns the 99th percentile of the latest synced writes to the log's disk, 0
-// before the first.
-func (n *Node) WriteTime() time.Duration { return n.disk.p99() }
-
-// DiskWarning returns a warning if the disk is too slow for the health check timeout,
+// SpeedWarning returns a warning if the disk is too slow for the health check timeout,
 // with the remedy. It is "" if the disk is fast enough.
-func (n *Node) DiskWarning() string { return tooSlow(n.disk.p99(), n.times.Load().Heartbeat) }
-
-// recommended rounds a timeout up to a value for people.
-func recommended(timeout time.Duration) time.Duration {
-	const step = 50 * time.Millisecond
-	return (timeout + step - 1) / step * step
-}
+func (d *Disk) SpeedWarning() string { return tooSlow(d.P99(), d.times.Load().Heartbeat) }
 
 func tooSlow(p99, timeout time.Duration) string {
 	if p99*syncsPerTimeout <= timeout {
@@ -260,5 +222,5 @@ func tooSlow(p99, timeout time.Duration) string {
 	return fmt.Sprintf("the disk takes up to %v to make a write durable, and the health check timeout is %v, "+
 		"less than %d times that: the cluster may fail over for no other reason; run `aiondb-ha timing set %v`, "+
 		"or use a faster disk",
-		p99.Round(100*time.Microsecond), timeout, syncsPerTimeout, recommended(syncsPerTimeout*p99))
+		p99.Round(100*time.Microsecond), timeout, syncsPerTimeout, plan.RoundUp(syncsPerTimeout*p99))
 }

@@ -50,15 +50,13 @@ func (u DiskUse) kept(entries uint64) uint64 {
 }
 
 // boundSize measures the state directory, and shortens the log when it is too long.
-func (d *disk) boundSize(ctx context.Context) {
-	log := d.node.cfg.Logger.Named("disk")
-	tick := time.NewTicker(sizeInterval)
-	defer tick.Stop()
+func (d *Disk) boundSize(ctx context.Context) {
+	log := d.cfg.Logger.Named("disk")
 	failing := false
-	for {
-		use, err := d.node.cfg.DiskUse()
+	for ok := true; ok; ok = pause(ctx, sizeInterval) {
+		use, err := d.cfg.DiskUse()
 		if err == nil {
-			d.use.Store(&use)
+			d.use.store(use)
 			if use.Log >= use.compactAt() {
 				err = d.compact(use)
 			}
@@ -67,15 +65,10 @@ func (d *disk) boundSize(ctx context.Context) {
 			log.Warn("cannot bound the size of the state directory, will try again", "bytes", use.Total, "error", err)
 		}
 		failing = err != nil
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			return
-		}
 	}
 }
 
-func (d *disk) compact(use DiskUse) error {
+func (d *Disk) compact(use DiskUse) error {
 	first, err := d.FirstIndex()
 	if err != nil {
 		return err
@@ -84,21 +77,16 @@ func (d *disk) compact(use DiskUse) error {
 	if err != nil {
 		return err
 	}
-	return d.node.Consensus.Compact(use.kept(last - first + 1))
+	return d.raft.Compact(use.kept(last - first + 1))
 }
 
-// DiskUse returns the latest size of the state directory, 0 before the first measurement.
-func (n *Node) DiskUse() DiskUse {
-	if use := n.disk.use.Load(); use != nil {
-		return *use
-	}
-	return DiskUse{}
-}
+// Use returns the latest size of the state directory, 0 before the first measurement.
+func (d *Disk) Use() DiskUse { return d.use.load() }
 
 // SizeWarning returns a warning if the state directory is larger than its limit. It is "" if it
 // is not.
-func (n *Node) SizeWarning() string {
-	use := n.DiskUse()
+func (d *Disk) SizeWarning() string {
+	use := d.Use()
 	if use.Total <= use.Limit() {
 		return ""
 	}

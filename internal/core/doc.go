@@ -15,7 +15,24 @@
 //	 fsm.FSM ◄── consensus.Consensus (hashicorp/raft) ──── consensus.Transport ──► Config.Wire
 //	                   │
 //	                   ▼
-//	        disk (measures writes) ──► Config.Log
+//	        Disk (measures writes) ──► Config.Log
+//
+// # Owners
+//
+// Node builds, starts and closes the parts, and passes requests on. Each decision has one owner, which works on env
+// and does not know the Node. An owner with a planner only observes, asks the planner, and carries out its answer.
+//
+//	owner       decides                                          with
+//	proposer    whether a command may enter Raft's log
+//	router      whether a request to the leader is repeated
+//	Members     who is listed, and who votes                     plan.Members
+//	writeSets   which nodes a write needs                        plan.Copies
+//	Timekeeper  which timeouts a node uses                       plan.TimingChange, plan.Rollout
+//	Handovers   when this primary hands over                     plan.Preference
+//	Custodian   which disks and databases count                  package custody
+//	tenure      when this node joins and leaves                  admission
+//	registrar   what the state says about this node's database
+//	Roster      which other nodes are removed, lost or too old
 //
 // # Order
 //
@@ -29,7 +46,7 @@
 //	          the epochs of the floor and of the database
 //	disk      the disk is probed while this node leads
 //	driver    the database is fenced at the floor and becomes a replica; the driver follows Raft
-//	upkeep    the database's address is registered; a primary commits how far it has written
+//	upkeep    the owners begin their rounds
 //
 // After Start, the owner passes the messages of other nodes to HandleMessage.
 //

@@ -9,12 +9,12 @@ import (
 
 func TestDowngradeAfterNewRevisionsIsShown(t *testing.T) {
 	inRig(t, func(r *rig) {
-		older := r.third.introduction()
+		older := r.third.Roster.introduction()
 		older.Commands = []string{"KvBatch"}
 		expect := func(want int) {
 			r.Helper()
-			r.primary.introduce(time.Second)
-			if got := r.primary.Downgraded(); len(got) != want {
+			r.primary.Roster.introduce(r.Context(), time.Second)
+			if got := r.primary.Roster.Downgraded(); len(got) != want {
 				r.Errorf("got %q, want %d warnings", got, want)
 			}
 		}

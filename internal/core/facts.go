@@ -68,3 +68,11 @@ type storedDatabase struct {
 	custody.Database
 	Epoch protocol.Epoch `json:"epoch"`
 }
+
+// lastFork returns the last promotion, zero if there was none.
+func lastFork(s *fsm.State) protocol.Fork {
+	if history := s.History(); len(history) > 0 {
+		return history[len(history)-1]
+	}
+	return protocol.Fork{}
+}

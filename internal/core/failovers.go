@@ -3,7 +3,7 @@ package core
 import (
 	"context"
 	"maps"
-	"sync"
+	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -22,31 +22,15 @@ const (
 func (n *Node) Failovers(ctx context.Context) (all []failover.Failover, silent map[protocol.NodeID]error) {
 	ctx, cancel := context.WithTimeout(ctx, failoversTimeout)
 	defer cancel()
-	journals := [][]failover.Failover{n.ownFailovers()}
-	silent = map[protocol.NodeID]error{}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for id := range maps.Keys(n.Consensus.Addresses()) {
-		if id == n.cfg.Local {
-			continue
-		}
-		calls.Go(func() {
-			var journal []failover.Failover
-			err := ask(ctx, n.cfg.Peers, id, protocol.ForwardFailovers, &journal)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				silent[id] = err
-			}
-			journals = append(journals, journal)
-		})
-	}
-	calls.Wait()
+	others, silent := askAll(n.env.cfg.Local, n.env.listed(), func(id protocol.NodeID) ([]failover.Failover, error) {
+		return ask[[]failover.Failover](ctx, n.env.cfg.Peers, id, protocol.ForwardFailovers)
+	})
+	journals := slices.AppendSeq([][]failover.Failover{n.ownFailovers()}, maps.Values(others))
 	return newest(failover.MergeFailovers(journals...)), silent
 }
 
 func (n *Node) ownFailovers() []failover.Failover {
-	return newest(failover.Failovers(n.cfg.Local, n.Driver.Journal(0)))
+	return newest(failover.Failovers(n.env.cfg.Local, n.Driver.Journal(0)))
 }
 
 func newest(all []failover.Failover) []failover.Failover { return all[max(0, len(all)-maxFailovers):] }

@@ -97,13 +97,9 @@ func (h *Health) BestReplica() (protocol.NodeID, bool) {
 	return h.monitor.BestReplica(time.Now(), h.maxLag)
 }
 
-// heartbeats returns the last heartbeat of each node.
-func (h *Health) heartbeats() map[protocol.NodeID]protocol.Heartbeat {
+// nodes returns what was last observed of each node.
+func (h *Health) nodes() []health.NodeStatus {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	last := map[protocol.NodeID]protocol.Heartbeat{}
-	for _, node := range h.monitor.Nodes(time.Now()) {
-		last[node.Node] = node.Heartbeat
-	}
-	return last
+	return h.monitor.Nodes(time.Now())
 }

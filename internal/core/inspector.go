@@ -26,16 +26,15 @@ type candidacy struct {
 // Candidate implements failover.Inspector.
 func (c *Custodian) Candidate(ctx context.Context, epoch protocol.Epoch, at protocol.Position) (
 	successor protocol.NodeID, err error) {
-	n := c.node
 	f, own, _ := c.facts(epoch)
 	own.Position = at
-	if err = f.Candidate(n.cfg.Local, own); err != nil {
+	if err = f.Candidate(c.cfg.Local, own); err != nil {
 		_, copies := c.census(ctx)
 		successor = c.successor(epoch, copies)
 	} else if f.Founds(own) {
 		nodes, copies := c.census(ctx)
-		copies[n.cfg.Local] = own
-		successor, err = f.First(n.cfg.Local, nodes, copies)
+		copies[c.cfg.Local] = own
+		successor, err = f.First(c.cfg.Local, nodes, copies)
 	}
 	c.locked(func() { c.candidacy = candidacy{epoch, err, map[protocol.NodeID]custody.Copy{}} })
 	return successor, err
@@ -43,13 +42,12 @@ func (c *Custodian) Candidate(ctx context.Context, epoch protocol.Epoch, at prot
 
 // census returns the voters that are no witnesses, and the copies of the others among them that answer now.
 func (c *Custodian) census(ctx context.Context) (nodes []protocol.NodeID, copies map[protocol.NodeID]custody.Copy) {
-	n := c.node
-	answers := n.introduceWithin(ctx, n.times.Load().Ballot)
+	answers := c.roster.introduce(ctx, c.times.Load().Ballot)
 	copies = map[protocol.NodeID]custody.Copy{}
 	var older []protocol.NodeID
-	for _, id := range protocol.NewWriteQuorum(n.Consensus.Voters(), cluster{n.FSM}.Rules().Witnesses).Nodes {
+	for _, id := range protocol.NewWriteQuorum(c.raft.Voters(), c.rules().Witnesses).Nodes {
 		switch other, answered := answers[id]; {
-		case n.member.last(id).Witness: // it may not have registered yet
+		case c.roster.last(id).Witness: // it may not have registered yet
 			continue
 		case !answered:
 		case other.Custody == nil:
@@ -59,7 +57,7 @@ func (c *Custodian) census(ctx context.Context) (nodes []protocol.NodeID, copies
 		}
 		nodes = append(nodes, id)
 	}
-	for id, position := range n.positions(older) {
+	for id, position := range c.positions(c.life, writeSetInterval, older...) {
 		copies[id] = custody.Copy{Position: position}
 	}
 	return nodes, copies
@@ -68,9 +66,9 @@ func (c *Custodian) census(ctx context.Context) (nodes []protocol.NodeID, copies
 // successor returns the best of the nodes that may be promoted, NoNode if there is none.
 func (c *Custodian) successor(epoch protocol.Epoch, copies map[protocol.NodeID]custody.Copy) (best protocol.NodeID) {
 	f, _, _ := c.facts(epoch)
-	rules := cluster{c.node.FSM}.Rules()
+	rules := c.rules()
 	for _, id := range slices.Sorted(maps.Keys(copies)) {
-		if !c.node.member.last(id).Joined {
+		if !c.roster.last(id).Joined {
 			continue
 		}
 		eligible := rules.Permit.Permits(id, f.LastEpoch()) || !rules.Paused && !rules.WriteSet.Lacks(id)
@@ -88,8 +86,8 @@ func (c *Custodian) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 	var other introduction
 	var unknown error
 	var asked sync.WaitGroup
-	asked.Go(func() { other, unknown = c.node.introduceTo(ctx, to) })
-	reply, err := c.node.cfg.Peers.Call(ctx, to, m)
+	asked.Go(func() { other, unknown = c.roster.introduceTo(ctx, to) })
+	reply, err := c.cfg.Peers.Call(ctx, to, m)
 	asked.Wait()
 	request, _ := m.(protocol.BallotRequest)
 	answer, is := reply.(protocol.BallotAnswer)
@@ -97,7 +95,7 @@ func (c *Custodian) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 		return reply, err
 	}
 	if unknown != nil || other.Custody != nil && other.Custody.Copy == nil { // the ballot has read the position since
-		if other, err = c.node.introduceTo(ctx, to); err != nil {
+		if other, err = c.roster.introduceTo(ctx, to); err != nil {
 			return nil, err
 		}
 	}
@@ -143,18 +141,18 @@ func (c *Custodian) Fork(ctx context.Context, fork protocol.Fork) error {
 
 // commitDatabase commits the identity of a database that this primary has created, or had before an upgrade.
 func (c *Custodian) commitDatabase() error {
-	status := c.node.Driver.Status()
+	status := c.driver.Status()
 	if status.Role != protocol.RolePrimary {
 		return nil
 	}
 	f, own, _ := c.facts(allEpochs)
-	return c.storeDatabase(c.node.life, status.Epoch, f.Serving(status.Epoch, own))
+	return c.storeDatabase(c.life, status.Epoch, f.Serving(status.Epoch, own))
 }
 
 // storeDatabase commits the identity of the database from epoch on, unless it is nil. The first one waits for the
 // end of an upgrade.
 func (c *Custodian) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *custody.Database) error {
-	if d == nil || d.Since != epoch && c.node.lacksCommands(custodyGate) != protocol.NoNode {
+	if d == nil || d.Since != epoch && c.roster.lacksCommand(custodyGate) != protocol.NoNode {
 		return nil
 	}
 	write, err := factCommand(numberedKey(databasePrefix, epoch), storedDatabase{*d, epoch})
@@ -162,7 +160,7 @@ func (c *Custodian) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *
 		return err
 	}
 	// Not through the gate: it has been passed for the identity that this one replaces, and a node may be down.
-	if err := c.node.commitHere(ctx, write, entry{ungated: true}); err != nil {
+	if err := c.proposer.commitHere(ctx, write, entry{ungated: true}); err != nil {
 		return fmt.Errorf("commit the identity of the database: %w", err)
 	}
 	return nil
@@ -170,7 +168,7 @@ func (c *Custodian) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *
 
 // Follow implements failover.Inspector.
 func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
-	local := c.node.cfg.Local
+	local := c.cfg.Local
 	var followed bool
 	c.locked(func() { followed = c.followed })
 	f, own, unread := c.facts(allEpochs)
@@ -205,9 +203,9 @@ func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
 
 // meet learns what a primary remembers of this node, reads this node's position, and returns the primary's copy.
 func (c *Custodian) meet(ctx context.Context, primary protocol.NodeID) (custody.Copy, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(c.node.times.Load().Ballot, joinTimeout))
+	ctx, cancel := context.WithTimeout(ctx, max(c.times.Load().Ballot, joinTimeout))
 	defer cancel()
-	other, err := c.node.introduceTo(ctx, primary)
+	other, err := c.roster.introduceTo(ctx, primary)
 	if err != nil {
 		return custody.Copy{}, err
 	}

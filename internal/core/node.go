@@ -1,11 +1,11 @@
 package core
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -15,12 +15,11 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// handOverTimeout bounds how long Close waits for another node to take over.
-const handOverTimeout = 3 * time.Second
 
 // Node is a member of the cluster. Construct and Connect set its exported fields, which
 // never change. Its methods are safe for concurrent use once Start has returned. After
@@ -31,22 +30,20 @@ type Node struct {
 	Health    *Health
 	Consensus *consensus.Consensus
 	Driver    *failover.Driver
+	Disk      *Disk
+	Roster    *Roster
 	Custodian *Custodian
+	Members   *Members
+	Timing    *Timekeeper
+	Handovers *Handovers
 
-	cfg   Config
-	lease failover.Lease // as the driver has it
-	disk  *disk
+	env      *env
+	proposer *proposer
+	tenure   *tenure
+	lease    failover.Lease // as the driver has it
 
-	member membership
-	gone   atomic.Pointer[[]protocol.NodeID] // nodes that were removed
-	delays sync.Map                          // why changes of members have to wait, by node; of this primary
-
-	times     atomic.Pointer[times]
-	adoptions chan adoption
-
-	life     context.Context // ends when Close begins
-	end      context.CancelFunc
-	tasks    sync.WaitGroup // of upkeep
+	end      context.CancelFunc // of env.life
+	tasks    sync.WaitGroup     // of upkeep
 	once     sync.Once
 	closeErr error // of once
 }
@@ -64,37 +61,43 @@ func New(cfg Config) (*Node, error) { return Construct(cfg).Connect() }
 
 // Construct makes the parts of a node.
 func Construct(cfg Config) *Parts {
-	n := &Node{
-		Guard: fencing.NewQuickGuard(cfg.Clock, cfg.Quick),
-		FSM:   fsm.New(cfg.Logger.Named("fsm")),
-		cfg:   cfg,
+	e := &env{cfg: cfg, fsm: fsm.New(cfg.Logger.Named("fsm"))}
+	n := &Node{Guard: fencing.NewQuickGuard(cfg.Clock, cfg.Quick), FSM: e.fsm, env: e}
+	n.Disk = &Disk{env: e, Store: cfg.Log, cancel: func() {}}
+	n.Roster = &Roster{env: e, heard: map[protocol.NodeID]seat{}, met: map[protocol.NodeID]introduction{}}
+	n.proposer = &proposer{env: e, roster: n.Roster}
+	n.Custodian = &Custodian{env: e, roster: n.Roster, proposer: n.proposer, unread: failover.ErrStarting,
+		marks: map[protocol.NodeID]custody.Mark{}, strangers: map[protocol.NodeID]string{}}
+	n.Roster.custodian = n.Custodian
+	n.tenure = &tenure{env: e, roster: n.Roster, custodian: n.Custodian}
+	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer}
+	n.Handovers = &Handovers{env: e, roster: n.Roster}
+	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, changes: make(chan func(context.Context))}
 
-		adoptions: make(chan adoption),
-	}
-	n.Custodian, n.member.saving = newCustodian(n), make(chan struct{}, 1)
 	now := cfg.timesFor(cfg.Identity.Timing)
-	n.times.Store(now)
-	n.life, n.end = context.WithCancel(context.Background())
-	n.Health = newHealth(cfg.Local, now.Alive, cfg.MaxFailoverLag, n.Progress, n.removed)
-	n.disk = newDisk(n)
+	e.times.Store(now)
+	e.life, n.end = context.WithCancel(context.Background())
+	e.dir = &directory{store: cfg.SaveIdentity, identified: n.Custodian.identified, saving: make(chan struct{}, 1)}
+	n.Health = newHealth(cfg.Local, now.Alive, cfg.MaxFailoverLag, n.Progress, n.Roster.removed)
 	transport := consensus.NewTransport(cfg.Wire, consensus.Options{
 		Local:         cfg.Local,
 		Clock:         cfg.Clock,
 		Guard:         n.Guard,
-		Removed:       n.removed,
+		Removed:       n.Roster.removed,
 		Applied:       n.FSM.Applied,
 		Committed:     n.Custodian.committed,
-		WriteInFlight: n.disk.writeInFlight,
+		WriteInFlight: n.Disk.writeInFlight,
 		StallLimit:    now.Stall,
-		WriteTime:     n.disk.writeTime,
+		WriteTime:     n.Disk.writeTime,
 	})
 	n.Consensus = consensus.New(transport)
+	e.raft, e.health, e.leader = n.Consensus, n.Health, router{e}
 	return &Parts{node: n, Driver: failover.DriverConfig{
 		Local:          cfg.Local,
 		Raft:           n.Consensus,
 		Lease:          transport,
 		Peers:          cfg.Peers,
-		Cluster:        permitted{cluster{n.FSM}, n.Custodian},
+		Cluster:        cluster{e, n.Custodian},
 		Inspector:      n.Custodian,
 		Database:       cfg.Database,
 		Floor:          cfg.Floor,
@@ -116,10 +119,10 @@ func (p *Parts) Connect() (*Node, error) {
 		n.end()
 		return nil, err
 	}
-	n.Driver, n.lease = driver, p.Driver.Lease
+	n.Driver, n.env.driver, n.lease = driver, driver, p.Driver.Lease
 	n.FSM.OnApply(func(c fsm.Change) {
 		if concernsFailover(c) {
-			n.noteRemoved()
+			n.Roster.seats.store(seats(n.env.state()))
 			driver.ClusterChanged()
 		}
 	})
@@ -136,8 +139,8 @@ type Step struct {
 func (n *Node) Steps() []Step {
 	return []Step{
 		{"floor", n.keepPromises},
-		{"raft", n.startRaft},
-		{"disk", n.disk.start},
+		{"raft", func(ctx context.Context) error { return n.tenure.startRaft(ctx, n.Disk) }},
+		{"disk", n.Disk.start},
 		{"driver", n.Driver.Start},
 		{"upkeep", n.startUpkeep},
 	}
@@ -159,121 +162,48 @@ func Take(ctx context.Context, steps []Step) error {
 
 // keepPromises makes this node support no leader of an epoch below its durable floor (I5).
 func (n *Node) keepPromises(context.Context) error {
-	n.lease.Bar(n.cfg.Floor.Current().Epoch)
+	n.lease.Bar(n.env.cfg.Floor.Current().Epoch)
 	return nil
-}
-
-func (n *Node) startRaft(ctx context.Context) error {
-	conf := raftConfig(n.cfg.Local, n.times.Load().Timing, n.cfg.RaftLogger)
-	stores := consensus.Stores{Log: n.disk, Stable: n.disk, Snapshots: n.cfg.Snapshots,
-		Epoch: n.lastEpoch(ctx)}
-	used, err := raft.HasExistingState(stores.Log, stores.Stable, stores.Snapshots)
-	if err != nil {
-		return fmt.Errorf("read the Raft state: %w", err)
-	}
-	joins, err := n.settleIdentity(ctx, stores, used)
-	if err != nil {
-		return err
-	}
-	if used {
-		if err := n.checkDirectory(stores); err != nil {
-			return err
-		}
-	}
-	n.Custodian.started()
-	if !joins {
-		n.member.wait("it has just started")
-		return n.Consensus.Start(conf, raft.Configuration{}, n.FSM, stores)
-	}
-	if err := n.Consensus.Start(conf, firstVoters(n.cfg.Nodes), n.FSM, stores); err != nil || used {
-		return err
-	}
-	identity := n.introduction().Identity
-	identity.Joined = true
-	return n.save(identity)
-}
-
-// lastEpoch returns the highest epoch in the floor and in the database. It does not wait long
-// for the database: without its epoch, the node only takes longer to become primary.
-func (n *Node) lastEpoch(ctx context.Context) protocol.Epoch {
-	floor := n.cfg.Floor.Current().Epoch
-	ctx, cancel := context.WithTimeout(ctx, n.times.Load().Ballot)
-	defer cancel()
-	if err := n.cfg.Database.Fence(ctx, floor); err != nil { // before any other call
-		return floor
-	}
-	position, err := n.cfg.Database.Position(ctx)
-	if err != nil {
-		return floor
-	}
-	return max(floor, position.Timeline)
 }
 
 func (n *Node) startUpkeep(context.Context) error {
-	n.tasks.Go(n.join)
-	n.tasks.Go(n.register)
-	n.tasks.Go(n.commitProgress)
-	n.tasks.Go(n.watchQuorum)
-	n.tasks.Go(n.adoptTimings)
-	n.tasks.Go(n.spreadTiming)
-	n.tasks.Go(n.changeMembers)
-	n.tasks.Go(n.watchDismissal)
-	n.tasks.Go(n.Custodian.keep)
-	n.tasks.Go(n.followPriorities)
-	n.tasks.Go(n.adjustWriteSet)
+	e, registry, sets := n.env, &registrar{n.env, n.proposer}, &writeSets{env: n.env, proposer: n.proposer}
+	for _, task := range []func(){
+		n.tenure.join, n.tenure.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
+		n.Timing.takeTurns, n.Timing.spread, n.Handovers.followPriorities, registry.register,
+		e.every(progressInterval, "the commit of the primary's position", registry.commitProgress),
+		e.every(memberInterval, "the change of a member", n.Members.advance),
+		e.every(writeSetInterval, "the change of the write quorum", sets.adjust),
+	} {
+		n.tasks.Go(task)
+	}
 	return nil
 }
 
-// ChangeVoters gives one node a vote or takes one away. It works only on a primary whose
-// database has confirmed the write quorum of the current voters; otherwise the error wraps
-// consensus.ErrVotersUnconfirmed. Afterwards the primary begins a new epoch with the new
-// quorum.
-func (n *Node) ChangeVoters(ctx context.Context, change consensus.VoterChange) error {
-	return n.Consensus.ChangeVoters(ctx, n.Driver.ConfirmedVoters, change)
-}
+// Waiting returns why this node does not take part in the cluster, or "" if it does.
+func (n *Node) Waiting() string { return n.env.dir.waits() }
+
+// Progress returns the last committed position of a primary, which may have written more
+// since.
+func (n *Node) Progress() protocol.Position { return n.env.state().Progress() }
 
 // Close hands the primacy over if this node has it, and ends the node. It returns when
 // everything that the node has started has ended. It may be called again, and returns the
 // same result.
-func (n *Node) Close() error {
-	n.once.Do(func() {
-		n.end()
-		n.tasks.Wait()
-		ctx, cancel := context.WithTimeout(context.Background(), handOverTimeout)
-		n.Driver.Resign(ctx)
-		cancel()
-		n.closeErr = n.shutDown()
-	})
-	return n.closeErr
-}
+func (n *Node) Close() error { return n.shutDown(n.Handovers.resign) }
 
 // Abort is Close without handing over. Use it after a failed start.
-func (n *Node) Abort() error {
+func (n *Node) Abort() error { return n.shutDown(func() {}) }
+
+func (n *Node) shutDown(resign func()) error {
 	n.once.Do(func() {
 		n.end()
 		n.tasks.Wait()
-		n.closeErr = n.shutDown()
+		resign()
+		n.FSM.Updates().End(failover.ErrClosed)
+		n.closeErr = errors.Join(n.Driver.Close(), n.Consensus.Close(), n.Disk.stop())
 	})
 	return n.closeErr
-}
-
-func (n *Node) shutDown() error {
-	n.FSM.Updates().End(failover.ErrClosed)
-	return errors.Join(n.Driver.Close(), n.Consensus.Close(), n.disk.stop())
-}
-
-// HandleMessage answers a message of the node from, which the transport has authenticated.
-// Call it only after Start has returned.
-func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protocol.Message) (protocol.Message, error) {
-	request, is := m.(protocol.ForwardRequest)
-	if (n.Waiting() != "" || n.removed(from)) && (!is || request.Kind != protocol.ForwardIntroduce) {
-		return nil, ErrNotJoined
-	}
-	if is {
-		return n.serveForward(ctx, from, request), nil
-	}
-	reply, err := n.Driver.HandleMessage(ctx, from, m)
-	return n.Custodian.withoutForeign(reply), err
 }
 
 // ErrFloorLost is returned for a node that has state but no floor.
@@ -298,34 +228,45 @@ func PrepareFloor(floor *fencing.Floor, log logstore.Store) error {
 }
 
 // cluster is the replicated state as the failover driver sees it.
-type cluster struct{ fsm *fsm.FSM }
-
-var _ failover.Cluster = cluster{}
+type cluster struct {
+	*env
+	custodian *Custodian
+}
 
 // History implements failover.Cluster.
-func (c cluster) History() (h protocol.History) {
-	c.fsm.Read(func(s *fsm.State) { h = s.History() })
-	return h
-}
+func (c cluster) History() protocol.History { return c.state().History() }
 
 // Established implements failover.Cluster.
-func (c cluster) Established() (epoch protocol.Epoch) {
-	c.fsm.Read(func(s *fsm.State) { epoch = s.Established() })
-	return epoch
-}
+func (c cluster) Established() protocol.Epoch { return c.state().Established() }
 
 // Address implements failover.Cluster.
-func (c cluster) Address(id protocol.NodeID) (addr string) {
-	c.fsm.Read(func(s *fsm.State) {
-		if m, there := s.Member(id); there {
-			addr = m.Address
-		}
-	})
-	return addr
+func (c cluster) Address(id protocol.NodeID) string {
+	m, _ := c.state().Member(id)
+	return m.Address
 }
 
-// Rules implements failover.Cluster.
-func (c cluster) Rules() (rules machine.Rules) {
-	c.fsm.Read(func(s *fsm.State) { rules = consensus.Rules(s) })
+// Rules implements failover.Cluster. It omits a permit that has lapsed, or whose node has lost more since.
+func (c cluster) Rules() machine.Rules {
+	rules := c.rules()
+	if rules.Permit.Node == protocol.NoNode || rules.Permit.Lossless {
+		return rules
+	}
+	f, own, unread := c.custodian.facts(rules.Permit.After + 1)
+	if f.Permit == nil || f.Permit.Node == c.cfg.Local && (unread != nil || !f.Covered(own)) {
+		rules.Permit = machine.Permit{}
+	}
 	return rules
+}
+
+// concernsFailover reports whether the driver must read the replicated state after a
+// change. It must after changes of members and of reserved keys, which hold the timeline
+// history and the operators' rules. Writes of clients do not wake the driver.
+func concernsFailover(c fsm.Change) bool {
+	switch m := c.Command.(type) {
+	case command.KvWrite:
+		return bytes.HasPrefix(m.Key, []byte(fsm.ReservedPrefix))
+	case command.AddNode, command.RemoveNode:
+		return true
+	}
+	return c.Restored
 }

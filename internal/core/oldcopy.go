@@ -25,12 +25,12 @@ type trace struct {
 }
 
 // traces returns what this node remembers of the others.
-func (n *Node) traces() map[protocol.NodeID]trace {
+func (r *Roster) traces() map[protocol.NodeID]trace {
 	traces := map[protocol.NodeID]trace{}
-	for id, heartbeat := range n.Health.heartbeats() {
-		t := trace{Floor: heartbeat.Epoch}
-		if r := n.Consensus.Raft(); r != nil && r.State() == raft.Leader {
-			t.Term, t.Index = r.CurrentTerm(), n.Consensus.Reached(id)
+	for _, node := range r.health.nodes() {
+		id, t := node.Node, trace{Floor: node.Heartbeat.Epoch}
+		if own := r.raft.Raft(); own != nil && own.State() == raft.Leader {
+			t.Term, t.Index = own.CurrentTerm(), r.raft.Reached(id)
 		}
 		traces[id] = t
 	}
@@ -39,37 +39,37 @@ func (n *Node) traces() map[protocol.NodeID]trace {
 
 // checkTraces returns an error that wraps ErrOldCopy if another node remembers more of this
 // node than its state directory has.
-func (n *Node) checkTraces(stores consensus.Stores, others map[protocol.NodeID]introduction) error {
+func (t *tenure) checkTraces(stores consensus.Stores, others map[protocol.NodeID]introduction) error {
 	term, last, err := stores.Progress()
 	if err != nil {
 		return fmt.Errorf("read the Raft state: %w", err)
 	}
-	floor := n.cfg.Floor.Current().Epoch
+	floor := t.cfg.Floor.Current().Epoch
 	for id, other := range others {
 		lacks := ""
-		switch t := other.Traces[n.cfg.Local]; {
-		case t.Floor > floor:
-			lacks = fmt.Sprintf("it has promised epoch %d, and the directory has only epoch %d", t.Floor, floor)
-		case t.Index > last && t.Term >= term: // a leader of a later term may have shortened the log
-			lacks = fmt.Sprintf("it has stored the log up to index %d, and the directory ends at %d", t.Index, last)
+		switch seen := other.Traces[t.cfg.Local]; {
+		case seen.Floor > floor:
+			lacks = fmt.Sprintf("it has promised epoch %d, and the directory has only epoch %d", seen.Floor, floor)
+		case seen.Index > last && seen.Term >= term: // a leader of a later term may have shortened the log
+			lacks = fmt.Sprintf("it has stored the log up to index %d, and the directory ends at %d", seen.Index, last)
 		default:
 			continue
 		}
 		return fmt.Errorf("%w: node %s remembers of node %s that %s. Use the latest directory, or empty this one and "+
-			"run `aiondb-ha node replace %s` on another node", ErrOldCopy, id, n.cfg.Local, lacks, n.cfg.Local)
+			"run `aiondb-ha node replace %s` on another node", ErrOldCopy, id, t.cfg.Local, lacks, t.cfg.Local)
 	}
 	return nil
 }
 
 // inheritFloor raises the floor of an empty directory to that of the lost one, as far as the
 // others remember it. So the lost one's traces do not count against this one later.
-func (n *Node) inheritFloor(others map[protocol.NodeID]introduction) error {
-	highest := n.cfg.Floor.Current().Epoch
+func (t *tenure) inheritFloor(others map[protocol.NodeID]introduction) error {
+	highest := t.cfg.Floor.Current().Epoch
 	for _, other := range others {
-		highest = max(highest, other.Traces[n.cfg.Local].Floor)
+		highest = max(highest, other.Traces[t.cfg.Local].Floor)
 	}
-	if highest == n.cfg.Floor.Current().Epoch {
+	if highest == t.cfg.Floor.Current().Epoch {
 		return nil
 	}
-	return n.cfg.Floor.Promise(highest, n.cfg.Local, time.Now())
+	return t.cfg.Floor.Promise(highest, t.cfg.Local, time.Now())
 }

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -24,30 +23,24 @@ func permitInForce(s *fsm.State, last protocol.Epoch, now time.Time) *fsm.Permit
 }
 
 // PendingPermit returns the permit that the next promotion may use, nil if there is none.
-func (c *Custodian) PendingPermit() (p *fsm.Permit) {
-	c.node.FSM.Read(func(s *fsm.State) {
-		p = permitInForce(s, custody.Facts{History: s.History()}.LastEpoch(), time.Now())
-	})
-	return p
+func (c *Custodian) PendingPermit() *fsm.Permit {
+	s := c.state()
+	return permitInForce(s, lastFork(s).Epoch, time.Now())
 }
 
 // Permit lets a node become primary with the data that it has now. ha.Node.PermitFailover has the whole contract.
 func (c *Custodian) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
-	n := c.node
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	var f custody.Facts
-	var rules fsm.Rules
-	var term uint64
-	if _, err := n.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
-		f, rules = committedFacts(s, allEpochs, time.Now()), s.Rules()
-		_, term = s.Applied()
-	}); err != nil {
+	s, err := c.leader.latest(ctx)
+	if err != nil {
 		return err
 	}
+	f, rules := committedFacts(s, allEpochs, time.Now()), s.Rules()
+	_, term := s.Applied()
 	is := func(m fsm.NodeMark) bool { return m.NodeID == id }
 	switch {
-	case !slices.Contains(n.Consensus.Voters(), id):
+	case !slices.Contains(c.raft.Voters(), id):
 		return refuse("node %d is not a voter of this cluster", id)
 	case slices.ContainsFunc(rules.Witnesses, is):
 		return refuse("node %d is a witness, which has no data", id)
@@ -63,7 +56,7 @@ func (c *Custodian) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mar
 	}
 	write, err := fsm.PermitCommand(fsm.Permit{NodeID: id, After: f.LastEpoch(), Mark: mark,
 		Position: held.Copy.Position, Expires: time.Now().UTC().Add(PermitLifetime)})
-	return n.CommitRule(ctx, write, err)
+	return c.proposer.commitRule(ctx, write, err)
 }
 
 // ask returns the current report of any node. Its Copy is never nil. The error is a refusal.
@@ -71,9 +64,9 @@ func (c *Custodian) ask(ctx context.Context, id protocol.NodeID) (report, error)
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	held := report{Copy: &custody.Copy{}}
-	other, err := c.node.introduction(), error(nil)
-	if id != c.node.cfg.Local {
-		other, err = c.node.introduceTo(ctx, id)
+	other, err := c.roster.introduction(), error(nil)
+	if id != c.cfg.Local {
+		other, err = c.roster.introduceTo(ctx, id)
 	}
 	switch {
 	case err != nil:
@@ -81,30 +74,11 @@ func (c *Custodian) ask(ctx context.Context, id protocol.NodeID) (report, error)
 	case !other.Joined:
 		return held, refuse("node %s takes no part in the cluster: `aiondb-ha status` there says why", id)
 	case other.Custody == nil: // an older version
-		held.Copy.Position = c.node.positions([]protocol.NodeID{id})[id]
+		held.Copy.Position = c.positions(c.life, writeSetInterval, id)[id]
 		return held, nil
 	case other.Custody.Copy == nil:
 		held.Discards, held.Unread = other.Custody.Discards, other.Custody.Unread
 		return held, refuse("the database of node %s does not say what it holds: see the log of that node, and try again", id)
 	}
 	return *other.Custody, nil
-}
-
-// permitted is the replicated state without a permit that has lapsed, or whose node has lost more since.
-type permitted struct {
-	cluster
-	custodian *Custodian
-}
-
-// Rules implements failover.Cluster.
-func (p permitted) Rules() machine.Rules {
-	rules := p.cluster.Rules()
-	if rules.Permit.Node == protocol.NoNode || rules.Permit.Lossless {
-		return rules
-	}
-	f, own, unread := p.custodian.facts(rules.Permit.After + 1)
-	if f.Permit == nil || f.Permit.Node == p.custodian.node.cfg.Local && (unread != nil || !f.Covered(own)) {
-		rules.Permit = machine.Permit{}
-	}
-	return rules
 }

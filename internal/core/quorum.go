@@ -3,10 +3,8 @@ package core
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -21,18 +19,10 @@ const (
 )
 
 // watchQuorum logs when too few voters are there to decide anything, and when enough do again.
-func (n *Node) watchQuorum() {
-	var w quorumWatch
-	check := time.NewTicker(quorumInterval)
-	defer check.Stop()
-	for {
-		select {
-		case <-check.C:
-		case <-n.life.Done():
-			return
-		}
-		if text := w.observe(time.Now(), n.Consensus.Voters(), n.Health.Reachable(), n.LostVoters()); text != "" {
-			n.cfg.Logger.Warn(text)
+func (r *Roster) watchQuorum() {
+	for w := new(quorumWatch); pause(r.life, quorumInterval); {
+		if text := w.observe(time.Now(), r.raft.Voters(), r.health.Reachable(), r.LostVoters()); text != "" {
+			r.cfg.Logger.Warn(text)
 		}
 	}
 }
@@ -76,42 +66,9 @@ func (w *quorumWatch) observe(now time.Time, voters, reachable, lost []protocol.
 
 // doNotVote returns "node 2 does not vote", or "nodes 2, 3 and 5 do not vote".
 func doNotVote(nodes []protocol.NodeID) string {
-	names := make([]string, len(nodes))
-	for i, id := range nodes {
-		names[i] = id.String()
-	}
-	last := len(names) - 1
+	last := len(nodes) - 1
 	if last == 0 {
-		return "node " + names[0] + " does not vote"
+		return fmt.Sprintf("node %s does not vote", nodes[0])
 	}
-	return "nodes " + strings.Join(names[:last], ", ") + " and " + names[last] + " do not vote"
-}
-
-// LostVoters returns the voters that run with a state directory that the cluster does not know, by
-// the last answer of each. Gossip finds them alive, but they grant no votes and store no entries
-// until an operator replaces them.
-func (n *Node) LostVoters() (lost []protocol.NodeID) {
-	accepted := map[protocol.NodeID]string{} // the directories that may take part, by node
-	n.FSM.Read(func(s *fsm.State) {
-		for _, c := range s.MemberChanges() {
-			if c.Removed { // the directory before that one has no vote any more
-				accepted[c.NodeID] = c.Identity
-			}
-		}
-	})
-	voters := n.Consensus.Voters()
-	n.member.mu.Lock()
-	defer n.member.mu.Unlock()
-	for _, id := range voters {
-		other := n.member.met[id]
-		switch {
-		case n.Custodian.stranger(id):
-			lost = append(lost, id)
-		case other.ID == "" || other.Joined || other.Founders != nil: // an older version has no ID
-		case other.ID == accepted[id] || other.ID == n.member.identity.Founders[id]: // it is about to join
-		default:
-			lost = append(lost, id)
-		}
-	}
-	return lost
+	return fmt.Sprintf("nodes %s and %s do not vote", protocol.ListNodes(nodes[:last]), nodes[last])
 }

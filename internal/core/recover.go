@@ -111,9 +111,7 @@ func (r Remains) replay() (s Survey, err error) {
 		}
 	}
 	state.Read(func(now *fsm.State) { s.state = now })
-	if h := s.state.History(); len(h) > 0 {
-		s.Epoch = h[len(h)-1].Epoch
-	}
+	s.Epoch = lastFork(s.state).Epoch
 	for _, server := range s.servers {
 		if server.Suffrage == raft.Voter {
 			s.Voters = append(s.Voters, consensus.ParseServerID(server.ID))
@@ -163,21 +161,16 @@ func (s Survey) Addresses(configured []string) map[protocol.NodeID][]string {
 // see admission. silent has the reasons why others did not answer; they may have state.
 func (s Survey) Empty(ctx context.Context, peers failover.Peers, running []protocol.NodeID) (
 	empty []protocol.NodeID, silent map[protocol.NodeID]error) {
-	silent = map[protocol.NodeID]error{}
-	answers := map[protocol.NodeID]introduction{}
+	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	defer cancel()
+	answers, silent := askAll(protocol.NoNode, running, func(id protocol.NodeID) (introduction, error) {
+		return askIdentity(ctx, peers, id)
+	})
 	accepted := map[string]bool{} // directories that the cluster has given a vote, or is about to
 	for _, c := range s.state.MemberChanges() {
 		accepted[c.Identity] = true
 	}
-	for _, id := range running {
-		ctx, cancel := context.WithTimeout(ctx, joinTimeout)
-		other, err := askIdentity(ctx, peers, id)
-		cancel()
-		if err != nil {
-			silent[id] = err
-			continue
-		}
-		answers[id] = other
+	for _, other := range answers {
 		for _, seat := range other.Seats {
 			accepted[seat.Identity] = true
 		}
@@ -193,7 +186,7 @@ func (s Survey) Empty(ctx context.Context, peers failover.Peers, running []proto
 }
 
 // Recover makes the remains a cluster of one node. All others are removed from it, as by
-// Node.Remove. They stop taking part in the old cluster as soon as one of them hears of this one.
+// Members.Remove. They stop taking part in the old cluster as soon as one of them hears of this one.
 //
 // The order of the writes is such that the remains can be recovered again after a crash.
 func (r Remains) Recover(s Survey, mark fsm.Mark) error {

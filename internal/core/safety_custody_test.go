@@ -62,7 +62,7 @@ func TestForkChecksItsVotersAgain(t *testing.T) {
 		_, err = c.Call(ctx, r.third.id, protocol.BallotRequest{Epoch: fork.Epoch, Position: at})
 		r.must(err)
 		at.LSN++
-		remembers := r.replica.introduction()
+		remembers := r.replica.Roster.introduction()
 		remembers.Custody.Marks[r.third.id] = custody.Mark{Position: at}
 		c.learn(r.replica.id, remembers)
 		r.refused(c.Fork(ctx, fork), "lacks writes")
@@ -85,10 +85,10 @@ func TestForeignDataNeitherFollowsNorKeepsUp(t *testing.T) {
 		h, foreign := r.third, protocol.Position{Timeline: 77, LSN: 99}
 		h.holds(failover.Contents{}, foreign)
 		r.refused(h.Custodian.Follow(r.Context(), failover.Demotion{Primary: r.primary.id}), "not the cluster's")
-		if at := r.primary.positions(ids{h.id})[h.id]; at.LSN != 0 {
+		if at := r.primary.env.positions(r.Context(), time.Second, h.id)[h.id]; at.LSN != 0 {
 			r.Errorf("it reports the position %v", at)
 		}
-		if h.introduction().Custody.Marks[h.id].Position == foreign {
+		if h.Roster.introduction().Custody.Marks[h.id].Position == foreign {
 			r.Error("it has confirmed that position")
 		}
 	})
@@ -102,12 +102,12 @@ func TestNodeRemembersWhatItHasConfirmed(t *testing.T) {
 				r.must(h.Custodian.save(func(*Memo) {}))
 				h.config.Others = func() ids { return nil }
 			} else {
-				r.replica.introduce(time.Second)
+				r.replica.Roster.introduce(r.Context(), time.Second)
 			}
 			h.stop()
 			h.position.Store(&protocol.Position{})
 			r.must(h.start())
-			if got := h.introduction().Custody.Marks[h.id].Position; got != at || h.Custodian.committed() == 0 {
+			if got := h.Roster.introduction().Custody.Marks[h.id].Position; got != at || h.Custodian.committed() == 0 {
 				r.Errorf("by %s: position %v, want %v; committed %d", by, got, at, h.Custodian.committed())
 			}
 			_, wire := raft.NewInmemTransport("")
@@ -119,7 +119,7 @@ func TestNodeRemembersWhatItHasConfirmed(t *testing.T) {
 
 func TestNodesOfAnotherClusterAreStrangers(t *testing.T) {
 	inRig(t, func(r *rig) {
-		stranger := r.replica.introduction()
+		stranger := r.replica.Roster.introduction()
 		stranger.Cluster, stranger.Custody.Committed = "other", 999
 		if r.third.Custodian.learn(r.replica.id, stranger); r.third.Custodian.committed() == 999 {
 			r.Error("it has learned from a stranger")
@@ -127,13 +127,13 @@ func TestNodesOfAnotherClusterAreStrangers(t *testing.T) {
 		for _, h := range []*host{r.primary, r.replica, r.blank} {
 			h.says(stranger)
 		}
-		_, err := r.third.introduceTo(r.Context(), r.replica.id)
+		_, err := r.third.Roster.introduceTo(r.Context(), r.replica.id)
 		r.refused(err, "another cluster")
 		r.refused(r.third.heartbeat(r.replica), "removed")
 		r.refused(r.third.start(), "another cluster")
 	})
 	inRig(t, func(r *rig) {
-		r.primary.introduce(time.Second)
+		r.primary.Roster.introduce(r.Context(), time.Second)
 		r.commit(factCommand(clusterKey, "other"))
 		r.must(r.third.Custodian.settleCluster())
 		r.refused(r.third.heartbeat(r.primary), "does not take part")
@@ -155,7 +155,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 	inRig(t, func(r *rig) {
 		copied := r.third.memo
 		r.must(r.third.start())
-		r.replica.introduce(time.Second)
+		r.replica.Roster.introduce(r.Context(), time.Second)
 		r.third.memo = copied
 		r.refused(r.third.start(), "old copy")
 	})
@@ -171,7 +171,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 			h.config.Others = func() ids { return map[bool]ids{true: {r.replica.id}}[connected.Load()] }
 			r.must(h.start())
 			connected.Store(true)
-			h.tasks.Go(h.watchDismissal)
+			h.tasks.Go(h.tenure.watchDismissal)
 			time.Sleep(time.Second)
 			r.refused(errors.New(h.Waiting()), "clone")
 		})
@@ -181,11 +181,11 @@ func TestCopiedDirectoryStops(t *testing.T) {
 func TestLaterRecoveryWins(t *testing.T) {
 	inRig(t, func(r *rig) {
 		recovery := custody.Recovery{Node: r.replica.id, At: time.Now(), Index: 999}
-		r.must(r.replica.amend(func(i *Identity) { i.Recovery = recovery }))
-		r.refused(r.third.dismissed(r.third.introduce(time.Second)), "removed")
-		lost := r.primary.introduction()
+		r.must(r.replica.env.dir.amend(func(i *Identity) { i.Recovery = recovery }))
+		r.refused(r.third.tenure.dismissed(r.third.Roster.introduce(r.Context(), time.Second)), "removed")
+		lost := r.primary.Roster.introduction()
 		lost.Seats[r.replica.id] = seat{Revision: 9999}
-		r.must(r.replica.dismissed(map[protocol.NodeID]introduction{r.primary.id: lost}))
+		r.must(r.replica.tenure.dismissed(map[protocol.NodeID]introduction{r.primary.id: lost}))
 
 		_, err := Survey{Node: 1}.Ask(r.Context(), r.blank, 1, map[protocol.NodeID]custody.View{})
 		r.refused(err, "a copy")
@@ -204,7 +204,7 @@ func TestPermitCoversWhatTheOperatorSaw(t *testing.T) {
 		} {
 			p.NodeID = h.id
 			r.commit(fsm.PermitCommand(p))
-			if got := (permitted{cluster{h.FSM}, h.Custodian}).Rules().Permit; (got.Node == h.id) != (name == "valid") {
+			if got := (cluster{h.env, h.Custodian}).Rules().Permit; (got.Node == h.id) != (name == "valid") {
 				r.Errorf("%s: the driver gets %+v", name, got)
 			}
 		}

@@ -60,7 +60,7 @@ func TestNodeThatLostRaftsStateHasNoVote(t *testing.T) {
 func TestOldCopyDoesNotStart(t *testing.T) {
 	inRig(t, func(r *rig) {
 		for why, remembered := range map[string]trace{"promised epoch": {Floor: 99}, "up to index": {Term: 99, Index: 999}} {
-			i := r.replica.introduction()
+			i := r.replica.Roster.introduction()
 			i.Traces[r.third.id] = remembered
 			r.replica.says(i)
 			r.refused(r.third.start(), why)
@@ -71,12 +71,12 @@ func TestOldCopyDoesNotStart(t *testing.T) {
 func TestBlankNodeTakesOnlyItsOwnSeat(t *testing.T) {
 	inRig(t, func(r *rig) {
 		offer := func(identity string) {
-			i := r.replica.introduction()
+			i := r.replica.Roster.introduction()
 			i.Seats[4], i.Traces[4] = seat{identity, 9}, trace{Floor: 1}
 			r.replica.says(i)
 			time.Sleep(time.Second)
 		}
-		r.blank.tasks.Go(r.blank.join)
+		r.blank.tasks.Go(r.blank.tenure.join)
 		offer("another directory")
 		r.refused(r.blank.heartbeat(r.primary), "does not take part")
 		offer("4")
@@ -90,13 +90,13 @@ func TestBlankNodeTakesOnlyItsOwnSeat(t *testing.T) {
 func TestNothingBeginsBeforeItIsStored(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.blank.full.Store(true)
-		r.refused(r.blank.begin(r.blank.identity, map[protocol.NodeID]string{4: "4"}), "injected")
-		r.blank.tasks.Go(func() { _ = r.blank.takeSeat(r.blank.identity) })
+		r.refused(r.blank.tenure.begin(r.blank.identity, map[protocol.NodeID]string{4: "4"}), "injected")
+		r.blank.tasks.Go(func() { _ = r.blank.tenure.takeSeat(r.blank.identity) })
 		time.Sleep(time.Second)
 		r.refused(r.blank.heartbeat(r.primary), "does not take part")
 
 		r.third.full.Store(true)
-		_, err := r.third.useTiming(&AdoptedTiming{Revision: 9,
+		_, err := r.third.Timing.useTiming(&AdoptedTiming{Revision: 9,
 			Timing: fsm.Timing{CheckInterval: time.Second, CheckTimeout: 2 * time.Second, ElectionTimeout: 5 * time.Second}})
 		r.refused(err, "injected")
 	})
@@ -105,12 +105,12 @@ func TestNothingBeginsBeforeItIsStored(t *testing.T) {
 func TestDismissedNodeLeavesForGood(t *testing.T) {
 	for _, running := range []bool{true, false} {
 		inRig(t, func(r *rig) {
-			p, i := r.primary, r.replica.introduction()
+			p, i := r.primary, r.replica.Roster.introduction()
 			i.Seats[p.id] = seat{"successor", 99}
 			r.replica.says(i)
 			if running {
 				epoch := p.Driver.Status().Epoch
-				p.tasks.Go(p.watchDismissal)
+				p.tasks.Go(p.tenure.watchDismissal)
 				time.Sleep(dismissalInterval + time.Millisecond)
 				if p.Guard.Check(epoch) == nil || p.Waiting() == "" {
 					r.Error("it still acknowledges, or answers ballots")
@@ -119,7 +119,7 @@ func TestDismissedNodeLeavesForGood(t *testing.T) {
 			} else {
 				r.refused(p.start(), "taken the place")
 			}
-			i = r.replica.introduction()
+			i = r.replica.Roster.introduction()
 			i.Seats[p.id] = seat{p.identity.ID, 5} // this node has missed the replacement
 			r.replica.says(i)
 			r.refused(p.start(), "taken the place")

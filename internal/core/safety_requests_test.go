@@ -35,16 +35,16 @@ func TestLaterCommandWaitsForEveryMember(t *testing.T) {
 		batch := command.KvBatch{Writes: []command.KvWrite{{Key: []byte("k")}}}
 		data, err := command.Encode(batch)
 		r.must(err)
-		older := r.third.introduction()
+		older := r.third.Roster.introduction()
 		older.Commands = nil
 		r.third.says(older)
-		r.primary.introduce(time.Second)
+		r.primary.Roster.introduce(r.Context(), time.Second)
 		_, err = r.replica.Propose(r.Context(), batch)
 		r.refused(err, "may not know")
-		result, _ := r.primary.appendHere(r.Context(), entry{data: data, holds: hasRevision([]byte("k"), 0)})()
+		result, _ := r.primary.proposer.appendHere(r.Context(), entry{data: data, holds: hasRevision([]byte("k"), 0)})()
 		r.refused(result.Err(), "may not know")
 		r.third.answer.Store(nil)
-		r.primary.introduce(time.Second)
+		r.primary.Roster.introduce(r.Context(), time.Second)
 		_, err = r.replica.Propose(r.Context(), batch)
 		r.must(err)
 	})
@@ -99,7 +99,7 @@ func TestDiskKeepsTermsAndVotes(t *testing.T) {
 		store, err := jsonlstore.Open(r.TempDir())
 		r.must(err)
 		defer store.Close()
-		d := &disk{Store: store, node: r.replica.Node}
+		d := &Disk{Store: store, env: r.replica.env}
 		checked := &raft.Log{Index: 1, Term: 2, Extensions: binary.LittleEndian.AppendUint64([]byte("aiondb-ha/term:"), 1)}
 		r.refused(d.StoreLog(checked), "is over")
 		r.refused(d.StoreLogs([]*raft.Log{checked}), "is over")
@@ -125,7 +125,7 @@ func TestSubmitFailsLikePropose(t *testing.T) {
 		}
 		limit := newBudget(r.Context())
 		defer limit.cancel()
-		_ = r.primary.insist(limit, errors.Join(failover.ErrNotLeader, failover.ErrOutcomeUnknown),
+		_ = r.primary.env.leader.insist(limit, errors.Join(failover.ErrNotLeader, failover.ErrOutcomeUnknown),
 			request{here: func(context.Context) error { r.Error("repeated after an unknown outcome"); return nil }})
 	})
 }

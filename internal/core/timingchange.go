@@ -7,12 +7,11 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/timeouts"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -30,74 +29,44 @@ type timingSurvey struct {
 	Revision   uint64                            `json:"revision"`    // the latest that the node knows
 }
 
-// askAll calls ask for all nodes but this one at the same time, and returns the answers.
-func askAll[T any](n *Node, nodes []protocol.NodeID, ask func(protocol.NodeID) (T, bool)) map[protocol.NodeID]T {
-	answers := map[protocol.NodeID]T{}
-	var mu sync.Mutex
-	var calls sync.WaitGroup
-	for _, id := range nodes {
-		if id == n.cfg.Local {
-			continue
-		}
-		calls.Go(func() {
-			if answer, ok := ask(id); ok {
-				mu.Lock()
-				defer mu.Unlock()
-				answers[id] = answer
-			}
-		})
-	}
-	calls.Wait()
-	return answers
-}
-
-// surveyTiming measures for at most half of the time that ctx has left.
-func (n *Node) surveyTiming(ctx context.Context) timingSurvey {
+// survey measures for at most half of the time that ctx has left.
+func (k *Timekeeper) survey(ctx context.Context) timingSurvey {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, min(measureTimeout, time.Until(deadline)/2))
 	defer cancel()
-	trips := askAll(n, n.Consensus.Voters(), func(id protocol.NodeID) (shortest time.Duration, answered bool) {
+	trips, _ := askAll(k.cfg.Local, k.raft.Voters(), func(id protocol.NodeID) (_ time.Duration, err error) {
+		var took []time.Duration
 		for range roundTripSamples {
 			start := time.Now()
-			if _, err := n.cfg.Peers.Call(ctx, id, n.Driver.Heartbeat()); err != nil {
-				continue
-			}
-			if took := time.Since(start); !answered || took < shortest {
-				shortest, answered = took, true
+			if _, err = k.cfg.Peers.Call(ctx, id, k.driver.Heartbeat()); err == nil {
+				took = append(took, time.Since(start))
 			}
 		}
-		return shortest, answered
+		if took == nil {
+			return 0, err
+		}
+		return slices.Min(took), nil
 	})
-	_, committed := n.committedTiming()
-	return timingSurvey{trips, max(committed, n.times.Load().revision)}
-}
-
-// tell sends a request that every member answers. ctx has a deadline.
-func (n *Node) tell(ctx context.Context, id protocol.NodeID, kind protocol.ForwardKind, payload []byte) ([]byte, bool) {
-	deadline, _ := ctx.Deadline()
-	reply, err := n.cfg.Peers.Call(ctx, id, protocol.ForwardRequest{Kind: kind, Payload: payload,
-		TimeoutUS: uint64(max(time.Until(deadline).Microseconds(), 0))})
-	answer, is := reply.(protocol.ForwardReply)
-	return answer.Payload, err == nil && is && answer.Status == protocol.ForwardOK
+	_, committed := k.state().Timing()
+	return timingSurvey{trips, max(committed, k.times.Load().revision)}
 }
 
 // measureFor asks all voters for their round trips. It also returns the latest revision of the timing that any
 // of them knows. A node of an older version does not measure, but is measured.
-func (n *Node) measureFor(ctx context.Context, t fsm.Timing) (c timeouts.Change, revision uint64) {
+func (k *Timekeeper) measureFor(ctx context.Context, t fsm.Timing) (c plan.TimingChange, revision uint64) {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, min(2*measureTimeout, time.Until(deadline)/2))
 	defer cancel()
-	voters, own := n.Consensus.Voters(), make(chan timingSurvey, 1)
-	go func() { own <- n.surveyTiming(ctx) }()
-	surveys := askAll(n, voters, func(id protocol.NodeID) (s timingSurvey, ok bool) {
-		payload, ok := n.tell(ctx, id, protocol.ForwardSurveyTiming, nil)
-		return s, ok && json.Unmarshal(payload, &s) == nil
+	voters, own := k.raft.Voters(), make(chan timingSurvey, 1)
+	go func() { own <- k.survey(ctx) }()
+	surveys, _ := askAll(k.cfg.Local, voters, func(id protocol.NodeID) (timingSurvey, error) {
+		return ask[timingSurvey](ctx, k.cfg.Peers, id, protocol.ForwardSurveyTiming)
 	})
 	local := <-own
-	if slices.Contains(voters, n.cfg.Local) || len(surveys) == 0 { // the distance of a replica does not matter
-		surveys[n.cfg.Local] = local
+	if slices.Contains(voters, k.cfg.Local) || len(surveys) == 0 { // the distance of a replica does not matter
+		surveys[k.cfg.Local] = local
 	}
-	c = timeouts.Change{Current: n.Settings().CheckTimeout, Wanted: t.CheckTimeout, Election: t.ElectionTimeout}
+	c = plan.TimingChange{Current: k.Settings().CheckTimeout, Wanted: t.CheckTimeout, Election: t.ElectionTimeout}
 	for _, s := range surveys {
 		revision = max(revision, s.Revision, local.Revision)
 		for _, trip := range s.RoundTrips {
@@ -112,15 +81,15 @@ func (n *Node) measureFor(ctx context.Context, t fsm.Timing) (c timeouts.Change,
 	return c, revision
 }
 
-// SetTiming commits a timing, unless timeouts.Change.Refusal rules it out.
-func (n *Node) SetTiming(ctx context.Context, t fsm.Timing) error {
-	if n.life.Err() != nil {
+// Set commits a timing, unless plan.TimingChange.Refusal rules it out.
+func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
+	if k.life.Err() != nil {
 		return failover.ErrClosed
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	change, _ := n.measureFor(ctx, t)
-	voters := len(n.Consensus.Voters())
+	change, _ := k.measureFor(ctx, t)
+	voters := len(k.raft.Voters())
 	if answer := voters - len(change.Missing); answer <= voters/2 {
 		return &failover.QuorumError{What: "set the timing", Voters: voters, Needed: voters/2 + 1, Reachable: answer}
 	}
@@ -128,28 +97,28 @@ func (n *Node) SetTiming(ctx context.Context, t fsm.Timing) error {
 		return refuse("%s", why)
 	}
 	write, err := fsm.TimingCommand(t)
-	err = n.CommitRule(ctx, write, err)
+	err = k.proposer.commitRule(ctx, write, err)
 	if errors.Is(err, failover.ErrNotLeader) || errors.Is(err, failover.ErrOutcomeUnknown) {
 		return fmt.Errorf("%w (if the current timing lets no leader last, run `aiondb-ha timing reset`)", err)
 	}
 	return err
 }
 
-// ResetTiming makes all members that answer use a timing at once, and returns those that do not. It needs no
-// quorum. The nodes commit the timing when they have one again; see commitReset.
+// Reset makes all members that answer use a timing at once, and returns those that do not. It needs no
+// quorum. The nodes commit the timing when they have one again; see plan.CommitReset.
 //
 // It touches no lease. A restart of Raft ends the epoch of a primary, and a successor waits for the length in
 // the last fork.
-func (n *Node) ResetTiming(ctx context.Context, t fsm.Timing) (missed []protocol.NodeID, err error) {
-	if n.life.Err() != nil {
+func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol.NodeID, err error) {
+	if k.life.Err() != nil {
 		return nil, failover.ErrClosed
 	}
-	if why := n.Waiting(); why != "" {
+	if why := k.dir.waits(); why != "" {
 		return nil, refuse("this node takes no part in the cluster, run the command on another: %s", why)
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	change, revision := n.measureFor(ctx, t)
+	change, revision := k.measureFor(ctx, t)
 	if change.Reset = true; change.Refusal() != "" {
 		return nil, refuse("%s", change.Refusal())
 	}
@@ -159,19 +128,18 @@ func (n *Node) ResetTiming(ctx context.Context, t fsm.Timing) (missed []protocol
 		return nil, refuse("%v", err)
 	}
 	own := make(chan error, 1)
-	go func() { own <- n.serveReset(ctx, payload) }()
+	go func() { own <- k.serveReset(ctx, payload) }()
 	// All nodes restart Raft at once, so each may first wait until its requests to the others have timed out.
 	limited, cancel := context.WithTimeout(ctx, 3*orderTimeout)
 	defer cancel()
-	failed := askAll(n, slices.Collect(maps.Keys(n.Consensus.Addresses())), func(id protocol.NodeID) (any, bool) {
-		_, ok := n.tell(limited, id, protocol.ForwardResetTiming, payload)
-		return nil, !ok
+	_, failed := askAll(k.cfg.Local, k.listed(), func(id protocol.NodeID) ([]byte, error) {
+		return tell(limited, k.cfg.Peers, id, protocol.ForwardRequest{Kind: protocol.ForwardResetTiming, Payload: payload})
 	})
 	return slices.Sorted(maps.Keys(failed)), <-own
 }
 
 // serveReset answers protocol.ForwardResetTiming.
-func (n *Node) serveReset(ctx context.Context, payload []byte) error {
+func (k *Timekeeper) serveReset(ctx context.Context, payload []byte) error {
 	var t AdoptedTiming
 	if err := json.Unmarshal(payload, &t); err != nil {
 		return err
@@ -179,23 +147,10 @@ func (n *Node) serveReset(ctx context.Context, payload []byte) error {
 	if t.CheckInterval <= 0 || t.CheckTimeout <= t.CheckInterval || t.ElectionTimeout <= t.CheckTimeout {
 		return fmt.Errorf("the timing %s is invalid", payload)
 	}
-	return n.inTurn(ctx, func(context.Context) error {
-		t.Revision, t.Reset = max(t.Revision, n.times.Load().revision), true
-		_, err := n.useTiming(&t)
+	return k.inTurn(ctx, func(context.Context) error {
+		basis := k.times.Load().basis().AfterReset(t.Revision)
+		t.Revision, t.Reset = basis.Revision, basis.Reset
+		_, err := k.useTiming(&t)
 		return err
 	})
-}
-
-// commitReset proposes the timing that this node has from a reset. A primary then spreads it like any other.
-func (n *Node) commitReset() error {
-	own := n.times.Load()
-	_, revision := n.committedTiming()
-	if leader, _ := n.Consensus.Leader(); leader == protocol.NoNode || !own.basis().Commits(revision) {
-		return nil
-	}
-	write, err := fsm.TimingCommand(*own.reset)
-	if err == nil {
-		_, err = n.propose(n.life, write, &revision)
-	}
-	return err
 }

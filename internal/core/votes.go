@@ -13,11 +13,11 @@ import "github.com/aiondb/aiondb-ha/logstore"
 // vote means nothing without its candidate, so it may be stored with it.
 
 // SetUint64 implements raft.StableStore.
-func (d *disk) SetUint64(key []byte, value uint64) error {
+func (d *Disk) SetUint64(key []byte, value uint64) error {
 	if votes, can := d.Store.(logstore.VoteStore); can {
 		switch string(key) {
 		case logstore.KeyCurrentTerm:
-			if candidate, is := d.node.Consensus.OwnVote(value); is {
+			if candidate, is := d.raft.OwnVote(value); is {
 				return votes.SetVote(value, candidate)
 			}
 		case logstore.KeyLastVoteTerm:
@@ -29,7 +29,7 @@ func (d *disk) SetUint64(key []byte, value uint64) error {
 }
 
 // Set implements raft.StableStore.
-func (d *disk) Set(key, value []byte) error {
+func (d *Disk) Set(key, value []byte) error {
 	if votes, can := d.Store.(logstore.VoteStore); can && string(key) == logstore.KeyLastVoteCand {
 		return votes.SetVote(d.voteTerm, value)
 	}

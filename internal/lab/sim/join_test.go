@@ -52,7 +52,7 @@ func TestReplaceVoter(t *testing.T) {
 				first = s.primaryAfter(epoch, 5*time.Second)
 			}
 			mark := core.MemberOptions{Mark: fsm.Mark{Reason: "its disk has died"}}
-			if err := first.Replace(t.Context(), lost, mark); err == nil {
+			if err := first.Members.Replace(t.Context(), lost, mark); err == nil {
 				t.Error("replaced a node that does not run")
 			}
 			s.restart(lost)
@@ -61,11 +61,11 @@ func TestReplaceVoter(t *testing.T) {
 				t.Errorf("a node with an empty disk takes part; the voters are %v", voters)
 			}
 			for _, p := range s.all() {
-				if got := p.LostVoters(); p.id != lost && !slices.Equal(got, []protocol.NodeID{lost}) {
+				if got := p.Roster.LostVoters(); p.id != lost && !slices.Equal(got, []protocol.NodeID{lost}) {
 					t.Errorf("node %d finds that the nodes %v have lost their directories, want %d", p.id, got, lost)
 				}
 			}
-			if err := first.Replace(t.Context(), lost, mark); err != nil {
+			if err := first.Members.Replace(t.Context(), lost, mark); err != nil {
 				t.Fatal(err)
 			}
 			voters := func() int { // a primary confirms its quorum with a write
@@ -75,11 +75,11 @@ func TestReplaceVoter(t *testing.T) {
 			s.await("the vote to be taken", func() bool { return voters() == 2 })
 			s.await("the vote to be given back", func() bool { return voters() == 3 })
 			for _, p := range s.all() {
-				if why, others := p.Waiting(), p.LostVoters(); why != "" || len(others) > 0 {
+				if why, others := p.Waiting(), p.Roster.LostVoters(); why != "" || len(others) > 0 {
 					t.Errorf("node %d waits: %q; without a directory: %v", p.id, why, others)
 				}
 			}
-			if err := first.Replace(t.Context(), lost, mark); err == nil {
+			if err := first.Members.Replace(t.Context(), lost, mark); err == nil {
 				t.Error("replaced a node that has its disk")
 			}
 			// The old disk is found again.

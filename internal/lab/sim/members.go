@@ -86,7 +86,7 @@ func (c *cluster) changeVoters(p *process, change consensus.VoterChange) error {
 	if c.broken.votersUnconfirmed {
 		return p.Consensus.ChangeVoters(ctx, p.Consensus.CommittedVoters, change)
 	}
-	return p.ChangeVoters(ctx, change)
+	return p.Members.ChangeVoters(ctx, change)
 }
 
 // contents is what the disk of a node holds, and what the ledger expects of it.
@@ -150,7 +150,7 @@ func (c *cluster) loseDisk(f Fault, m *host) {
 		c.begin(m)
 		c.untilDone(func() bool {
 			c.asPrimary(func(ctx context.Context, p *process) error {
-				return p.Replace(ctx, m.id, core.MemberOptions{Mark: fsm.Mark{Reason: "its disk was lost"}})
+				return p.Members.Replace(ctx, m.id, core.MemberOptions{Mark: fsm.Mark{Reason: "its disk was lost"}})
 			})
 			return c.votes(m.id)
 		})
@@ -177,7 +177,7 @@ func (c *cluster) swapNodes(f Fault, m *host) {
 	c.ledger.logf("%v (node %d for node %d)", f, fresh.id, m.id)
 	c.tasks.Go(func() {
 		add := func(o core.MemberOptions) bool {
-			return c.asPrimary(func(ctx context.Context, p *process) error { return p.Add(ctx, fresh.id, o) })
+			return c.asPrimary(func(ctx context.Context, p *process) error { return p.Members.Add(ctx, fresh.id, o) })
 		}
 		fresh.member.Store(true)
 		c.begin(fresh)
@@ -192,7 +192,7 @@ func (c *cluster) swapNodes(f Fault, m *host) {
 		time.Sleep(f.D)
 		c.untilDone(func() bool {
 			return c.asPrimary(func(ctx context.Context, p *process) error {
-				return p.Remove(ctx, m.id, core.MemberOptions{AcceptRisk: true})
+				return p.Members.Remove(ctx, m.id, core.MemberOptions{AcceptRisk: true})
 			})
 		})
 		m.removed.Store(true)

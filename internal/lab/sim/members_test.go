@@ -51,11 +51,11 @@ func TestAddAndRemoveNode(t *testing.T) {
 		if why := s.node(4).Waiting(); !strings.Contains(why, "node add") || len(s.voters()) != 3 {
 			t.Errorf("before it was added: %q, voters %v", why, s.voters())
 		}
-		if err := first.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		s.awaitVoters(1, 2, 3, 4)
-		if err := first.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
 			t.Errorf("added again: %v", err)
 		}
 		s.settledOn(s.primaryAfter(0, time.Second))
@@ -64,7 +64,7 @@ func TestAddAndRemoveNode(t *testing.T) {
 		done := make(chan error, 1)
 		go func() {
 			asked := s.node(4)
-			err := asked.Remove(t.Context(), leaving.id, core.MemberOptions{})
+			err := asked.Members.Remove(t.Context(), leaving.id, core.MemberOptions{})
 			if slices.Contains(asked.Consensus.Voters(), leaving.id) {
 				err = errors.Join(err, errors.New("it still has a vote"))
 			}
@@ -86,8 +86,8 @@ func TestAddAndRemoveNode(t *testing.T) {
 		s.wipe(leaving.id)
 		s.restart(leaving.id)
 		now := s.primaryAfter(0, time.Second)
-		refused(t, now.Add(t.Context(), leaving.id, core.MemberOptions{AcceptRisk: true}), "node ID 5")
-		refused(t, now.Replace(t.Context(), leaving.id, core.MemberOptions{AcceptRisk: true}), "not a member")
+		refused(t, now.Members.Add(t.Context(), leaving.id, core.MemberOptions{AcceptRisk: true}), "node ID 5")
+		refused(t, now.Members.Replace(t.Context(), leaving.id, core.MemberOptions{AcceptRisk: true}), "not a member")
 		if got := s.voters(); !slices.Equal(got, rest) {
 			t.Errorf("the voters are %v, want %v", got, rest)
 		}
@@ -99,18 +99,18 @@ func TestAddAndRemoveNode(t *testing.T) {
 func TestChangesThatRiskTheQuorum(t *testing.T) {
 	withSpare(t, func(t *testing.T, s *testCluster, first *process) {
 		others := slices.DeleteFunc([]protocol.NodeID{1, 2, 3}, func(id protocol.NodeID) bool { return id == first.id })
-		refused(t, first.Remove(t.Context(), others[0], core.MemberOptions{}), "2 of the 2 voters (nodes ")
+		refused(t, first.Members.Remove(t.Context(), others[0], core.MemberOptions{}), "2 of the 2 voters (nodes ")
 		s.crash(others[1])
-		refused(t, first.Remove(t.Context(), others[0], core.MemberOptions{AcceptRisk: true}), "lose its quorum")
-		refused(t, first.Add(t.Context(), 4, core.MemberOptions{}), "--yes")
-		refused(t, first.Remove(t.Context(), 9, core.MemberOptions{}), "no node 9")
-		if err := first.Add(t.Context(), 4, core.MemberOptions{AcceptRisk: true}); err != nil {
+		refused(t, first.Members.Remove(t.Context(), others[0], core.MemberOptions{AcceptRisk: true}), "lose its quorum")
+		refused(t, first.Members.Add(t.Context(), 4, core.MemberOptions{}), "--yes")
+		refused(t, first.Members.Remove(t.Context(), 9, core.MemberOptions{}), "no node 9")
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{AcceptRisk: true}); err != nil {
 			t.Fatal(err)
 		}
 		s.awaitVoters(1, 2, 3, 4)
 		done := make(chan error, 1)
 		go func() {
-			done <- s.primaryAfter(0, time.Second).Remove(t.Context(), others[1], core.MemberOptions{AcceptRisk: true})
+			done <- s.primaryAfter(0, time.Second).Members.Remove(t.Context(), others[1], core.MemberOptions{AcceptRisk: true})
 		}()
 		s.await("the dead node to be removed", func() bool { return len(s.voters()) == 3 })
 		if err := <-done; err != nil {
@@ -129,7 +129,7 @@ func TestAddAndRemoveWitness(t *testing.T) {
 		withClusterOf(t, founders+1, Options{founders: founders, witness: id}, func(t *testing.T, s *testCluster) {
 			first := s.primaryAfter(0, 10*time.Second)
 			s.await("a write", func() bool { return s.write(first, 1) == 1 })
-			err := first.Add(t.Context(), id, core.MemberOptions{AcceptRisk: true})
+			err := first.Members.Add(t.Context(), id, core.MemberOptions{AcceptRisk: true})
 			if founders == 1 {
 				refused(t, err, "no write could reach a quorum")
 				return
@@ -139,7 +139,7 @@ func TestAddAndRemoveWitness(t *testing.T) {
 			}
 			s.awaitVoters(1, 2, 3)
 			done := make(chan error, 1)
-			go func() { done <- first.Remove(t.Context(), id, core.MemberOptions{AcceptRisk: true}) }()
+			go func() { done <- first.Members.Remove(t.Context(), id, core.MemberOptions{AcceptRisk: true}) }()
 			s.awaitVoters(1, 2)
 			if err := <-done; err != nil {
 				t.Error(err)
@@ -156,7 +156,7 @@ func TestAddAndRemoveWitness(t *testing.T) {
 // A replica follows the primary and never votes, until it is added without that option.
 func TestReplicaWithoutVote(t *testing.T) {
 	withSpare(t, func(t *testing.T, s *testCluster, first *process) {
-		if err := first.Add(t.Context(), 4, core.MemberOptions{Replica: true}); err != nil {
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{Replica: true}); err != nil {
 			t.Fatal(err)
 		}
 		s.settledOn(first)
@@ -164,7 +164,7 @@ func TestReplicaWithoutVote(t *testing.T) {
 		if voters := s.voters(); len(voters) != 3 || s.node(4).Waiting() != "" {
 			t.Errorf("voters %v; node 4 waits: %q", voters, s.node(4).Waiting())
 		}
-		if err := first.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		s.awaitVoters(1, 2, 3, 4)
@@ -194,14 +194,15 @@ func TestAddNodesInARow(t *testing.T) {
 		first := s.primaryAfter(0, 10*time.Second)
 		s.await("a write", func() bool { return s.write(first, 1) == 1 })
 		s.await("node 2 to run", func() bool { return s.running(2) != nil && s.running(3) != nil })
-		refused(t, first.Add(t.Context(), 2, core.MemberOptions{}), "--yes")
-		if err := first.Add(t.Context(), 2, core.MemberOptions{AcceptRisk: true}); err != nil {
+		refused(t, first.Members.Add(t.Context(), 2, core.MemberOptions{}), "--yes")
+		if err := first.Members.Add(t.Context(), 2, core.MemberOptions{AcceptRisk: true}); err != nil {
 			t.Fatal(err)
 		}
-		if err := first.Add(t.Context(), 3, core.MemberOptions{}); err != nil {
+		if err := first.Members.Add(t.Context(), 3, core.MemberOptions{}); err != nil {
 			t.Errorf("the second node is refused: %v", err)
 		}
-		refused(t, first.Remove(t.Context(), 1, core.MemberOptions{}), "needed until these nodes have their votes: 2, 3.")
+		refused(t, first.Members.Remove(t.Context(), 1, core.MemberOptions{}),
+			"needed until these nodes have their votes: 2, 3.")
 		s.awaitVoters(1, 2, 3)
 	})
 }
@@ -211,7 +212,7 @@ func TestNewNodeDiesBeforeItVotes(t *testing.T) {
 	withClusterOf(t, 5, Options{founders: 3}, func(t *testing.T, s *testCluster) {
 		first := s.primaryAfter(0, 10*time.Second)
 		s.await("a write", func() bool { return s.write(first, 1) == 1 })
-		if err := first.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		s.await("node 4 to be listed", func() bool { _, listed := first.Consensus.Suffrage(4); return listed })
@@ -220,15 +221,15 @@ func TestNewNodeDiesBeforeItVotes(t *testing.T) {
 			t.Fatalf("it died too late: the voters are %v", voters)
 		}
 		began := time.Now()
-		if err := first.Add(t.Context(), 5, core.MemberOptions{AcceptRisk: true}); err != nil {
+		if err := first.Members.Add(t.Context(), 5, core.MemberOptions{AcceptRisk: true}); err != nil {
 			t.Fatal(err)
 		}
 		s.awaitVoters(1, 2, 3, 5)
 		t.Logf("another node has its vote after %v", time.Since(began))
 		began = time.Now()
 		now, done := s.primaryAfter(0, time.Second), make(chan error, 1)
-		go func() { done <- now.Remove(t.Context(), 4, core.MemberOptions{}) }()
-		s.await("the dead node to be removed", func() bool { s.write(now, 1); return len(now.PendingChanges()) == 0 })
+		go func() { done <- now.Members.Remove(t.Context(), 4, core.MemberOptions{}) }()
+		s.await("the dead node to be removed", func() bool { s.write(now, 1); return len(now.Members.Pending()) == 0 })
 		if err := <-done; err != nil {
 			t.Error(err)
 		}

@@ -56,7 +56,7 @@ func (o *operator) whole(primary *process) bool {
 			return false
 		}
 	}
-	return len(primary.PendingChanges()) == 0
+	return len(primary.Members.Pending()) == 0
 }
 
 // checkKept checks that the databases which are not the cluster's are untouched.

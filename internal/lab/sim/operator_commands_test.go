@@ -21,7 +21,9 @@ type order func(ctx context.Context, p *process, id protocol.NodeID) error
 func (o *operator) orders() map[string]order {
 	return map[string]order{
 		"failover": o.permit, "node discard": o.discard, "timing set": o.retime, "snapshot restore": o.restore,
-		"switchover": func(ctx context.Context, p *process, id protocol.NodeID) error { return p.Switchover(ctx, id) },
+		"switchover": func(ctx context.Context, p *process, id protocol.NodeID) error {
+			return p.Handovers.Switchover(ctx, id)
+		},
 		"pause": func(ctx context.Context, p *process, _ protocol.NodeID) error {
 			write, err := fsm.PauseCommand(fsm.Mark{})
 			return p.CommitRule(ctx, write, err)
@@ -37,19 +39,19 @@ func (o *operator) orders() map[string]order {
 			return p.CommitRule(ctx, fsm.EndMaintenanceCommand(id), nil)
 		},
 		"node add": func(ctx context.Context, p *process, id protocol.NodeID) error {
-			return p.Add(ctx, id, core.MemberOptions{})
+			return p.Members.Add(ctx, id, core.MemberOptions{})
 		},
 		"node remove": func(ctx context.Context, p *process, id protocol.NodeID) error {
-			return p.Remove(ctx, id, core.MemberOptions{})
+			return p.Members.Remove(ctx, id, core.MemberOptions{})
 		},
 		"node replace": func(ctx context.Context, p *process, id protocol.NodeID) error {
-			return p.Replace(ctx, id, core.MemberOptions{AcceptRisk: true})
+			return p.Members.Replace(ctx, id, core.MemberOptions{AcceptRisk: true})
 		},
 		"timing reset": func(ctx context.Context, p *process, _ protocol.NodeID) error {
 			if o.without == 7 {
 				return errors.ErrUnsupported
 			}
-			_, err := p.ResetTiming(ctx, timingOf(settings.CheckTimeout))
+			_, err := p.Timing.Reset(ctx, timingOf(settings.CheckTimeout))
 			return err
 		},
 	}
@@ -137,7 +139,7 @@ func (o *operator) retime(ctx context.Context, p *process, _ protocol.NodeID) er
 		write, err := fsm.TimingCommand(timing)
 		return p.CommitRule(ctx, write, err)
 	}
-	return p.SetTiming(ctx, timing)
+	return p.Timing.Set(ctx, timing)
 }
 
 // restore restores a backup that has a key, and a shard of a node that may not exist.

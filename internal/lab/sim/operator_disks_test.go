@@ -21,7 +21,7 @@ func foreignDisks(t *testing.T) (disks []contents) {
 	withCluster(t, 5, func(t *testing.T, s *testCluster, p *process) {
 		for range 8 {
 			epoch := p.epoch()
-			if err := p.Switchover(t.Context(), protocol.NoNode); err != nil {
+			if err := p.Handovers.Switchover(t.Context(), protocol.NoNode); err != nil {
 				t.Fatal(err)
 			}
 			p = s.primaryAfter(epoch, time.Second)

@@ -24,7 +24,7 @@ func TestPriority(t *testing.T) {
 		first := s.primaryAfter(0, soon)
 		s.write(first, 1)
 		takesOver(later)
-		if p := s.node(1).Priority(2); p != 1 {
+		if p := s.node(1).Roster.Priority(2); p != 1 {
 			t.Errorf("node 1 knows priority %d of node 2", p)
 		}
 		s.crash(2)

@@ -129,7 +129,7 @@ func testOldMajority(t *testing.T, term uint64) {
 			}
 		}
 		s.isolate(survivor, false)
-		if err := now.Add(t.Context(), 4, core.MemberOptions{AcceptRisk: true}); err != nil {
+		if err := now.Members.Add(t.Context(), 4, core.MemberOptions{AcceptRisk: true}); err != nil {
 			t.Fatal(err)
 		}
 		s.awaitVoters(survivor, 4)

@@ -533,7 +533,7 @@ func TestSwitchoverToDeadNode(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		began := time.Now()
-		if err := s.node(others[0]).Switchover(ctx, others[1]); err == nil {
+		if err := s.node(others[0]).Handovers.Switchover(ctx, others[1]); err == nil {
 			t.Error("a node that does not run is primary")
 		}
 		if took := time.Since(began); took > time.Second {

@@ -11,7 +11,7 @@ import (
 // usesTiming reports whether all nodes use a health check timeout.
 func (s *testCluster) usesTiming(timeout time.Duration) bool {
 	for _, p := range s.all() {
-		if _, there, adopted := p.ClusterTiming(); !there || !adopted || p.Settings().CheckTimeout != timeout {
+		if _, there, adopted := p.Timing.Committed(); !there || !adopted || p.Timing.Settings().CheckTimeout != timeout {
 			return false
 		}
 	}
@@ -57,7 +57,7 @@ func TestTimingChangesLive(t *testing.T) {
 			last := s.machines[nodes-1]
 			s.crash(last.id)
 			s.restart(last.id)
-			if now := s.node(last.id).Settings().CheckTimeout; now != 300*time.Millisecond {
+			if now := s.node(last.id).Timing.Settings().CheckTimeout; now != 300*time.Millisecond {
 				t.Errorf("node %d begins with a timeout of %v", last.id, now)
 			}
 		})
@@ -86,7 +86,7 @@ func TestTimingChangesWithoutElections(t *testing.T) {
 			s.setTiming(timeout)
 			s.await("the other nodes to use "+timeout.String(), func() bool {
 				return !slices.ContainsFunc(s.all(), func(p *process) bool {
-					return p.id != absent && p.Settings().CheckTimeout != timeout
+					return p.id != absent && p.Timing.Settings().CheckTimeout != timeout
 				})
 			})
 			time.Sleep(5 * time.Second)

@@ -18,7 +18,7 @@ func wantedTiming(timeout time.Duration) fsm.Timing {
 // changeTiming sets a timing as an operator does, and returns the primary when all nodes use it.
 func (s *testCluster) changeTiming(through *process, timeout time.Duration) *process {
 	s.t.Helper()
-	if err := through.SetTiming(s.t.Context(), wantedTiming(timeout)); err != nil {
+	if err := through.Timing.Set(s.t.Context(), wantedTiming(timeout)); err != nil {
 		s.t.Fatal(err)
 	}
 	s.await("the timeout "+timeout.String(), func() bool { return s.usesTiming(timeout) })
@@ -27,7 +27,7 @@ func (s *testCluster) changeTiming(through *process, timeout time.Duration) *pro
 
 func (s *testCluster) resetTimingThrough(p *process, timeout time.Duration, missing int) {
 	s.t.Helper()
-	if missed, err := p.ResetTiming(s.t.Context(), wantedTiming(timeout)); err != nil || len(missed) != missing {
+	if missed, err := p.Timing.Reset(s.t.Context(), wantedTiming(timeout)); err != nil || len(missed) != missing {
 		s.t.Fatalf("the reset has missed %v: %v", missed, err)
 	}
 }
@@ -48,7 +48,7 @@ func TestTimingTooShortForTheNetwork(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
 		first = s.changeTiming(first, time.Second)
 		s.net.distance.Store(int64(30 * time.Millisecond))
-		refused(t, first.SetTiming(t.Context(), wantedTiming(short)), "a round trip between the voters takes")
+		refused(t, first.Timing.Set(t.Context(), wantedTiming(short)), "a round trip between the voters takes")
 		s.net.distance.Store(0)
 		s.changeTiming(first, short)
 		s.net.distance.Store(int64(30 * time.Millisecond))
@@ -105,15 +105,15 @@ func TestResetWaitsForTheLastLease(t *testing.T) {
 
 func TestTimingWithAReplicaAndAMissingVoter(t *testing.T) {
 	withSpare(t, func(t *testing.T, s *testCluster, first *process) {
-		if err := first.Add(t.Context(), 4, core.MemberOptions{Replica: true}); err != nil {
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{Replica: true}); err != nil {
 			t.Fatal(err)
 		}
 		s.settledOn(first)
 		now := s.changeTiming(s.node(4), time.Second)
 		s.isolate(now.id%3+1, true)
-		refused(t, now.SetTiming(t.Context(), wantedTiming(100*time.Millisecond)), "before you shorten")
-		refused(t, now.SetTiming(t.Context(), wantedTiming(time.Minute)), "would take too long")
-		if err := now.SetTiming(t.Context(), wantedTiming(2*time.Second)); err != nil {
+		refused(t, now.Timing.Set(t.Context(), wantedTiming(100*time.Millisecond)), "before you shorten")
+		refused(t, now.Timing.Set(t.Context(), wantedTiming(time.Minute)), "would take too long")
+		if err := now.Timing.Set(t.Context(), wantedTiming(2*time.Second)); err != nil {
 			t.Error(err)
 		}
 	})
@@ -125,7 +125,7 @@ func TestFailedPromotionsBackOff(t *testing.T) {
 		for _, p := range s.all() {
 			p.breakPromotion(errors.New("it never works"))
 		}
-		_ = first.Switchover(t.Context(), 0)
+		_ = first.Handovers.Switchover(t.Context(), 0)
 		for second := range 180 {
 			time.Sleep(time.Second)
 			if _, term := first.Consensus.Leader(); term > 80 {
@@ -140,7 +140,7 @@ func TestFailedPromotionsBackOff(t *testing.T) {
 		}
 		time.Sleep(15 * time.Second) // the cool-downs end
 		began := time.Now()
-		if err := s.primary().Switchover(t.Context(), 0); err != nil || time.Since(began) > time.Second {
+		if err := s.primary().Handovers.Switchover(t.Context(), 0); err != nil || time.Since(began) > time.Second {
 			t.Errorf("the next switchover takes %v: %v", time.Since(began), err)
 		}
 	})

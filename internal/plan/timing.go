@@ -1,6 +1,4 @@
-// Package timeouts decides which changes of a cluster's timing are accepted, and which timing a node uses
-// after a reset without a quorum. It has no clock and does no I/O.
-package timeouts
+package plan
 
 import (
 	"fmt"
@@ -19,8 +17,8 @@ const (
 	MaxUnattended = 5 * time.Second
 )
 
-// Change is a timing that an operator asks for, with what was measured for it.
-type Change struct {
+// TimingChange is a timing that an operator asks for, with what was measured for it.
+type TimingChange struct {
 	Current, Wanted time.Duration     // health check timeouts
 	Election        time.Duration     // the wanted election timeout
 	RoundTrip       time.Duration     // the longest between two voters that answer
@@ -29,7 +27,7 @@ type Change struct {
 }
 
 // Refusal returns why a change would leave the cluster without a primary, or "".
-func (c Change) Refusal() string {
+func (c TimingChange) Refusal() string {
 	long := c.Wanted > MaxUnattended || c.Election > 3*MaxUnattended
 	limit := fmt.Sprintf("choose at most %v, with an election timeout of at most %v", MaxUnattended, 3*MaxUnattended)
 	switch {
@@ -52,9 +50,12 @@ func (c Change) Refusal() string {
 }
 
 // Advised returns a round health check timeout with a margin for a round trip.
-func Advised(roundTrip time.Duration) time.Duration {
+func Advised(roundTrip time.Duration) time.Duration { return RoundUp(2 * TripsPerTimeout * roundTrip) }
+
+// RoundUp rounds a timeout up to a value for people.
+func RoundUp(timeout time.Duration) time.Duration {
 	const step = 50 * time.Millisecond
-	return (2*TripsPerTimeout*roundTrip + step - 1) / step * step
+	return (timeout + step - 1) / step * step
 }
 
 // Basis is where the timing of a node comes from.
@@ -71,3 +72,6 @@ func (b Basis) Adopts(committed uint64) bool { return committed > b.Revision }
 // Commits reports whether the node proposes its timing in place of that revision. A node that was away does
 // not undo a later change with its reset.
 func (b Basis) Commits(committed uint64) bool { return b.Reset && committed <= b.Revision }
+
+// AfterReset returns the basis after a reset. surveyed is the latest revision that any node in reach knows.
+func (b Basis) AfterReset(surveyed uint64) Basis { return Basis{max(surveyed, b.Revision), true} }

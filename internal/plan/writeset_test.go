@@ -1,18 +1,18 @@
-package machine_test
+package plan
 
 import (
-	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/aiondb/aiondb-ha/election"
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // This file tries every order of writes, elections and changes of the write set in a cluster of two
 // nodes with data and a witness, within the bounds below, and looks for a lost write (I3). The rules are
-// those of machine.Rules. As in voters_test.go, the lease is left out.
+// those of machine.Rules, and the changes those of Copies. As in voters_test.go, the lease is left out.
 
 const (
 	copiesEpochs  = 5
@@ -67,11 +67,17 @@ type copyRules struct {
 	unconfirmed bool // a node is complete before it has confirmed the epoch
 	tooFew      bool // the write set is removed when fewer than a usual quorum are complete
 	deposed     bool // an earlier primary may replace the write set
+
+	planned map[situation][]machine.WriteSet // the answers of the planner so far
+	narrator
 }
 
 func (r copyRules) steps(s copyState, next func(copyState, string)) {
 	for e := range s.epoch {
 		p := s.terms[e]
+		if p.begun && s.changes < copiesChanges { // a proposal may outlast its primacy
+			r.changes(s, e+1, next)
+		}
 		if !p.active {
 			continue
 		}
@@ -79,7 +85,7 @@ func (r copyRules) steps(s copyState, next func(copyState, string)) {
 		if s.writes < copiesWrites {
 			to := s
 			to.logs[p.node], to.writes = log.add(int(e+1)), s.writes+1
-			next(to, fmt.Sprintf("node %d writes in epoch %d", p.node+1, e+1))
+			next(to, r.say("node %d writes in epoch %d", p.node+1, e+1))
 		}
 		have := int8(0)
 		for n := range 2 {
@@ -90,16 +96,13 @@ func (r copyRules) steps(s copyState, next func(copyState, string)) {
 				to := s
 				to.promise(n, e+1)
 				to.logs[n] = log
-				next(to, fmt.Sprintf("node %d has the log of node %d", n+1, p.node+1))
+				next(to, r.say("node %d has the log of node %d", n+1, p.node+1))
 			}
 		}
 		if log != p.acked && log.len() > p.fork.len() && have >= p.copies {
 			to := s
 			to.terms[e].acked = log
-			next(to, fmt.Sprintf("node %d acknowledges in epoch %d", p.node+1, e+1))
-		}
-		if s.changes < copiesChanges && (e+1 == s.epoch || r.deposed) {
-			r.changes(s, p, next)
+			next(to, r.say("node %d acknowledges in epoch %d", p.node+1, e+1))
 		}
 	}
 	if s.epoch < copiesEpochs {
@@ -107,7 +110,7 @@ func (r copyRules) steps(s copyState, next func(copyState, string)) {
 			to := s
 			to.epoch, to.leader = s.epoch+1, int8(n)
 			to.promise(n, to.epoch)
-			next(to, fmt.Sprintf("Raft elects node %d in epoch %d", n+1, to.epoch))
+			next(to, r.say("Raft elects node %d in epoch %d", n+1, to.epoch))
 		}
 	}
 	if !s.terms[s.epoch-1].begun {
@@ -115,33 +118,61 @@ func (r copyRules) steps(s copyState, next func(copyState, string)) {
 	}
 }
 
-// changes replaces the write set in every way that core.Node may choose.
-func (r copyRules) changes(s copyState, p term, next func(copyState, string)) {
-	self := set(1) << p.node
-	change := func(nodes, complete set) {
-		if nodes == s.nodes && complete == s.complete {
-			return
-		}
-		to := s
-		to.nodes, to.complete, to.changes = nodes, complete, s.changes+1
-		next(to, fmt.Sprintf("node %d commits the write set %v, of which %v are complete", p.node+1, nodes, complete))
-	}
-	for _, nodes := range []set{self, copiesData} {
-		switch {
-		case s.nodes == 0, s.complete&self == 0:
-			change(nodes, self)
-		default:
-			change(nodes, s.complete&nodes)
+// changes commits every write set that the primary of an epoch may plan and commit.
+func (r copyRules) changes(s copyState, epoch int8, next func(copyState, string)) {
+	p := s.terms[epoch-1]
+	v := View{Local: protocol.NodeID(p.node + 1), Primary: true, Epoch: protocol.Epoch(epoch), Rules: s.rules()}
+	var last protocol.Fork
+	for e, t := range s.terms {
+		if t.begun {
+			last = protocol.Fork{Epoch: protocol.Epoch(e + 1), NodeID: protocol.NodeID(t.node + 1)}
 		}
 	}
-	confirmed := p.acked != 0 && p.nodes == s.nodes && int(p.copies) == len(p.nodes.ids())
-	if s.nodes == 0 || s.complete&self == 0 || !confirmed && !r.unconfirmed {
+	if v.MayCommit(last, v.Rules.WriteSet) != nil && !r.deposed {
 		return
 	}
-	change(s.nodes, s.nodes)
-	if r.tooFew || election.IsQuorum(copiesVoters.ids(), s.nodes.ids()) {
-		change(0, 0)
+	at := situation{node: p.node, nodes: s.nodes, complete: s.complete}
+	if p.acked != 0 || r.unconfirmed {
+		at.confirmed, at.copies = p.nodes, p.copies
 	}
+	if r.planned[at] == nil {
+		v.Voters, v.Confirmed = copiesVoters.ids(), protocol.WriteQuorum{Nodes: at.confirmed.ids(), Copies: int(at.copies)}
+		if r.tooFew && s.nodes.len() == 1 {
+			v.Voters = ids{v.Local}
+		}
+		r.planned[at] = []machine.WriteSet{afterAWhile(v, nil), afterAWhile(v, copiesData.ids())}
+	}
+	for _, w := range r.planned[at] {
+		if to := s; !w.Equal(v.Rules.WriteSet) {
+			to.nodes, to.complete, to.changes = setOf(w.Nodes), setOf(w.Complete), s.changes+1
+			next(to, r.say("node %d commits the write set %v, of which %v are complete", v.Local, w.Nodes, w.Complete))
+		}
+	}
+}
+
+// situation is what a write set depends on, apart from the other nodes' positions. No write may depend on those.
+type situation struct {
+	node, copies               int8
+	nodes, complete, confirmed set
+}
+
+// afterAWhile returns what Copies plans when some nodes have kept up for long. The others answer from far behind.
+func afterAWhile(v View, up ids) machine.WriteSet {
+	c, next := new(Copies), v.Rules.WriteSet
+	v.Position = protocol.Position{Timeline: 1, LSN: 9}
+	for range 10 {
+		others, plans := c.Watch(v)
+		positions := Positions{}
+		for _, id := range others {
+			if positions[id] = (protocol.Position{}); slices.Contains(up, id) {
+				positions[id] = v.Position
+			}
+		}
+		if v.Now = v.Now.Add(time.Second); plans {
+			next = c.Next(v, positions)
+		}
+	}
+	return next
 }
 
 // ballots lets the leader stand before every majority.
@@ -174,7 +205,7 @@ func (r copyRules) ballots(s copyState, next func(copyState, string)) {
 			}
 			to.terms[s.epoch-1] = t
 		}
-		next(to, fmt.Sprintf("node %d asks nodes %v in epoch %d and wins: %v", candidate, asked, s.epoch, won))
+		next(to, r.say("node %d asks nodes %v in epoch %d and wins: %v", candidate, asked, s.epoch, won))
 	}
 }
 
@@ -190,9 +221,14 @@ func (s *copyState) lost() bool {
 }
 
 func (r copyRules) search() (trace []string, states int) {
+	r.planned = map[situation][]machine.WriteSet{}
 	first := copyState{epoch: 1, floors: [3]int8{1, 1, 1}}
 	first.terms[0] = term{begun: true, active: true, nodes: copiesData, copies: 2}
-	return search(first, (*copyState).lost, r.steps)
+	lost := func(s *copyState) bool {
+		r.tracing = s.lost()
+		return r.tracing
+	}
+	return search(first, lost, func(s copyState, next func(copyState, string)) { r.steps(s, next) })
 }
 
 func TestWriteSetsLoseNoWrite(t *testing.T) {
@@ -219,5 +255,32 @@ func TestEachRuleForWriteSetsIsNeeded(t *testing.T) {
 			}
 			t.Logf("%d states\n%s", states, strings.Join(trace, "\n"))
 		})
+	}
+}
+
+func TestWhoIsCompleteInTheNextWriteSet(t *testing.T) {
+	set := func(nodes ids, complete ...protocol.NodeID) machine.WriteSet {
+		return machine.WriteSet{Nodes: nodes, Complete: complete}
+	}
+	two, three := ids{1, 2}, ids{1, 2, 3}
+	for name, c := range map[string]struct {
+		from, want machine.WriteSet
+		up         ids // the others answer from far behind
+		confirmed  protocol.WriteQuorum
+	}{
+		"at first only the primary":    {up: two, want: set(two, 1)},
+		"after a permit, too":          {from: set(two, 2), up: two, want: set(two, 1)},
+		"not a node that fell behind":  {from: set(two, 1, 2), up: ids{1}, want: set(ids{1}, 1)},
+		"not a node that has returned": {from: set(ids{1}, 1), up: two, want: set(two, 1)},
+		"not by some of the copies":    {set(two, 1), set(two, 1), two, protocol.WriteQuorum{Nodes: two, Copies: 1}},
+		"not by other nodes":           {set(two, 1), set(two, 1), two, protocol.WriteQuorum{Nodes: three, Copies: 2}},
+		"all that have confirmed":      {set(two, 1), set(two, 1, 2), two, protocol.WriteQuorum{Nodes: two, Copies: 2}},
+		"a usual quorum needs no set":  {set(three, 1), set(nil), three, protocol.WriteQuorum{Nodes: three, Copies: 3}},
+	} {
+		v := View{Local: 1, Primary: true, Voters: ids{1, 2, 3, 4, 5}, Confirmed: c.confirmed,
+			Rules: machine.Rules{Witnesses: ids{4, 5}, WriteSet: c.from}}
+		if got := afterAWhile(v, c.up); !got.Equal(c.want) {
+			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+		}
 	}
 }

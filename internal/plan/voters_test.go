@@ -1,7 +1,6 @@
-package machine_test
+package plan
 
 import (
-	"fmt"
 	"math/bits"
 	"slices"
 	"strings"
@@ -9,12 +8,13 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/election"
+	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // This file tries every order of writes, elections and changes of the voters in a cluster of
 // five nodes, within the bounds below, and looks for a lost write (I3). The ballots are those
-// of package election. Raft takes one step for an election or a change. The lease is left out:
+// of package election, and the changes those of Members. Raft takes one step for each. The lease is left out:
 // a primary goes on until its own node has promised a later epoch.
 
 const (
@@ -23,20 +23,6 @@ const (
 	votersWrites  = 2
 	votersChanges = 2
 )
-
-// set is a set of nodes. Bit 0 stands for node 1.
-type set uint8
-
-func (s set) has(node int) bool { return s>>node&1 == 1 }
-
-func (s set) ids() (ids []protocol.NodeID) {
-	for n := range votersNodes {
-		if s.has(n) {
-			ids = append(ids, protocol.NodeID(n+1))
-		}
-	}
-	return ids
-}
 
 // quorums has the answers of election.IsQuorum for all sets.
 var quorums = func() (q [1 << votersNodes][1 << votersNodes]bool) {
@@ -47,8 +33,6 @@ var quorums = func() (q [1 << votersNodes][1 << votersNodes]bool) {
 	}
 	return q
 }()
-
-func (s set) String() string { return fmt.Sprint(s.ids()) }
 
 // records is a database log. It has the epochs of its records, three bits each, the first one
 // lowest.
@@ -108,15 +92,9 @@ type votersRules struct {
 	several         bool // one change may replace two voters
 	positionIgnored bool // a ballot ignores the positions of the other voters
 
-	held    map[ballot]bool // the results so far
-	tracing bool            // steps describes each step
-}
-
-func (r votersRules) say(format string, args ...any) string {
-	if !r.tracing {
-		return ""
-	}
-	return fmt.Sprintf(format, args...)
+	held    map[ballot]bool    // the results so far
+	planned map[proposer][]set // the answers of the planner so far
+	narrator
 }
 
 const firstVoters set = 0b00111
@@ -176,22 +154,53 @@ func (r votersRules) steps(s electorate, next func(electorate, string)) {
 	}
 }
 
-// changes adds or removes voters. Nodes 4 and 5 may join, and node 3 may leave.
+// changes commits the voters that the leader plans, if Consensus.ChangeVoters would.
 func (r votersRules) changes(s electorate, next func(electorate, string)) {
 	p := s.reigns[s.epoch-1]
-	if s.changes == votersChanges || !(p.active || r.withoutFork && !p.begun) ||
-		p.begun && (p.acked == 0 && !r.unconfirmed || p.quorum != s.voters && !r.twice) {
+	if s.changes == votersChanges || p.begun && (p.acked == 0 && !r.unconfirmed || p.quorum != s.voters && !r.twice) {
 		return
 	}
-	for _, change := range []set{0b00100, 0b01000, 0b10000, 0b11000} {
-		joins := s.voters&change == 0
-		if change.has(int(s.leader)) || joins != (change != 0b00100) || bits.OnesCount8(uint8(change)) > 1 && !r.several {
-			continue
+	by := proposer{s.voters, s.leader, p.active || r.withoutFork}
+	all := r.plan(by)
+	if r.several {
+		for _, by.voters = range all {
+			all = slices.Concat(all, r.plan(by))
 		}
+	}
+	for _, voters := range all {
 		to := s
-		to.voters, to.changes = s.voters^change, s.changes+1
+		to.voters, to.changes = voters, s.changes+1
 		next(to, r.say("node %d commits the voters %v", s.leader+1, to.voters))
 	}
+}
+
+// proposer is what a change of the voters depends on.
+type proposer struct {
+	voters  set
+	leader  int8
+	primary bool
+}
+
+// plan returns the voters after each step that Members allows. Nodes 4 and 5 join, and node 3 leaves. The evidence
+// is always sufficient, because no write may depend on it.
+func (r votersRules) plan(by proposer) []set {
+	all, known := r.planned[by]
+	if known {
+		return all
+	}
+	m := Members{View: View{Local: protocol.NodeID(by.leader + 1), Primary: by.primary, Voters: by.voters.ids(),
+		Listed: (by.voters | 0b11000).ids()}, Changes: []fsm.MemberChange{
+		{NodeID: 3}, {NodeID: 4, Identity: "4", Removed: true}, {NodeID: 5, Identity: "5", Removed: true}}}
+	for _, c := range m.Unfinished() {
+		switch step, _ := m.Next(c, Evidence{Index: 1, Reached: 1, Answers: Positions{1: {}, 2: {}, 4: {}, 5: {}}}); step {
+		case Unlist:
+			all = append(all, by.voters&^setOf(ids{c.NodeID}))
+		case GiveVote:
+			all = append(all, by.voters|setOf(ids{c.NodeID}))
+		}
+	}
+	r.planned[by] = all
+	return all
 }
 
 // ballot asks some voters. All of them promise the epoch, whatever the result is.
@@ -254,39 +263,8 @@ func (s *electorate) lost() bool {
 	return false
 }
 
-// search visits all states that can follow first, nearest first. It returns the steps to the first one in
-// which a write is lost, and the number of states.
-func search[S comparable](first S, lost func(*S) bool, steps func(S, func(S, string))) (trace []string, states int) {
-	type visit struct {
-		state S
-		from  int
-	}
-	seen := map[S]struct{}{first: {}}
-	visits := []visit{{first, -1}}
-	for i := 0; i < len(visits); i++ {
-		if lost(&visits[i].state) {
-			for ; visits[i].from >= 0; i = visits[i].from {
-				steps(visits[visits[i].from].state, func(to S, what string) {
-					if to == visits[i].state {
-						trace = append(trace, what)
-					}
-				})
-			}
-			slices.Reverse(trace)
-			return trace, len(visits)
-		}
-		steps(visits[i].state, func(to S, _ string) {
-			if _, known := seen[to]; !known {
-				seen[to] = struct{}{}
-				visits = append(visits, visit{to, i})
-			}
-		})
-	}
-	return nil, len(visits)
-}
-
 func (r votersRules) search() (trace []string, states int) {
-	r.held = map[ballot]bool{}
+	r.held, r.planned = map[ballot]bool{}, map[proposer][]set{}
 	first := electorate{epoch: 1, voters: firstVoters}
 	first.reigns[0] = reign{begun: true, active: true, quorum: firstVoters}
 	for n := range votersNodes {

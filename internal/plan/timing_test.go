@@ -1,4 +1,4 @@
-package timeouts
+package plan
 
 import (
 	"strings"
@@ -49,7 +49,7 @@ func (r rules) reset(w world, reached int) world {
 	}
 	for i, b := range w.basis {
 		if reached>>i&1 == 1 {
-			w.basis[i], w.uses[i] = Basis{max(latest, b.Revision), true}, w.commands
+			w.basis[i], w.uses[i] = b.AfterReset(latest), w.commands
 			w.wasReset[i] = w.wasReset[i] || reached == 7
 		}
 	}
@@ -109,15 +109,42 @@ func (r rules) search() (violation string, states int) {
 	return violation, len(seen)
 }
 
+// commitsReset reports whether a replica proposes its timing.
+func commitsReset(own Basis, revision uint64) bool {
+	var r Rollout
+	r.Begin(View{}, Timings{Own: own, Revision: revision, HasLeader: true})
+	step, due := r.Next()
+	return due && step.Do == CommitReset
+}
+
+// TestModelOfTimingChanges compares each refusal with the harm that the change could do.
+func TestModelOfTimingChanges(t *testing.T) {
+	const ms, s = time.Millisecond, time.Second
+	explore(t, func(r *run) {
+		c := TimingChange{Current: s, Wanted: choose(r, "timeout", 199*ms, 200*ms, s, 5*s, 5*s+1),
+			Election: choose(r, "election", 15*s, 15*s+1), RoundTrip: choose(r, "round trip", ms, 50*ms),
+			Missing: choose(r, "missing", nil, ids{3}), Reset: choose(r, "reset", false, true)}
+		slowest := c.RoundTrip
+		if c.Missing != nil && !c.Reset { // it may be as far away as the present timing allows
+			slowest = c.Current / 4
+		}
+		noLease := 4*slowest > c.Wanted
+		outage := (c.Reset || c.Missing != nil) && max(3*c.Wanted, c.Election) > 15*s
+		r.never((c.Refusal() != "") != (noLease || outage), "a harmful change is accepted, or a harmless one refused")
+		margin := Advised(c.RoundTrip) - 8*c.RoundTrip
+		r.never(margin < 0 || margin >= 50*ms, "the advice has another margin")
+	})
+}
+
 func TestResetModel(t *testing.T) {
 	for name, c := range map[string]struct {
 		rules
 		want string
 	}{
-		"as built": {rules{Basis.Adopts, Basis.Commits, true}, ""},
+		"as built": {rules{Basis.Adopts, commitsReset, true}, ""},
 		"reset yields to the timing that it replaces": {rules{func(b Basis, r uint64) bool { return b.Reset || b.Adopts(r) },
-			Basis.Commits, true}, "the unusable timing returns"},
-		"reset without a survey": {rules{Basis.Adopts, Basis.Commits, false}, "the unusable timing returns"},
+			commitsReset, true}, "the unusable timing returns"},
+		"reset without a survey": {rules{Basis.Adopts, commitsReset, false}, "the unusable timing returns"},
 		"reset always committed": {rules{Basis.Adopts, func(b Basis, _ uint64) bool { return b.Reset }, true},
 			"a later change is undone"},
 		"reset never committed": {rules{Basis.Adopts, func(Basis, uint64) bool { return false }, true},
@@ -134,22 +161,22 @@ func TestRefusal(t *testing.T) {
 	const ms, s = time.Millisecond, time.Second
 	down := []protocol.NodeID{3}
 	for _, c := range []struct {
-		Change
+		TimingChange
 		want string
 	}{
-		{Change{Current: s, Wanted: 40 * ms, RoundTrip: 60 * ms}, "choose 500ms or more"},
-		{Change{Current: 40 * ms, Wanted: 100 * ms, RoundTrip: 60 * ms, Reset: true}, "choose 500ms or more"},
-		{Change{Current: s, Wanted: 250 * ms, RoundTrip: 60 * ms}, ""},
-		{Change{Current: s, Wanted: 250 * ms, Missing: down}, "before you shorten"},
-		{Change{Current: s, Wanted: 2 * s, Missing: down}, ""},
-		{Change{Current: s, Wanted: time.Minute, Missing: down}, "at most 5s"},
-		{Change{Current: s, Wanted: s, Election: time.Minute, Missing: down}, "at most 15s"},
-		{Change{Current: s, Wanted: time.Minute}, ""},
-		{Change{Current: s, Wanted: time.Minute, Reset: true}, "at most 5s"},
-		{Change{Current: time.Minute, Wanted: s, Missing: down, Reset: true}, ""},
+		{TimingChange{Current: s, Wanted: 40 * ms, RoundTrip: 60 * ms}, "choose 500ms or more"},
+		{TimingChange{Current: 40 * ms, Wanted: 100 * ms, RoundTrip: 60 * ms, Reset: true}, "choose 500ms or more"},
+		{TimingChange{Current: s, Wanted: 250 * ms, RoundTrip: 60 * ms}, ""},
+		{TimingChange{Current: s, Wanted: 250 * ms, Missing: down}, "before you shorten"},
+		{TimingChange{Current: s, Wanted: 2 * s, Missing: down}, ""},
+		{TimingChange{Current: s, Wanted: time.Minute, Missing: down}, "at most 5s"},
+		{TimingChange{Current: s, Wanted: s, Election: time.Minute, Missing: down}, "at most 15s"},
+		{TimingChange{Current: s, Wanted: time.Minute}, ""},
+		{TimingChange{Current: s, Wanted: time.Minute, Reset: true}, "at most 5s"},
+		{TimingChange{Current: time.Minute, Wanted: s, Missing: down, Reset: true}, ""},
 	} {
 		if got := c.Refusal(); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
-			t.Errorf("%+v: %q, want %q", c.Change, got, c.want)
+			t.Errorf("%+v: %q, want %q", c.TimingChange, got, c.want)
 		}
 	}
 }

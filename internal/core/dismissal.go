@@ -1,0 +1,94 @@
+package core
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Errors at the start of a node whose state directory was given up.
+var (
+	ErrReplaced = errors.New("another state directory has taken the place of this one")
+	ErrRemoved  = errors.New("this node was removed from the cluster")
+)
+
+// dismissalInterval is how often a node asks the others whether it is still a member, and how far they are.
+const dismissalInterval = 500 * time.Millisecond
+
+// checkDirectory returns an error if this directory must not be used any more: its node was
+// removed (ErrRemoved), another one has taken its place (ErrReplaced), or it is an old copy
+// (ErrOldCopy). Other running nodes know that, and the first two are also stored in the identity.
+func (t *tenure) checkDirectory(stores consensus.Stores) error {
+	others := t.roster.introduce(t.life, replacedTimeout)
+	dismissed := t.dismissed(others)
+	if dismissed != nil {
+		t.rememberDismissal()
+	}
+	if err := t.custodian.checkCluster(); err != nil {
+		return err
+	}
+	return errors.Join(dismissed, cmp.Or(t.custodian.checkStart(others), t.checkTraces(stores, others)))
+}
+
+// dismissed returns an error if another node knows that this directory is no longer a member. Its
+// vote does not count, although its node ID may be that of a voter.
+func (t *tenure) dismissed(others map[protocol.NodeID]introduction) error {
+	own, now := t.roster.hear(others)
+	if now.Revision <= own.Since || now.Identity == own.ID {
+		return nil
+	}
+	if now.Identity == "" {
+		return fmt.Errorf("%w: to use this machine again, empty the directory, start the node with a new node ID, "+
+			"and run `aiondb-ha node add`. If a recovery has removed it, save its database first: it may have the last "+
+			"copy of some writes", ErrRemoved)
+	}
+	return fmt.Errorf("%w as node %s: use that directory, or empty this one and run `aiondb-ha node replace %s` "+
+		"on another node",
+		ErrReplaced, t.cfg.Local, t.cfg.Local)
+}
+
+// rememberDismissal stores that this directory is no longer a member. The node has stopped taking part before, because
+// the disk may hang.
+func (t *tenure) rememberDismissal() {
+	own, now := t.roster.hear(nil)
+	if own.Dismissed != nil && *own.Dismissed == now {
+		return
+	}
+	if err := t.dir.amend(func(i *Identity) { i.Dismissed = &now }); err != nil {
+		t.cfg.Logger.Error("this node must not be started again, but cannot store that", "error", err)
+	}
+}
+
+// watchDismissal ends the part that this node takes in the cluster when it was removed. The node
+// may not hear of that from Raft, because the others send it nothing any more. It may also be one
+// of several old nodes that still have a majority among themselves, after an operator has given
+// them up.
+func (t *tenure) watchDismissal() {
+	for pause(t.life, dismissalInterval) {
+		if t.dir.waits() != "" {
+			continue
+		}
+		others := t.roster.introduce(t.life, joinTimeout)
+		if err := t.dismissed(others); err != nil {
+			t.leave(err)
+			t.rememberDismissal()
+			return
+		}
+		if err := t.custodian.checkClone(others); err != nil {
+			t.leave(err)
+			return
+		}
+	}
+}
+
+// leave ends the part that this node takes in the cluster, for as long as it runs.
+func (e *env) leave(reason error) {
+	e.cfg.Logger.Error("this node leaves the cluster", "reason", reason)
+	e.dir.waiting.store(reason.Error())
+	e.driver.Leave(reason)
+	e.raft.Leave()
+}

@@ -1,0 +1,92 @@
+package core
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// env is the lower half of a node, on which all owners work. It takes no decisions, and knows no owner.
+type env struct {
+	cfg    Config
+	life   context.Context // ends when Close begins
+	fsm    *fsm.FSM
+	raft   *consensus.Consensus
+	driver *failover.Driver
+	health *Health
+	dir    *directory
+	leader router
+	times  atomic.Pointer[times] // only Timekeeper changes it
+}
+
+// state returns the replicated state as far as this node has it. Later commands do not change the result.
+func (e *env) state() (now *fsm.State) {
+	e.fsm.Read(func(s *fsm.State) { now = s })
+	return now
+}
+
+func (e *env) rules() machine.Rules { return consensus.Rules(e.state()) }
+
+// listed returns the nodes of Raft's configuration, with or without a vote, ascending.
+func (e *env) listed() []protocol.NodeID { return slices.Sorted(maps.Keys(e.raft.Addresses())) }
+
+// view observes the cluster for a planner.
+func (e *env) view() plan.View {
+	s := e.driver.Status()
+	return plan.View{Now: time.Now(), Local: e.cfg.Local, Primary: s.Role == protocol.RolePrimary, Epoch: s.Epoch,
+		Position: s.Position, Rules: e.rules(), Voters: e.raft.Voters(), Listed: e.listed(),
+		Confirmed: e.driver.ConfirmedQuorum()}
+}
+
+func (e *env) mark(reason string) fsm.Mark {
+	return fsm.Mark{At: time.Now().UTC(), Node: e.cfg.Local, Reason: reason}
+}
+
+// every returns a task that calls round at an interval, until the node closes. A round that fails is only logged,
+// because the next one tries again.
+func (e *env) every(interval time.Duration, what string, round func() error) func() {
+	return func() {
+		for began := time.Now(); pause(e.life, interval-time.Since(began)); {
+			began = time.Now()
+			e.delayed(what, round())
+		}
+	}
+}
+
+// delayed logs why upkeep has to wait, and reports whether it has to.
+func (e *env) delayed(what string, err error) bool {
+	if err != nil && e.life.Err() == nil {
+		e.cfg.Logger.Debug(what+" has to wait", "error", err)
+	}
+	return err != nil
+}
+
+// pause waits for d, and returns false if ctx ends.
+func pause(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// shared is a value that is safe for concurrent use. It is zero at first.
+type shared[T any] struct{ p atomic.Pointer[T] }
+
+func (s *shared[T]) store(value T) { s.p.Store(&value) }
+
+func (s *shared[T]) load() (value T) {
+	if p := s.p.Load(); p != nil {
+		value = *p
+	}
+	return value
+}

@@ -1,0 +1,186 @@
+package core
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// seat is which state directory is a node, by the latest change of that node.
+type seat struct {
+	Identity string `json:"identity"` // "": the node was removed
+	Revision uint64 `json:"revision"` // of the change
+}
+
+// introduction is the information that nodes exchange before one of them joins a cluster.
+type introduction struct {
+	Identity
+	Nodes   []string `json:"nodes"`   // the configured ones
+	Address string   `json:"address"` // of this node's HA port
+	Witness bool     `json:"witness"` // it has no data
+	// Seats has every node that was added, replaced or removed. It includes what this node has
+	// heard from others, so that all nodes of a cluster that was given up learn it from one.
+	Seats  map[protocol.NodeID]seat  `json:"seats,omitempty"`
+	Traces map[protocol.NodeID]trace `json:"traces,omitempty"`
+	// Commands has the later commands that this node knows; see command.Later.
+	Commands []string `json:"commands,omitempty"`
+	Priority int      `json:"priority,omitempty"` // see Config.Priority
+	// Custody is nil in older versions.
+	Custody *report `json:"custody,omitempty"`
+}
+
+// Roster exchanges introductions with the other nodes, and remembers what they have said.
+type Roster struct {
+	*env
+	custodian *Custodian
+	seats     shared[map[protocol.NodeID]seat] // of the replicated state
+
+	mu    sync.Mutex
+	heard map[protocol.NodeID]seat         // the latest of each node that others know
+	met   map[protocol.NodeID]introduction // the last one of each other node
+}
+
+// seats returns the changes of members after which no earlier directory has a vote.
+func seats(s *fsm.State) map[protocol.NodeID]seat {
+	all := map[protocol.NodeID]seat{}
+	for _, c := range s.MemberChanges() {
+		if c.Removed {
+			all[c.NodeID] = seat{c.Identity, c.Revision}
+		}
+	}
+	return all
+}
+
+func (r *Roster) introduction() introduction {
+	own := introduction{Nodes: r.cfg.Nodes, Address: r.cfg.Address, Seats: seats(r.state()),
+		Traces: r.traces(), Commands: command.Later(), Priority: r.cfg.Priority}
+	own.Custody = r.custodian.report(r.dir.own())
+	_, own.Witness = r.cfg.Database.(failover.Witness)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	latest(own.Seats, r.heard)
+	own.Identity = r.dir.own()
+	return own
+}
+
+// latest adds the seats of more to all, unless all has later ones.
+func latest(all, more map[protocol.NodeID]seat) {
+	for id, s := range more {
+		if s.Revision > all[id].Revision {
+			all[id] = s
+		}
+	}
+}
+
+// hear notes which directories other nodes know as members. It returns the identity of this one, and the latest
+// change of this node.
+func (r *Roster) hear(others map[protocol.NodeID]introduction) (own Identity, now seat) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	own = r.dir.own()
+	if own.Dismissed != nil {
+		latest(r.heard, map[protocol.NodeID]seat{r.cfg.Local: *own.Dismissed})
+	}
+	for _, other := range others {
+		if own.side().Supersedes(other.side()) {
+			continue
+		}
+		latest(r.heard, other.Seats)
+		if other.side().Supersedes(own.side()) { // whatever its revisions are, and even if it has never known this node
+			r.heard[r.cfg.Local] = seat{Revision: max(r.heard[r.cfg.Local].Revision, own.Since+1)}
+		}
+	}
+	return own, r.heard[r.cfg.Local]
+}
+
+// removed reports whether a node was removed from the cluster, or runs as a node of another one.
+func (r *Roster) removed(id protocol.NodeID) bool {
+	s, changed := r.seats.load()[id]
+	return changed && s.Identity == "" || r.custodian.stranger(id)
+}
+
+// introduceTo asks one node for its identity.
+func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduction, error) {
+	other, err := askIdentity(ctx, r.cfg.Peers, id)
+	return other, r.custodian.admit(id, other, err)
+}
+
+// introduce asks all other nodes for their identity, and returns the answers that come within timeout.
+func (r *Roster) introduce(ctx context.Context, timeout time.Duration) map[protocol.NodeID]introduction {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	answers, _ := askAll(r.cfg.Local, r.cfg.Others(), func(id protocol.NodeID) (introduction, error) {
+		return r.introduceTo(ctx, id)
+	})
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.Copy(r.met, answers)
+	return answers
+}
+
+// last returns the last introduction of another node, zero if there was none.
+func (r *Roster) last(id protocol.NodeID) introduction {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.met[id]
+}
+
+// lacksCommand returns a member of the cluster that may not know a later command, NoNode if
+// there is none. The last answer of each node decides, also while it is down.
+func (r *Roster) lacksCommand(name string) protocol.NodeID {
+	for _, id := range r.listed() {
+		if id != r.cfg.Local && !slices.Contains(r.last(id).Commands, name) {
+			return id
+		}
+	}
+	return protocol.NoNode
+}
+
+// Priority returns the priority of a node, 0 if this one has not heard of it yet.
+func (r *Roster) Priority(id protocol.NodeID) int {
+	if id == r.cfg.Local {
+		return r.cfg.Priority
+	}
+	return r.last(id).Priority
+}
+
+// LostVoters returns the voters that run with a state directory that the cluster does not know, by
+// the last answer of each. Gossip finds them alive, but they grant no votes and store no entries
+// until an operator replaces them.
+func (r *Roster) LostVoters() (lost []protocol.NodeID) {
+	accepted := seats(r.state())
+	for _, id := range r.raft.Voters() {
+		switch other := r.last(id); {
+		case r.custodian.stranger(id):
+			lost = append(lost, id)
+		case other.ID == "" || other.used(): // an older version has no ID
+		case other.ID == accepted[id].Identity || other.ID == r.dir.own().Founders[id]: // it is about to join
+		default:
+			lost = append(lost, id)
+		}
+	}
+	return lost
+}
+
+// Downgraded warns of members that run a version without the revisions that a restore has begun. Such a
+// version takes the reserved key for a plain one, so it cannot notice that itself.
+func (r *Roster) Downgraded() (warnings []string) {
+	s := r.state()
+	index, _ := s.Applied()
+	begun := s.Revision() != index
+	for _, id := range r.listed() {
+		if other := r.last(id); begun && other.Joined && !slices.Contains(other.Commands, command.RevisionOffsetKey) {
+			warnings = append(warnings, fmt.Sprintf("node %s runs a version that is too old for the cluster's state, and "+
+				"reports wrong revisions: upgrade it, empty its directory, and run `aiondb-ha node replace %s`", id, id))
+		}
+	}
+	return warnings
+}

@@ -1,0 +1,109 @@
+package plan
+
+import "github.com/aiondb/aiondb-ha/protocol"
+
+// handOverTries is how often a primary tries to hand over before it adopts a timing
+// itself. Then the cluster has no primary until the next election.
+const handOverTries = 3
+
+// Rollout makes all nodes use the same timing. The first primary commits its own settings, and
+// operators commit changes. The primary then tells one node after the other to adopt them.
+//
+// No safety rule depends on that: each primary commits the length of its lease with its fork,
+// and the next one waits for that length. The order only avoids elections without a fault. A
+// leader with long timeouts sends a message every 25 to 50 ms, which is too seldom for followers
+// with the shortest timeouts:
+//
+//	longer timeouts:  all others adopt them, then the primary hands over
+//	shorter timeouts: one node adopts them, the primary hands over to it, then the others do
+type Rollout struct {
+	epoch   protocol.Epoch
+	adopted map[protocol.NodeID]uint64 // the revision that each node has adopted, by its answer in this epoch
+	tries   int                        // to hand over
+
+	revision uint64       // of this round
+	steps    []TimingStep // that are left of it
+}
+
+// Timings compares the timing of a node with the committed one.
+type Timings struct {
+	Own       Basis
+	Revision  uint64 // of the committed timing; 0: there is none
+	Same      bool   // all its durations are those of this node
+	Shorter   bool   // its health check timeout is shorter
+	HasLeader bool
+}
+
+// TimingAction is what a TimingStep does.
+type TimingAction string
+
+// The actions of a Rollout.
+const (
+	CommitSettings TimingAction = "commit the settings" // of this node, unless the cluster has a timing
+	CommitReset    TimingAction = "commit the reset"    // of this node, in place of Timings.Revision
+	Adopt          TimingAction = "adopt"               // the node, which may be this one, adopts the committed timing
+	HandOver       TimingAction = "hand over"
+)
+
+// TimingStep is an action and the node that it concerns.
+type TimingStep struct {
+	Do   TimingAction
+	Node protocol.NodeID
+}
+
+// Begin plans a round, whose steps Next returns.
+func (r *Rollout) Begin(v View, t Timings) {
+	if v.Epoch != r.epoch {
+		*r = Rollout{epoch: v.Epoch, adopted: map[protocol.NodeID]uint64{}}
+	}
+	r.revision, r.steps = t.Revision, nil
+	add := func(do TimingAction, nodes ...protocol.NodeID) {
+		for _, id := range nodes {
+			r.steps = append(r.steps, TimingStep{do, id})
+		}
+	}
+	switch others := without(v.Voters, v.Local); {
+	case t.Own.Commits(t.Revision):
+		if t.HasLeader {
+			add(CommitReset, v.Local)
+		}
+	case !v.Primary:
+	case t.Revision == 0:
+		add(CommitSettings, v.Local)
+	case t.Same && t.Own.Revision != t.Revision:
+		add(Adopt, v.Local)
+	case t.Same:
+		add(Adopt, others...)
+		add(Adopt, without(v.Listed, v.Voters...)...) // they come last, because they cause no election
+	default:
+		for _, id := range others {
+			if add(Adopt, id); t.Shorter {
+				add(HandOver, id)
+			}
+		}
+		add(HandOver, others...)
+		if r.tries++; r.tries >= handOverTries || len(others) == 0 {
+			add(Adopt, v.Local)
+		}
+	}
+}
+
+// Next returns the next step of the round, and false at its end.
+func (r *Rollout) Next() (s TimingStep, due bool) {
+	for len(r.steps) > 0 && !due {
+		s, r.steps = r.steps[0], r.steps[1:]
+		has := r.adopted[s.Node] == r.revision
+		due = (s.Do != Adopt || !has) && (s.Do != HandOver || has)
+	}
+	return s, due
+}
+
+// Done notes that a step has succeeded.
+func (r *Rollout) Done(s TimingStep) {
+	switch s.Do {
+	case Adopt:
+		r.adopted[s.Node] = r.revision
+	case HandOver:
+		r.steps = nil // the new primary tells the others
+	}
+}
