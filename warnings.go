@@ -6,6 +6,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -45,6 +46,7 @@ var warnings = []struct {
 		"node … cannot become primary"}, func(n *Node, _ Status) []string { return n.core.Custodian.Troubles() }},
 	{[]string{"node … runs a version that is too old"},
 		func(n *Node, _ Status) []string { return n.core.Roster.Downgraded() }},
+	{[]string{"this node was built with …"}, func(*Node, Status) []string { return some(raftversion.Warning()) }},
 	{[]string{"a permit lets node … become primary"}, func(n *Node, _ Status) []string { return some(n.permitWarning()) }},
 	{[]string{"node … has lost its state directory"},
 		func(n *Node, s Status) []string { return lostWarnings(s.Quorum, n.core.Roster.LostVoters()) }},
