@@ -49,7 +49,7 @@ func TestSilenceWarning(t *testing.T) {
 	}
 }
 
-// Settings with which Raft v1.8.0 misbehaves: see the table in docs/raft-hazards.md.
+// Settings with which Raft v1.8.0 misbehaves: see the table in docs/raft.md.
 func TestRaftConfigAvoidsKnownHazards(t *testing.T) {
 	for _, s := range []Settings{
 		{CheckInterval: 50 * time.Millisecond, CheckTimeout: 250 * time.Millisecond, ElectionTimeout: 600 * time.Millisecond},
