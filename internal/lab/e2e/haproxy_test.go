@@ -1,104 +1,69 @@
 package e2e
 
 import (
-	"bytes"
-	"context"
-	"fmt"
-	"net"
 	"net/http"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/haproxy"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// balancerEnv is how many primaries TestBalancer kills; without it, one.
+// balancerEnv is how many primaries TestBalancer kills, and how many it freezes; without it, one.
 const balancerEnv = "AIONDB_E2E_BALANCER"
 
-// Clients behind HAProxy, with the configuration from deploy, can write again after the primary is killed.
-// The test logs how long they could not.
+// A client without a timeout can write again behind the HAProxy of deploy, after the primary is killed or frozen.
+// The test logs how long it could not.
 func TestBalancer(t *testing.T) {
-	program, err := exec.LookPath("haproxy")
-	if err != nil {
-		program = "/usr/sbin/haproxy" // not in the path of every user
-		if _, err := os.Stat(program); err != nil {
-			t.Skip("haproxy is not installed")
-		}
+	if _, err := haproxy.Find(); err != nil {
+		t.Skip(err)
 	}
-	c, primary := startCluster(t, 3)
-	raw, err := os.ReadFile("../../../deploy/haproxy/haproxy.cfg")
-	if err != nil {
-		t.Fatal(err)
-	}
-	front := freePort(t)
-	// The database of these nodes is at the port of their API, which has no TLS on loopback.
-	local := []string{" port 7700 check-ssl verify required ca-file /etc/haproxy/aiondb-ha-ca.pem", "",
-		":5000", front, ":5001", freePort(t)}
+	c, _ := startCluster(t, 3)
+	var servers []haproxy.Server
 	for _, n := range c.Nodes() {
-		local = append(local, fmt.Sprintf("10.0.0.%d:5432", n.ID), n.APIAddr)
+		servers = append(servers, haproxy.Server{Data: n.DataAddr(), Probe: n.APIAddr})
 	}
-	config := strings.NewReplacer(local...).Replace(string(raw))
-	if strings.Contains(config, "7700") || strings.Contains(config, "10.0.0") {
-		t.Fatalf("the configuration has another form than this test expects:\n%s", config)
-	}
-	path := filepath.Join(t.TempDir(), "haproxy.cfg")
-	if err := os.WriteFile(path, []byte(config), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	ctx, stop := context.WithCancel(t.Context())
-	balancer := exec.CommandContext(ctx, program, "-db", "-f", path)
-	var log bytes.Buffer
-	balancer.Stdout, balancer.Stderr = &log, &log
-	if err := balancer.Start(); err != nil {
+	balancer, err := haproxy.Start("../../../deploy/haproxy/haproxy.cfg", t.TempDir(), servers)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		stop()
-		_ = balancer.Wait()
-		if t.Failed() {
-			t.Logf("haproxy:\n%s", &log)
+		if log := balancer.Stop(); t.Failed() {
+			t.Logf("haproxy:\n%s", log)
 		}
 	})
-
-	next := 0
-	again := func() bool {
-		next++
-		once, cancel := context.WithTimeout(ctx, time.Second)
-		defer cancel()
-		r, err := send(once, http.MethodPut, "http://"+front+"/v1/data/key-"+strconv.Itoa(next), "value")
+	write := func() bool {
+		began := time.Now()
+		r, err := send(within(t, patience), http.MethodPut, "http://"+balancer.Primary+"/v1/data/key", "value")
+		if time.Since(began) >= patience {
+			t.Fatal("HAProxy has kept a session to the former primary")
+		}
 		return err == nil && r.counts()
 	}
-	await(t, "a write goes through the balancer", again)
-	kills, _ := strconv.Atoi(os.Getenv(balancerEnv))
-	var gaps []time.Duration
-	for range max(1, kills) {
-		last := time.Now()
-		if err := c.Kill(primary.NodeID); err != nil {
-			t.Fatal(err)
+	trials, _ := strconv.Atoi(os.Getenv(balancerEnv))
+	for _, fault := range []struct {
+		name           string
+		inject, repair func(protocol.NodeID) error
+	}{{"kills", c.Kill, c.Start}, {"freezes", c.Pause, c.Resume}} {
+		var gaps []time.Duration
+		for range max(1, trials) {
+			primary := settle(t, c).NodeID
+			await(t, "a write goes through the balancer", write)
+			last := time.Now()
+			if err := fault.inject(primary); err != nil {
+				t.Fatal(err)
+			}
+			await(t, "writes go on", write)
+			gaps = append(gaps, time.Since(last).Round(time.Millisecond))
+			if err := fault.repair(primary); err != nil {
+				t.Fatal(err)
+			}
 		}
-		await(t, "writes go on", again)
-		gaps = append(gaps, time.Since(last).Round(time.Millisecond))
-		if err := c.Start(primary.NodeID); err != nil {
-			t.Fatal(err)
-		}
-		primary = settle(t, c)
-		await(t, "the balancer knows the primary", again)
+		slices.Sort(gaps)
+		t.Logf("clients could not write for %v (median of %d %s), at most %v", gaps[len(gaps)/2], len(gaps), fault.name,
+			gaps[len(gaps)-1])
 	}
-	slices.Sort(gaps)
-	t.Logf("clients could not write for %v (median of %d kills), at most %v", gaps[len(gaps)/2], len(gaps),
-		gaps[len(gaps)-1])
-}
-
-func freePort(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
