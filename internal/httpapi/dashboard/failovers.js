@@ -3,6 +3,8 @@
 /** @param {Failover[]} all oldest first */
 function renderFailovers(all) {
   const rows = all.map((f, i) => ({ f, why: whyOf(f, all[i - 1]) })).reverse();
+  // A line is built again when more steps arrive, and must not close then.
+  const open = [...$("failovers").querySelectorAll("[open]")].map((line) => Number(line.getAttribute("data-epoch")));
   setChildren(
     $("failovers"),
     rows,
@@ -16,7 +18,9 @@ function renderFailovers(all) {
         el("span", {}, el("b", {}, `Node ${f.node} became primary`), ` ${why}, epoch ${f.epoch}`),
         el("b", {}, f.total_ms ? duration(f.total_ms) : "–"),
       );
-      return el("details", {}, summary, stepsOf(f));
+      const line = el("details", { "data-epoch": String(f.epoch) }, summary, stepsOf(f));
+      line.toggleAttribute("open", open.includes(f.epoch));
+      return line;
     },
   );
   $("no-failovers").hidden = all.length > 0;

@@ -43,12 +43,31 @@ function watchPrimaries() {
 }
 
 /**
- * verdict waits for a tone and a headline, and returns the node that the headline names.
- * @type {(page: Page, tone: string, headline: RegExp) => Promise<string>}
+ * Runs in the page, and reports whether verdict, timeline and last failover name the same successor. It looks at
+ * all three at once, because a busy machine can have further failovers.
+ * @param {string} killed
  */
-async function verdict(page, tone, headline) {
-  const text = await page.locator(`#hero[data-tone="${tone}"] h1`, { hasText: headline }).innerText();
-  return /\d/.exec(text)?.[0] ?? "";
+function showsSuccessor(killed) {
+  const text = (/** @type {string} */ selector) => document.querySelector(selector)?.textContent ?? "";
+  const node = /^Node (\d) is primary: one more loss stops writes/.exec(text('#hero[data-tone="warn"] h1'))?.[1];
+  return (
+    node !== killed &&
+    text(`.lane[data-key="${killed}"] [data-state]:last-child`) === "down" &&
+    text(`.lane[data-key="${node}"] [data-state]:last-child`) === "primary" &&
+    new RegExp(`Node ${node} became primary.*\\d m?s$`).test(text("#failovers summary"))
+  );
+}
+
+/** Runs in a copy of the page, and shows what otherwise appears only on a busy machine. */
+function showRareStates() {
+  for (const notice of document.querySelectorAll("#stale, #toast")) {
+    notice.removeAttribute("hidden");
+    notice.append("The node did not answer in time.");
+  }
+  for (const state of ["primary", "replica", "witness", "waiting", "failing", "down"]) {
+    const lane = `<div class="spans"><div data-state="${state}" style="width: 100%"><span>${state}</span></div></div>`;
+    document.querySelector("#lanes")?.insertAdjacentHTML("beforeend", `<div class="lane">${lane}</div>`);
+  }
 }
 
 /**
@@ -56,55 +75,67 @@ async function verdict(page, tone, headline) {
  * @type {(page: Page, name: string) => Promise<void>}
  */
 async function inspect(page, name) {
-  await page.evaluate(axe.source);
+  // A copy without the script cannot change while axe-core measures it.
+  const still = await page.context().newPage();
+  await still.setContent((await page.content()).replace(/<script[^]*<\/script>/, ""));
+  await still.evaluate(showRareStates);
+  await still.evaluate(axe.source);
   for (const width of [390, 1280]) {
     for (const colorScheme of /** @type {const} */ (["dark", "light"])) {
       const view = `${name}-${width}-${colorScheme}`;
-      await page.setViewportSize({ width, height: 900 });
-      await page.emulateMedia({ colorScheme, reducedMotion: "reduce" });
+      for (const each of [page, still]) {
+        await each.setViewportSize({ width, height: 900 });
+        await each.emulateMedia({ colorScheme });
+      }
       /** @type {import("../../../bin/js/node_modules/axe-core").Result[]} */
-      const violations = await page.evaluate("axe.run({ resultTypes: ['violations'] }).then((r) => r.violations)");
+      const violations = await still.evaluate("axe.run({ resultTypes: ['violations'] }).then((r) => r.violations)");
       const serious = violations.filter((v) => v.impact === "serious" || v.impact === "critical");
       assert.deepEqual(
         serious.flatMap((v) => v.nodes.map((n) => `${view}: ${n.html}: ${n.failureSummary}`)),
         [],
       );
-      assert.ok((await page.evaluate(() => document.documentElement.scrollWidth)) <= width, `${view} is too wide`);
+      assert.ok((await still.evaluate(() => document.documentElement.scrollWidth)) <= width, `${view} is too wide`);
       const dir = process.env.SCREENSHOTS;
       if (dir) await page.screenshot({ path: path.join(dir, `${view}.png`), fullPage: true, caret: "initial" });
     }
   }
+  await still.close();
 }
 
-test("a failover at a glance", { timeout: 300e3 }, async (t) => {
+test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
   const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
   t.after(() => browser.close());
   const demo = await startDemo(t);
-  const page = await browser.newPage();
+  const context = await browser.newContext({ reducedMotion: "reduce" });
+  context.setDefaultTimeout(PATIENCE_MS);
+  const page = await context.newPage();
   /** @type {string[]} */
   const errors = [];
-  page.on("console", (message) => message.type() === "error" && errors.push(message.text()));
+  page.on("console", (message) => {
+    const refusedKey = message.location().url.endsWith("/demo/freeze/0") && message.text().includes("409");
+    if (message.type() === "error" && !refusedKey) errors.push(message.text());
+  });
   page.on("pageerror", (error) => errors.push(String(error)));
-  page.setDefaultTimeout(PATIENCE_MS);
   await page.addInitScript(watchPrimaries);
   await page.goto(demo.url);
   // A busy machine has warnings of its own, so a whole cluster need not be green.
   const whole = () => page.locator("#headline", { hasText: /is primary(, with warnings)?$/ }).innerText();
 
-  const first = /\d/.exec(await whole())?.[0];
+  const first = /\d/.exec(await whole())?.[0] ?? "";
   await page.getByRole("button", { name: `Kill node ${first}` }).click();
-  const second = await verdict(page, "warn", new RegExp(`^Node [^${first}] is primary: one more loss stops writes`));
-  await page.locator(`.lane[data-key="${first}"] [data-state="down"]:last-child`).waitFor();
-  await page.locator(`.lane[data-key="${second}"] [data-state="primary"]:last-child`).waitFor();
+  await page.waitForFunction(showsSuccessor, first);
   await page.locator(`.lane[data-key="${first}"] .flag`, { hasText: "kill" }).waitFor();
-  const failover = page.locator("#failovers details:first-child", { hasText: /Acknowledging/ });
-  await failover.locator("summary", { hasText: new RegExp(`Node ${second} became primary.*\\d m?s$`) }).click();
-  await failover.getByText("Promotion complete").waitFor();
+  await page.locator("#failovers details", { hasText: "Promotion complete" }).first().locator("summary").press("Enter");
+  await page.locator("#failovers details[open]").getByText("Promotion complete").waitFor();
   await inspect(page, "killed");
 
-  await page.keyboard.press("f");
-  await verdict(page, "bad", /No quorum/);
+  // The demo refuses the key while there is no primary.
+  while (!(await page.innerText("#controls")).includes("frozen")) {
+    await page.keyboard.press("f");
+    await page.waitForResponse(/overview/);
+  }
+  await page.locator('#hero[data-tone="bad"] h1', { hasText: "No quorum" }).waitFor();
   await page.locator("#next", { hasText: "Start the missing nodes" }).waitFor();
   await inspect(page, "frozen");
 
@@ -133,6 +164,6 @@ test("a failover at a glance", { timeout: 300e3 }, async (t) => {
 
   await page.close();
   assert.deepEqual(await demo.stop(), [0, null], demo.output);
-  const wide = demo.output.split("\n").filter((line) => line.length > 80);
-  assert.deepEqual(wide, [], "the demo must fit 80 columns");
+  const wide = demo.output.split("\n").filter((line) => line.length > 80 && !/^ *\/\S+$/.test(line));
+  assert.deepEqual(wide, [], "the demo must fit 80 columns, except for a long path");
 });

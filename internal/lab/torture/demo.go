@@ -279,7 +279,7 @@ func (d *demo) rejoin(ctx context.Context) error {
 		return err
 	}
 	d.faultOver()
-	replica, err := d.cluster.Status(ctx, d.killed)
+	replica, err := d.cluster.API(d.killed).Status(ctx) // Cluster.Status gives up on a busy node
 	if err != nil {
 		return err
 	}

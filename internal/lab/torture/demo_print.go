@@ -21,9 +21,9 @@ const (
 )
 
 // wrapped writes text after a prefix, and continues it below its own beginning.
-func (d *demo) wrapped(prefix, text string) {
+func (j *injector) wrapped(prefix, text string) {
 	for _, line := range term.Wrap(text, screenWidth-term.Width(prefix)) {
-		d.Line("%s%s", prefix, line)
+		j.Line("%s%s", prefix, line)
 		prefix = pad("", term.Width(prefix))
 	}
 }
@@ -43,8 +43,9 @@ func (d *demo) detail(title, format string, args ...any) {
 // printProof writes the result of the comparison.
 func (d *demo) printProof(primary protocol.NodeID) {
 	v := d.verdict
-	d.Line("  %s  %s acknowledged   %s lost   %s acknowledged by two primaries at once", d.Bold("proof"),
-		d.Bold(term.Count(v.AckedWrites)), zeroIsGood(d.Style, v.LostWrites), zeroIsGood(d.Style, v.DualPrimaryAcks))
+	d.wrapped("  "+d.Bold("proof")+"  ", fmt.Sprintf(
+		"%s acknowledged   %s lost   %s acknowledged by two primaries at once",
+		d.Bold(term.Count(v.AckedWrites)), zeroIsGood(d.Style, v.LostWrites), zeroIsGood(d.Style, v.DualPrimaryAcks)))
 	d.Line("         %s", d.Dim(fmt.Sprintf("the clients' own record, compared with the data of node %d", primary)))
 	d.Line("")
 }

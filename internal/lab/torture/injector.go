@@ -59,7 +59,7 @@ func newInjector(story *term.Story, box sandbox) *injector {
 // note records a deviation from the plan that is not a violation.
 func (j *injector) note(format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	j.Line("  %s  %s", j.Yellow("note"), term.Safe(text))
+	j.wrapped("  "+j.Yellow("note")+"  ", term.Safe(text))
 	if j.step.N > 0 {
 		text = fmt.Sprintf("step %d, %s: %s", j.step.N, j.step.Fault, text)
 	}
