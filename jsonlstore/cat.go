@@ -26,9 +26,6 @@ func Cat(dir string, opts ...Option) iter.Seq2[*raft.Log, error] {
 	}
 }
 
-// errStopped ends the scan when the caller stops the iteration.
-var errStopped = errors.New("stopped")
-
 // cat reads the log, again if a node changes it meanwhile. It continues after the
 // last entry yielded.
 func cat(dir string, opts []Option, yield func(*raft.Log, error) bool) error {
@@ -64,18 +61,15 @@ func (c *catalog) give(l *raft.Log, err error) error {
 }
 
 func (c *catalog) walk() error {
-	w := logWalk{o: c.o, dir: c.dir, damaged: c.damaged, visit: func(path string, line rawLine, p *parsedLine) error {
-		if p.index <= c.last {
-			return nil
-		}
-		l := new(raft.Log)
-		if err := p.fill(l); err != nil {
-			return c.damaged(badPayload(path, line, p, err))
-		}
-		c.last = p.index
-		return c.give(l, nil)
-	}}
-	if err := w.run(); err != nil || !w.missing {
+	sv, err := readDir(c.o, c.dir, request{depth: readPayloads, found: c.damaged,
+		visit: func(_ string, _ rawLine, index uint64, l *raft.Log) error {
+			if index <= c.last {
+				return nil
+			}
+			c.last = index
+			return c.give(l, nil)
+		}})
+	if err != nil || len(sv.all) > 0 {
 		return err
 	}
 	path := filepath.Join(c.dir, LogFile)
@@ -95,17 +89,8 @@ func (c *catalog) damaged(e *logstore.CorruptionError) error {
 	}
 	if !c.real[what] {
 		c.real = make(map[string]bool)
-		again := logWalk{
-			o: c.o, dir: c.dir,
-			damaged: func(e *logstore.CorruptionError) error { c.real[e.Error()] = true; return nil },
-			visit: func(path string, line rawLine, p *parsedLine) error {
-				if err := p.fill(new(raft.Log)); err != nil {
-					c.real[badPayload(path, line, p, err).Error()] = true
-				}
-				return nil
-			},
-		}
-		if err := again.run(); err != nil {
+		confirm := func(e *logstore.CorruptionError) error { c.real[e.Error()] = true; return nil }
+		if _, err := readDir(c.o, c.dir, request{depth: readPayloads, found: confirm}); err != nil {
 			return err
 		}
 		if !c.real[what] {

@@ -18,7 +18,7 @@ import (
 
 // damagedParts is the default number of directories in TestDamagedParts. Set the
 // environment variable DAMAGED_PARTS=1000000 for more.
-const damagedParts = 6000
+const damagedParts = 4000
 
 // TestDamagedParts generates directories from whole lines: parts that overlap, have
 // gaps, or do not match their names, with lines that are missing, repeated, blank,

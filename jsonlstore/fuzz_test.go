@@ -250,58 +250,5 @@ func checkParts(t *testing.T, one, index, two []byte, second uint8, open []byte,
 	if second > 1 && len(two) > 0 {
 		files[partPath(memDir, uint64(second))] = two
 	}
-	limit := WithMaxEntrySize(fuzzMaxEntry)
-	fs := memWith(files)
-	r, err := Verify(memDir, onMem(fs), limit)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before := fs.Files()
-	if err := openAndRead(t, fs, r.OK(), limit); err != nil {
-		if r.OK() {
-			t.Fatalf("Verify finds no damage, but Open fails: %v", err)
-		}
-		if !maps.EqualFunc(before, fs.Files(), bytes.Equal) {
-			t.Fatal("the failed Open changed something")
-		}
-	}
-	if r.OK() {
-		return
-	}
-	fs = memWith(files)
-	res, err := Repair(memDir, RepairOptions{Now: repairTime}, onMem(fs), limit)
-	if errors.Is(err, ErrNotRepairable) {
-		return
-	}
-	if err != nil {
-		t.Fatalf("Repair: %v\n%+v\n%+v", err, r.Damage, res)
-	}
-	if err := openAndRead(t, fs, true, limit); err != nil {
-		t.Fatalf("Open fails after the repair: %v\n%+v", err, res)
-	}
-}
-
-// openAndRead opens a log and, if that succeeds, reads all entries.
-func openAndRead(t *testing.T, fs *memfs.FS, good bool, limit Option) error {
-	t.Helper()
-	s, err := Open(memDir, onMem(fs), limit)
-	if err != nil {
-		if !errors.Is(err, logstore.ErrCorrupt) {
-			t.Fatalf("Open: %v", err)
-		}
-		return err
-	}
-	first, _ := s.FirstIndex()
-	last, _ := s.LastIndex()
-	for i := first; i <= last && i > 0; i++ {
-		var l raft.Log
-		switch err := s.GetLog(i, &l); {
-		case err != nil && (good || !errors.Is(err, logstore.ErrCorrupt)), err == nil && l.Index != i:
-			t.Fatalf("GetLog(%d) = %+v, %v", i, l, err)
-		}
-	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	return nil
+	checkAgreement(t, memWith(files), "parts", WithMaxEntrySize(fuzzMaxEntry))
 }

@@ -124,7 +124,7 @@ func (s *snapshot) index() *partIndex {
 func (s *snapshot) trimmed(from int64, file vfs.File) *snapshot {
 	next := &snapshot{gen: s.gen, commit: s.commit, file: file}
 	for n := int(s.first - s.base); n < s.count; n++ {
-		next.add(s.base+uint64(n), s.offset(n)-from, s.offset(n+1)-from)
+		next.add(s.base+uint64(n), max(s.offset(n)-from, 0), s.offset(n+1)-from)
 	}
 	return next
 }

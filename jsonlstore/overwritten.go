@@ -1,14 +1,11 @@
 package jsonlstore
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"path/filepath"
-	"strconv"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
-	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // expectedFile holds the last index of the log while the open part may lack entries that the store cannot
@@ -81,27 +78,4 @@ func (s *Store) unmark() error {
 	err := errors.Join(removeIfThere(s.fs, filepath.Join(s.dir, expectedFile)), s.fs.SyncDir(s.dir))
 	s.live.marked = err != nil
 	return err
-}
-
-// compareExpected fails if the log ends before the index in expectedFile, or if that index is unreadable.
-func (op *opening) compareExpected() error {
-	s := op.s
-	if op.newFile && op.state != nil && len(op.state.values) > 0 {
-		s.logger.Warn("the state file exists and the log does not: if it was removed, its entries are lost",
-			"file", s.logPath())
-	}
-	path := filepath.Join(s.dir, expectedFile)
-	text, err := readBounded(s.fs, path)
-	if err != nil || text == nil {
-		return err
-	}
-	text = bytes.TrimSpace(text)
-	if want, err := strconv.ParseUint(string(text), 10, 64); err == nil && want <= op.log.last() {
-		s.live.marked = true
-		return nil
-	}
-	return &logstore.CorruptionError{File: s.logPath(), Offset: op.log.end, Index: op.log.last() + 1,
-		Reason: fmt.Sprintf("another program changed it while it was in use: it ends with entry %d, and had "+
-			"entries up to %.20q", op.log.last(), text),
-		Advice: "put the complete file back, or replace this node; to go on without these entries, remove " + path}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
+	"io/fs"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -174,20 +175,15 @@ func openIndex(fsys vfs.FS, dir string, first uint64) (vfs.File, partHead, uint3
 // was written; then an error means that the sync failed.
 func writeIndex(fsys vfs.FS, dir string, x *partIndex) (made bool, err error) {
 	path := indexPath(dir, x.first)
-	if err := removeIfThere(fsys, path); err != nil {
-		return false, err
-	}
-	file, err := fsys.Create(path, filePerm)
+	file, err := createAnew(fsys, path)
 	if err != nil {
 		return false, err
 	}
-	text := encodeIndex(x)
-	n, err := file.WriteAt(text, 0)
-	if err == nil && n < len(text) {
-		err = io.ErrShortWrite
-	}
-	if err != nil {
+	if err := writeAll(file, encodeIndex(x)); err != nil {
 		return false, errors.Join(err, file.Close(), removeIfThere(fsys, path))
 	}
 	return true, errors.Join(file.Sync(), file.Close())
 }
+
+// unusable reports whether err means that an index file must be rebuilt.
+func unusable(err error) bool { return errors.Is(err, errBadIndex) || errors.Is(err, fs.ErrNotExist) }

@@ -1,7 +1,6 @@
 package jsonlstore
 
 import (
-	"errors"
 	"fmt"
 	"math"
 	"path/filepath"
@@ -61,41 +60,27 @@ func parsePartName(name, suffix string) (first uint64, ok bool) {
 	return first, err == nil && strings.Trim(digits, "0123456789") == "" && first > 0 && first <= logstore.MaxIndex
 }
 
-// listParts returns the parts of the log in dir in the order of their entries, with
-// the open part last. After a crash, a sealed part may be a second name of the open
+// listing contains the files of a log. After a crash, a sealed part may be a second name of the open
 // part, and there may be parts below first_index.
-func listParts(fsys vfs.FS, dir string) ([]part, error) {
-	names, err := fsys.ReadDir(dir)
-	if err != nil {
-		return nil, fmt.Errorf("listing %s: %w", dir, err)
-	}
-	var parts []part
-	open := false
-	for _, name := range names { // sorted; the numbers have leading zeros
-		if first, ok := parsePartName(name, partSuffix); ok {
-			parts = append(parts, part{path: filepath.Join(dir, name), first: first, sealed: true})
-		}
-		open = open || name == LogFile
-	}
-	if open {
-		parts = append(parts, part{path: filepath.Join(dir, LogFile)})
-	}
-	return parts, nil
+type listing struct {
+	all     []part   // the parts in the order of their entries, with the open part last
+	indexes []uint64 // the numbers of the index files
 }
 
-// listIndexes returns the numbers of all index files in dir in ascending order.
-func listIndexes(fsys vfs.FS, dir string) ([]uint64, error) {
+// listParts lists the files of the log in dir.
+func listParts(fsys vfs.FS, dir string) (l listing, err error) {
 	names, err := fsys.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("listing %s: %w", dir, err)
+		return l, fmt.Errorf("listing %s: %w", dir, err)
 	}
-	var firsts []uint64
-	for _, name := range names {
-		if first, ok := parsePartName(name, indexSuffix); ok {
-			firsts = append(firsts, first)
+	for _, name := range names { // sorted; the numbers have leading zeros
+		if first, ok := parsePartName(name, partSuffix); ok || name == LogFile {
+			l.all = append(l.all, part{path: filepath.Join(dir, name), first: first, sealed: ok})
+		} else if first, ok := parsePartName(name, indexSuffix); ok {
+			l.indexes = append(l.indexes, first)
 		}
 	}
-	return firsts, nil
+	return l, nil
 }
 
 // partHead describes a sealed part without the offsets of its entries.
@@ -151,60 +136,3 @@ func (s *starts) at(n int) int64 {
 	}
 	return int64(s.short[n])
 }
-
-// scanPart reads a sealed part and builds its index. Errors in the part wrap
-// logstore.ErrCorrupt. There are no interrupted writes in it, because it was synced
-// before it was sealed.
-func scanPart(fsys vfs.FS, p part, rules lineRules) (*partIndex, error) {
-	file, err := fsys.Open(p.path)
-	if err != nil {
-		return nil, fmt.Errorf("opening %s: %w", p.path, err)
-	}
-	defer file.Close() // read only
-	size, err := file.Size()
-	if err != nil {
-		return nil, fmt.Errorf("reading %s: %w", p.path, err)
-	}
-	x := &partIndex{partHead: partHead{first: p.first}, starts: newStarts(0, size)}
-	sc := scanner{
-		r: file, size: size, file: p.path, rules: rules,
-		damaged: func(e *logstore.CorruptionError) error {
-			if x.count == 0 {
-				e.Index = p.first
-			}
-			return e
-		},
-		visit: func(line rawLine, l *parsedLine) error {
-			if x.count == 0 && l.index != p.first {
-				return &logstore.CorruptionError{
-					File: p.path, Line: line.number, Offset: line.offset, Index: p.first, Advice: logAdvice,
-					Reason: (&logstore.ContiguityError{Expected: p.first, Given: l.index}).Error(),
-				}
-			}
-			x.starts.add(line.offset)
-			x.count++
-			x.bytes = line.end
-			x.maxTerm = max(x.maxTerm, l.term)
-			if l.commit > 0 {
-				x.mark = commitMark{index: l.index, commit: min(l.commit, l.index)}
-			}
-			return nil
-		},
-	}
-	torn, err := sc.run()
-	if err != nil {
-		return nil, err
-	}
-	if torn != nil {
-		return nil, &logstore.CorruptionError{
-			File: p.path, Line: torn.Line, Offset: torn.Offset, Index: sc.last + 1, Reason: torn.Reason, Advice: logAdvice,
-		}
-	}
-	if x.count == 0 {
-		return nil, &logstore.CorruptionError{File: p.path, Line: 1, Index: p.first, Reason: errNoEntries.Error(),
-			Advice: logAdvice}
-	}
-	return x, nil
-}
-
-var errNoEntries = errors.New("it has no entries")

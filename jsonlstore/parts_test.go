@@ -55,10 +55,10 @@ func TestListParts(t *testing.T) {
 	}
 	parts, err := listParts(mem, memDir)
 	want := []part{{partPath(memDir, 9), 9, true}, {partPath(memDir, 10), 10, true}, {memLog, 0, false}}
-	if err != nil || !slices.Equal(parts, want) {
+	if err != nil || !slices.Equal(parts.all, want) {
 		t.Errorf("%v, %v; want %v", parts, err, want)
 	}
-	if got, err := listIndexes(mem, memDir); err != nil || !slices.Equal(got, []uint64{3, 9}) {
+	if got := parts.indexes; !slices.Equal(got, []uint64{3, 9}) {
 		t.Errorf("%v, %v", got, err)
 	}
 }

@@ -1,118 +1,91 @@
 package jsonlstore
 
 import (
+	"cmp"
 	"errors"
-	"fmt"
-	"io/fs"
-
-	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
-	"github.com/aiondb/aiondb-ha/logstore"
+	"io"
 )
 
-// deriveState returns the state for a directory without a state file. maxTerm is
-// the highest term in the log.
-//
-// A new directory starts with an empty state. A log without a state file may be a copy,
-// or the result of the original's trimmed_front. It proves that its last term had a
-// leader, but not for which candidate this node voted. So the node continues with that
-// term and counts its vote in it as used. Votes in higher terms, if any, are lost.
-// Therefore losing raft_state.json is never harmless, and the store always writes it
-// before the first entry.
-func deriveState(maxTerm uint64) *stableState {
-	st := &stableState{values: make(map[string][]byte)}
-	if maxTerm > 0 {
-		putUint64(st.values, logstore.KeyCurrentTerm, maxTerm)
-		putUint64(st.values, logstore.KeyLastVoteTerm, maxTerm)
-		st.values[logstore.KeyLastVoteCand] = nobody
-	}
-	return st
-}
-
-// compare checks the state file against the log.
-func (op *opening) compare() error {
-	s, last := op.s, op.log.last()
-	if op.state == nil {
-		op.state, op.newState = deriveState(op.maxTerm), true
-		if op.maxTerm > 0 {
-			s.logger.Warn("the state file is missing: taking the term from the log, and its vote as used",
-				"file", s.statePath(), "term", op.maxTerm)
-		}
-	}
-	if op.state.commit > last {
-		// Our store lowers the commit index before it deletes entries. In the
-		// original, the state file may be older than the log.
-		if !op.state.foreign {
-			return commitBeyondLog(op.openAt, op.scan.lines, op.log.end, last, op.state.commit)
-		}
-		op.state.commit = last
-	}
-	op.log.commit = max(op.state.commit, lastMark(op.log.parts, s.marks))
-	return nil
-}
-
-// recover is the first step that changes files. It removes what a crash left
-// unfinished, and syncs the rest.
+// recover applies the plan: it removes what a crash left unfinished, and syncs the rest. After a crash in any
+// step, the next Open plans what remains.
 func (op *opening) recover() error {
-	s := op.s
-	if op.torn != nil {
+	op.warn()
+	for _, step := range []func() error{op.createLog, op.removeUnused, op.repairTail, op.settleParts, op.finishState} {
+		if err := step(); err != nil {
+			return err
+		}
+	}
+	op.publish()
+	return errors.Join(op.s.unmark(), op.s.trimOpenPart(nil))
+}
+
+func (op *opening) warn() {
+	s, p := op.s, &op.plan
+	if p.newState && p.maxTerm > 0 {
+		s.logger.Warn("the state file is missing: taking the term from the log, and its vote as used",
+			"file", s.statePath(), "term", p.maxTerm)
+	}
+	if p.create && len(p.state.values) > 0 {
+		s.logger.Warn("the state file exists and the log does not: if it was removed, its entries are lost",
+			"file", s.logPath())
+	}
+	if torn := op.found.torn; torn != nil {
 		s.logger.Warn("removing an interrupted write at the end of the log", "file", s.logPath(),
-			"line", op.torn.Line, "offset", op.torn.Offset, "bytes", op.torn.Bytes, "reason", op.torn.Reason)
+			"line", torn.Line, "offset", torn.Offset, "bytes", torn.Bytes, "reason", torn.Reason)
 	}
-	// The state file must be durable before files are removed because of it.
-	if err := s.settleState(op.loaded); err != nil {
-		return op.unwritable(err)
+}
+
+func (op *opening) createLog() (err error) {
+	if op.plan.create {
+		op.file, err = op.s.fs.Create(op.s.logPath(), filePerm)
+		op.newFile = err == nil
 	}
-	if len(op.useless) > 0 || op.cutting() {
+	return err
+}
+
+// removeUnused makes the state file durable, then removes the files that it excludes from the log.
+func (op *opening) removeUnused() error {
+	s := op.s
+	if err := s.settleState(op.found.loaded); err != nil {
+		return err
+	}
+	if len(op.plan.remove) > 0 || op.plan.cutting {
 		if err := s.fs.SyncDir(s.dir); err != nil {
-			return op.unwritable(err)
+			return err
 		}
 	}
-	for _, path := range append(op.useless, s.logPath()+tempSuffix) {
+	for _, path := range append(op.plan.remove, s.logPath()+tempSuffix) {
 		if err := removeIfThere(s.fs, path); err != nil {
-			return op.unwritable(err)
+			return err
 		}
-	}
-	if err := op.repairTail(); err != nil {
-		return fmt.Errorf("recovering %s: %w", op.openAt, err)
-	}
-	if op.openAt != s.logPath() {
-		if err := s.fs.Rename(op.openAt, s.logPath()); err != nil {
-			return op.unwritable(err)
-		}
-	}
-	if err := op.tidyParts(); err != nil {
-		return op.unwritable(err)
-	}
-	// Also sync the directory: a rename may have been the last step before the
-	// crash.
-	if err := s.fs.SyncDir(s.dir); err != nil {
-		return op.unwritable(err)
 	}
 	return nil
 }
 
-// repairTail removes everything after the last valid line except spaces, and syncs
-// the file.
+// repairTail removes everything after the last valid line except spaces, and syncs the file.
 func (op *opening) repairTail() error {
-	// Truncate even if nothing follows, for the same reason as in rewriteLastBatch:
-	// the last operation may have been a truncation whose sync failed. Then there
-	// are no spaces at the end, because only appends write them.
-	if op.s.size == op.log.end {
-		if err := op.file.Truncate(op.log.end); err != nil {
+	open := &op.plan.open
+	// Truncate even if nothing follows: the last operation may have been a truncation whose sync failed.
+	// Then there are no spaces at the end, because only appends write them.
+	if !op.plan.keepRoom || open.room == 0 {
+		open.room = 0
+		if err := op.file.Truncate(open.end); err != nil {
 			return err
 		}
 	}
-	if !op.cutting() { // otherwise the remaining entries are old
-		if err := op.rewriteLastBatch(); err != nil {
+	// Write the last batch again. If its sync failed, the kernel may return the new data on reads but no
+	// longer regard it as dirty. The bytes are the same, so a crash in between changes nothing. Earlier
+	// batches are safe, because a store never writes after a failed sync.
+	if !op.plan.cutting { // otherwise the remaining entries are old
+		if err := copyRange(io.NewOffsetWriter(op.file, open.batchAt), op.file, open.batchAt, open.end); err != nil {
 			return err
 		}
 	}
-	if op.scan.unended {
-		if _, err := op.file.WriteAt([]byte{'\n'}, op.log.end); err != nil {
+	if open.unended {
+		if _, err := op.file.WriteAt([]byte{'\n'}, open.end); err != nil {
 			return err
 		}
-		op.log.end++
-		op.s.size++
+		open.end++
 	}
 	if err := op.file.Chmod(filePerm); err != nil {
 		return err
@@ -120,48 +93,63 @@ func (op *opening) repairTail() error {
 	return op.file.Sync()
 }
 
-// rewriteLastBatch writes the last batch again in the same place. If its sync
-// failed before the store was closed, the kernel may return the new data on reads
-// but no longer regard it as dirty. Writing it again makes the next sync reliable.
-// The bytes are the same, so a crash in between changes nothing. Earlier batches
-// are safe, because a store never writes after a failed sync.
-func (op *opening) rewriteLastBatch() error {
-	buf := make([]byte, min(readChunk, op.log.end-op.scan.batchAt))
-	for at := op.scan.batchAt; at < op.log.end; {
-		n, err := op.file.ReadAt(buf[:min(int64(len(buf)), op.log.end-at)], at)
-		if n == 0 {
+// settleParts names the open part, rebuilds index files and removes spaces at the end of sealed parts. The
+// last two are optional, so only a failed sync is an error in them.
+func (op *opening) settleParts() error {
+	s := op.s
+	if open := &op.plan.open; open.sealed {
+		if err := s.fs.Rename(open.path, s.logPath()); err != nil {
 			return err
 		}
-		if _, err := op.file.WriteAt(buf[:n], at); err != nil {
-			return err
-		}
-		at += int64(n)
 	}
-	return nil
+	for _, x := range op.plan.sealed {
+		if x.badIndex != nil {
+			s.logger.Warn(unusableIndexWarning, "part", x.path, "error", x.badIndex)
+			if synced, err := writeIndex(s.fs, s.dir, &x.index); synced && err != nil {
+				return err
+			} else if err != nil {
+				s.logger.Warn("writing the index of a sealed part of the log", "part", x.path, "error", err)
+			}
+		}
+		if x.size > x.index.bytes {
+			if err := truncateFile(s.fs, x.path, x.index.bytes, false); err != nil {
+				s.logger.Warn("truncating the spaces at the end of a sealed part of the log", "part", x.path, "error", err)
+			}
+		}
+	}
+	return s.fs.SyncDir(s.dir) // in any case: a rename may have been the last step before the crash
 }
 
 // finishState ensures that a state file exists, so that a missing one later means
 // that it was lost. It also records that no deletion is unfinished.
 func (op *opening) finishState() error {
-	if op.newState || op.cutting() {
-		op.state.cut = nil
-		if err := op.s.writeState(encodeState(op.state)); err != nil {
-			return op.unwritable(err)
+	if op.plan.newState || op.plan.cutting {
+		if err := op.s.writeState(encodeState(op.plan.state)); err != nil {
+			return err
 		}
 	}
-	if err := op.s.adoptState(op.loaded); err != nil {
-		return op.unwritable(err)
-	}
-	if err := op.s.reserveTwin(); err != nil {
-		return op.unwritable(err)
-	}
-	op.s.stable.Store(op.state)
-	return nil
-}
-
-func removeIfThere(fsys vfs.FS, name string) error {
-	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := op.s.adoptState(op.found.loaded); err != nil {
 		return err
 	}
-	return nil
+	return op.s.reserveTwin()
+}
+
+// publish gives the store the recovered log and state.
+func (op *opening) publish() {
+	s, p := op.s, &op.plan
+	log := &snapshot{file: op.file}
+	for _, x := range p.sealed {
+		log.parts = append(log.parts, &sealedPart{partHead: x.index.partHead, path: x.path})
+		log.first = cmp.Or(log.first, x.first)
+	}
+	for n := range p.open.index.count {
+		log.add(p.open.index.first+uint64(n), p.open.index.starts.at(n), 0)
+	}
+	log.first, log.end = cmp.Or(p.state.first, log.first), p.open.end
+	log.commit = max(p.state.commit, lastMark(log.parts, p.open.marks))
+	s.size, s.marks, s.maxTerm = log.end+p.open.room, p.open.marks, p.maxTerm
+	s.live.marked = op.found.expected != nil
+	s.stable.Store(p.state)
+	s.snap.Store(log)
+	s.staged.Store(log.commit)
 }

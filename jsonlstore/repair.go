@@ -1,17 +1,16 @@
 package jsonlstore
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
-	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // RepairResult describes what Repair did.
@@ -33,39 +32,39 @@ type RepairResult struct {
 // A repair loses entries that this node may have acknowledged. If possible, start
 // the node with an empty directory instead.
 func Repair(dir string, r RepairOptions, opts ...Option) (res RepairResult, err error) {
-	o, err := collect(opts)
+	o, seen, err := inspect(dir, opts, readPayloads)
+	if err != nil {
+		return res, err
+	}
+	// Without damage, do not even create a lock file.
+	if res.RepairPlan, err = planRepair(seen, r); err != nil || !res.Needed() {
+		return res, err
+	}
+	lock, err := lockDir(o.fs, dir, " (log repair)")
 	if err != nil {
 		return RepairResult{}, err
 	}
-	if r.Now.IsZero() {
-		r.Now = time.Now()
+	defer func() { err = errors.Join(err, lock.Undo()) }()
+	sv, err := readDir(o, dir, request{depth: readPayloads})
+	if err != nil {
+		return RepairResult{}, err
 	}
-	// Without damage, do not even create a lock file.
-	if res.RepairPlan, err = planRepair(dir, r, o); err != nil || !res.Needed() {
+	if res.RepairPlan, err = planRepair(sv, r); err != nil || !res.Needed() {
 		return res, err
 	}
-	lock, err := o.fs.Lock(filepath.Join(dir, LockFile), fmt.Sprintf("pid %d (log repair)", os.Getpid()))
-	var locked *vfs.LockedError
-	switch {
-	case errors.As(err, &locked):
-		return RepairResult{}, &logstore.InUseError{Dir: dir, Holder: locked.Holder}
-	case err != nil:
-		return RepairResult{}, fmt.Errorf("locking %s: %w", dir, err)
-	}
-	defer func() { err = errors.Join(err, lock.Undo()) }()
-	if res.RepairPlan, err = planRepair(dir, r, o); err != nil {
-		return RepairResult{}, err
+	if !sv.sameDamage(seen) { // one faulty read must not remove entries
+		return RepairResult{}, fmt.Errorf("%s: %w; stop the node first", dir, errMoved)
 	}
 	if res.State.NeedsReset && !res.State.Reset {
 		return res, fmt.Errorf("%s: %s: %w; nothing was changed", res.State.File, res.State.Problem, ErrNeedsReset)
 	}
-	if !res.Needed() {
-		return res, nil
+	if r.Now.IsZero() {
+		r.Now = time.Now()
 	}
-	if err := res.apply(o, r.Now); err != nil {
+	if err := (repairing{&res, o.fs, sv, r.Now.UTC().Format(copySuffix)}).apply(); err != nil {
 		return res, err
 	}
-	if res.After, err = verifyOnce(dir, o); err != nil {
+	if res.After, err = Verify(dir, opts...); err != nil {
 		return res, fmt.Errorf("checking the repaired directory: %w", err)
 	}
 	if !res.After.OK() {
@@ -74,200 +73,177 @@ func Repair(dir string, r RepairOptions, opts ...Option) (res RepairResult, err 
 	return res, nil
 }
 
+const (
+	copySuffix = ".before-repair-20060102T150405Z" // ends the name of a copy; a layout for time.Format
+	copyTemp   = ".before-repair.tmp"              // ends the name of a file while it is written
+	maxCopies  = 100                               // with the same time
+)
+
+// repairing applies a plan to a locked directory.
+type repairing struct {
+	*RepairResult
+	fs     vfs.FS
+	found  *dirSurvey
+	suffix string // of the copies
+}
+
 // apply carries out the plan: first copies, then the state file, which must never
 // claim more than the log contains, then the log. While it removes parts there is
 // no open part, so Open fails. Deleted entries stay deleted: the state file loses
 // their bounds only after the log has its new end.
-func (res *RepairResult) apply(o options, now time.Time) error {
-	l, next := &res.Log, res.State.next
-	if err := res.keepCopies(o, now); err != nil {
+func (r repairing) apply() error {
+	if err := r.keepCopies(); err != nil {
 		return fmt.Errorf("%w; nothing was changed", err)
 	}
+	next, was := r.State.next, cmp.Or(r.State.was, r.State.next)
 	if next != nil {
 		meanwhile := *next
-		if was := res.State.was; was != nil {
-			meanwhile.first, meanwhile.cut = was.first, was.cut
-		}
-		if err := res.writeState(o, &meanwhile); err != nil {
+		meanwhile.first, meanwhile.cut = was.first, was.cut
+		if err := r.writeState(&meanwhile); err != nil {
 			return err
 		}
 	}
-	if err := res.cutLog(o, now); err != nil {
-		return err
+	if err := r.cutLog(); err != nil {
+		return fmt.Errorf("cutting the log in %s: %w", r.Log.File, err)
 	}
-	for _, path := range l.Indexes {
-		if err := rebuildIndex(o, res.Dir, path); err != nil {
-			return fmt.Errorf("rebuilding %s: %w", path, err)
+	for _, x := range r.found.parts {
+		if r.Log.rebuilds(x) {
+			_, err := writeIndex(r.fs, r.Dir, &x.index)
+			if err = r.synced(err); err != nil {
+				return fmt.Errorf("rebuilding the index of %s: %w", x.path, err)
+			}
 		}
 	}
-	if next != nil && res.State.was != nil && (next.first != res.State.was.first || next.cut != res.State.was.cut) {
-		return res.writeState(o, next)
+	if next != nil && (next.first != was.first || next.cut != was.cut) {
+		if err := r.writeState(next); err != nil {
+			return err
+		}
+	}
+	if _, ok := r.found.reaches(r.Log.KeptLast); !ok {
+		return r.setAside(filepath.Join(r.Dir, expectedFile))
 	}
 	return nil
 }
 
-func (res *RepairResult) writeState(o options, st *stableState) error {
-	if err := replaceStateOf(o.fs, res.Dir, encodeState(st)); err != nil {
-		return fmt.Errorf("replacing %s: %w", res.State.File, err)
+// synced syncs the directory after a change, unless that has failed with err.
+func (r repairing) synced(err error) error {
+	if err != nil {
+		return err
 	}
-	return nil
+	return r.fs.SyncDir(r.Dir)
+}
+
+// writeState replaces the state file. Then it removes the twin, which may have been the only valid state.
+func (r repairing) writeState(st *stableState) error {
+	path, text := r.State.File, bytes.NewReader(encodeState(st))
+	if err := replaceFile(r.fs, path, path+copyTemp, text, 0, text.Size()); err != nil {
+		return fmt.Errorf("replacing %s: %w", path, err)
+	}
+	return r.synced(removeIfThere(r.fs, path+tempSuffix))
 }
 
 // cutLog removes everything from the log that is not kept.
-func (res *RepairResult) cutLog(o options, now time.Time) error {
-	l := &res.Log
+func (r repairing) cutLog() error {
+	l, open := &r.Log, r.found.logPath()
 	if l.Link != "" { // before the file is renamed or truncated
-		if err := removePartFiles(o.fs, res.Dir, l.Link); err != nil {
-			return fmt.Errorf("removing %s: %w", l.Link, err)
+		if err := r.removePart(l.Link); err != nil {
+			return err
 		}
 	}
-	// Start with the open part and continue backwards.
-	for _, path := range slices.Backward(l.Removed) {
-		if err := res.setAside(o, path, now); err != nil {
-			return fmt.Errorf("renaming %s to a copy: %w", path, err)
+	for _, path := range slices.Backward(l.Removed) { // the open part first
+		if err := r.setAside(path); err != nil {
+			return err
 		}
 	}
 	switch {
 	case l.DropBytes > 0:
-		if err := dropFront(o.fs, res.Dir, l.File, l.DropBytes, l.KeptBytes); err != nil {
-			return fmt.Errorf("removing damaged lines from %s: %w", l.File, err)
+		if err := r.copyFile(open, open+copyTemp, l.File, l.DropBytes, l.KeptBytes); err != nil || l.File == open {
+			return err
 		}
-	case l.Cut:
-		if err := cutFile(o.fs, l.File, l.KeptBytes); err != nil {
-			return fmt.Errorf("cutting %s: %w", l.File, err)
+		return r.removePart(l.File) // the new open part has all of its remaining entries
+	case l.Cut && len(r.found.all) > 0:
+		if err := truncateFile(r.fs, l.File, l.KeptBytes, true); err != nil || l.File == open {
+			return err
 		}
-		if err := makeOpenPart(o.fs, res.Dir, l.File); err != nil {
-			return fmt.Errorf("making %s the open part: %w", l.File, err)
+		if err := r.removeIndex(l.File); err != nil {
+			return err
 		}
+		return r.synced(r.fs.Rename(l.File, open))
 	}
 	return nil
 }
 
-// keepCopies copies the files that will change. Removed parts need no copy, because
+// keepCopies copies the files that will change, if they exist. Removed parts need no copy, because
 // they are renamed instead.
-func (res *RepairResult) keepCopies(o options, now time.Time) error {
-	l := &res.Log
+func (r repairing) keepCopies() error {
 	var paths []string
-	if l.Cut || l.DropBytes > 0 {
-		paths = append(paths, l.File)
+	if r.Log.Cut || r.Log.DropBytes > 0 {
+		paths = append(paths, r.Log.File)
 	}
-	paths = append(paths, l.Indexes...)
-	if res.State.next != nil && !res.State.Missing {
-		paths = append(paths, res.State.File, res.State.File+tempSuffix)
+	paths = append(paths, r.Log.Indexes...)
+	if r.State.next != nil && !r.State.Missing {
+		paths = append(paths, r.State.File, r.State.File+tempSuffix)
 	}
 	for _, path := range paths {
-		name, err := keepCopy(o.fs, res.Dir, path, now)
-		if errors.Is(err, fs.ErrNotExist) && (path != res.State.File && path != l.File) {
-			continue // optional file
+		info, err := r.fs.Stat(path)
+		if errors.Is(err, fs.ErrNotExist) {
+			continue
+		}
+		if err == nil {
+			err = r.keep(path, func(name string) error { return r.copyFile(name, path+copyTemp, path, 0, info.SizeBytes) })
 		}
 		if err != nil {
-			return err
+			return fmt.Errorf("copying %s: %w", path, err)
 		}
-		res.Copies = append(res.Copies, name)
 	}
 	return nil
 }
 
-// setAside renames a part to the name of a copy and removes its index file.
-func (res *RepairResult) setAside(o options, path string, now time.Time) error {
-	name, err := freeName(o.fs, path+copySuffix+now.UTC().Format(copyTime))
-	if err != nil {
-		return err
-	}
-	if err := o.fs.Rename(path, name); err != nil {
-		return err
-	}
-	res.Copies = append(res.Copies, name)
-	if first, ok := parsePartName(filepath.Base(path), partSuffix); ok {
-		if err := removeIfThere(o.fs, indexPath(res.Dir, first)); err != nil {
-			return err
+// keep calls save with an unused name for a copy of path.
+func (r repairing) keep(path string, save func(name string) error) error {
+	name := path + r.suffix
+	for n := range maxCopies {
+		_, err := r.fs.Stat(name)
+		if err == nil {
+			name = fmt.Sprintf("%s%s-%d", path, r.suffix, n+2)
+			continue
 		}
-	}
-	return o.fs.SyncDir(res.Dir)
-}
-
-// removePartFiles removes a sealed part and its index file.
-func removePartFiles(fsys vfs.FS, dir, path string) error {
-	first, ok := parsePartName(filepath.Base(path), partSuffix)
-	if !ok {
-		return fmt.Errorf("%s is not a sealed part", path)
-	}
-	if err := errors.Join(removeIfThere(fsys, indexPath(dir, first)), removeIfThere(fsys, path)); err != nil {
+		if errors.Is(err, fs.ErrNotExist) {
+			if err = save(name); err == nil {
+				r.Copies = append(r.Copies, name)
+			}
+		}
 		return err
 	}
-	return fsys.SyncDir(dir)
+	return fmt.Errorf("%s and %d more copies exist already", path+r.suffix, maxCopies-1)
 }
 
-// dropFront replaces the open part with the bytes [from, to) of a part.
-func dropFront(fsys vfs.FS, dir, path string, from, to int64) error {
-	open := filepath.Join(dir, LogFile)
-	temp := open + copyTemp
-	src, err := fsys.Open(path)
+// copyFile gives path the bytes [from, to) of source.
+func (r repairing) copyFile(path, temp, source string, from, to int64) error {
+	src, err := r.fs.Open(source)
 	if err != nil {
 		return err
 	}
 	defer src.Close() // read only
-	file, err := createAnew(fsys, temp)
-	if err != nil {
-		return err
-	}
-	if err = copyRange(io.NewOffsetWriter(file, 0), src, from, to); err == nil {
-		err = file.Sync()
-	}
-	if err = errors.Join(err, file.Close()); err == nil {
-		err = fsys.Rename(temp, open)
-	}
-	if err != nil {
-		return errors.Join(err, removeIfThere(fsys, temp))
-	}
-	if err := fsys.SyncDir(dir); err != nil || path == open {
-		return err
-	}
-	// The part starts before the first entry, and the new open part contains all of
-	// its remaining entries.
-	return removePartFiles(fsys, dir, path)
+	return replaceFile(r.fs, path, temp, src, from, to)
 }
 
-// makeOpenPart renames a part to raft_log.jsonl, if necessary.
-func makeOpenPart(fsys vfs.FS, dir, path string) error {
-	first, ok := parsePartName(filepath.Base(path), partSuffix)
-	if !ok {
-		return nil
+// setAside renames a file to the name of a copy.
+func (r repairing) setAside(path string) error {
+	if err := r.keep(path, func(name string) error { return r.fs.Rename(path, name) }); err != nil {
+		return fmt.Errorf("renaming %s to a copy: %w", path, err)
 	}
-	if err := removeIfThere(fsys, indexPath(dir, first)); err != nil {
-		return err
-	}
-	if err := fsys.Rename(path, filepath.Join(dir, LogFile)); err != nil {
-		return err
-	}
-	return fsys.SyncDir(dir)
+	return r.synced(r.removeIndex(path))
 }
 
-// rebuildIndex rebuilds the index file of a sealed part.
-func rebuildIndex(o options, dir, path string) error {
-	first, ok := parsePartName(filepath.Base(path), indexSuffix)
-	if !ok {
-		return fmt.Errorf("%s is not an index file", path)
-	}
-	x, err := scanPart(o.fs, part{path: partPath(dir, first), first: first, sealed: true}, o.rules)
-	if err != nil {
-		return err
-	}
-	if _, err := writeIndex(o.fs, dir, x); err != nil {
-		return err
-	}
-	return o.fs.SyncDir(dir)
+func (r repairing) removePart(path string) error {
+	return r.synced(errors.Join(r.removeIndex(path), removeIfThere(r.fs, path)))
 }
 
-// cutFile truncates a file to size bytes and syncs it.
-func cutFile(fsys vfs.FS, path string, size int64) error {
-	file, err := fsys.OpenReadWrite(path)
-	if err != nil {
-		return err
+// removeIndex removes the index file of path, if that is a sealed part.
+func (r repairing) removeIndex(path string) error {
+	if first, ok := parsePartName(filepath.Base(path), partSuffix); ok {
+		return removeIfThere(r.fs, indexPath(r.Dir, first))
 	}
-	err = file.Truncate(size)
-	if err == nil {
-		err = file.Sync()
-	}
-	return errors.Join(err, file.Close())
+	return nil
 }

@@ -238,7 +238,7 @@ func (b *brokenParts) check(t testing.TB, what string, fs *memfs.FS) {
 		t.Fatal(err)
 	}
 	for name, text := range fs.Files() {
-		if before, ok := copies[name]; ok && strings.Contains(name, copySuffix) && !bytes.Equal(before, text) {
+		if before, ok := copies[name]; ok && strings.Contains(name, copyName) && !bytes.Equal(before, text) {
 			t.Fatalf("%s: writing to the log changed %s", what, name)
 		}
 	}
@@ -260,7 +260,7 @@ func (b *brokenParts) checkCopies(t testing.TB, what string, fs *memfs.FS) {
 		}
 		found := false
 		for other, copied := range now {
-			found = found || strings.HasPrefix(other, name+copySuffix) && bytes.Equal(copied, text)
+			found = found || strings.HasPrefix(other, name+copyName) && bytes.Equal(copied, text)
 		}
 		if !found {
 			t.Fatalf("%s: no copy of %s among %q", what, name, slices.Sorted(maps.Keys(now)))

@@ -3,6 +3,7 @@ package jsonlstore
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"time"
@@ -112,136 +113,106 @@ var ErrNeedsReset = errors.New("deriving a new state file from the log requires 
 // ErrNotRepairable is wrapped if no usable log would remain.
 var ErrNotRepairable = errors.New("this log cannot be repaired")
 
-// errDisagree is wrapped if the log is different each time it is read.
-var errDisagree = errors.New("the log changed while it was read; stop the node first")
-
 // PlanRepair returns what Repair would do with the same options. It takes no lock
 // and changes nothing.
 func PlanRepair(dir string, r RepairOptions, opts ...Option) (RepairPlan, error) {
-	o, err := collect(opts)
+	_, sv, err := inspect(dir, opts, readPayloads)
 	if err != nil {
 		return RepairPlan{}, err
 	}
-	var p RepairPlan
-	for attempt := range verifyAttempts {
-		before := p.Log
-		p, err = planRepair(dir, r, o)
-		if errors.Is(err, errDisagree) || errors.Is(err, errMoved) {
-			continue
-		}
-		if err != nil {
-			return RepairPlan{}, err
-		}
-		// A running node can cause false damage, but real damage stays.
-		if !p.Needed() || (attempt > 0 && p.Log.DamageCount == before.DamageCount && p.Log.KeptBytes == before.KeptBytes) {
-			break
-		}
-	}
-	return p, err
+	return planRepair(sv, r)
 }
 
-func planRepair(dir string, r RepairOptions, o options) (RepairPlan, error) {
-	p := RepairPlan{Dir: dir, Log: LogRepair{File: filepath.Join(dir, LogFile)},
-		State: StateRepair{File: filepath.Join(dir, StateFile)}}
-	sv, err := surveyLog(o, dir)
-	if err != nil {
-		return p, err
-	}
-	// Two independent readers must agree before entries are removed.
-	report, err := verifyOnce(dir, o)
-	if err != nil {
-		return p, err
-	}
-	if report.Entries != sv.entries || report.First != sv.first || report.Last != sv.last {
-		return p, fmt.Errorf("%s: %w", dir, errDisagree)
-	}
-	if to := sv.w.lost; to > 0 {
-		return p,
-			fmt.Errorf("%s: %w: the entries %d to %d at its start are missing, and the rest is unusable without them: "+
-				"put the missing file back or, while all other nodes run, start the node with an empty directory", dir,
-				ErrNotRepairable, sv.w.first(), to)
-	}
+// planRepair returns the part of the plan that needs confirmation. It only looks at the survey.
+func planRepair(sv *dirSurvey, r RepairOptions) (RepairPlan, error) {
+	p := RepairPlan{Dir: sv.dir, Log: LogRepair{File: sv.logPath()},
+		State: StateRepair{File: filepath.Join(sv.dir, StateFile)}}
 	p.Log.plan(sv)
-	stuck := sv.w.stuck
-	if len(sv.deleted) > 0 && !p.Log.Cut && p.Log.DropBytes == 0 {
-		stuck = sv.deleted[0] // no entry follows
-	}
-	if stuck != nil {
-		return p, fmt.Errorf("%w: %w", ErrNotRepairable, stuck)
-	}
-	for _, x := range sv.w.parts {
-		if index := indexPath(dir, x.part.first); x.passed && slices.Contains(p.Log.Indexes, index) {
-			return p,
-				fmt.Errorf("%s: %w: it is unusable and cannot be rebuilt, because lines of deleted entries in %s are damaged: "+
-					"put the index file back or, while all other nodes run, start the node with an empty directory", index,
-					ErrNotRepairable, x.path)
-		}
+	if err := p.Log.obstacle(sv); err != nil {
+		return RepairPlan{}, err
 	}
 	if !p.Log.Cut && p.Log.DropBytes == 0 {
-		p.Torn = sv.w.torn
+		p.Torn = (*TornTail)(sv.torn)
 	}
 	p.State.plan(sv, &p.Log, r.ResetState)
 	p.Log.judge(sv, max(sv.commit, p.State.CommitWas))
-	if report.OK() == (p.Log.Cut || p.Log.DropBytes > 0 || len(p.Log.Indexes) > 0 || sv.w.stateDamage != nil ||
-		p.State.LowerCommit) {
-		return p, fmt.Errorf("%s: %w", dir, errDisagree)
-	}
 	return p, nil
 }
 
+// obstacle returns why the repair would leave no usable log, or nil.
+func (l *LogRepair) obstacle(sv *dirSurvey) error {
+	const orEmpty = "back or, while all other nodes run, start the node with an empty directory"
+	switch {
+	case sv.lostFront > 0:
+		return fmt.Errorf("%s: %w: the entries %d to %d at its start are missing, and the rest is unusable without "+
+			"them: put the missing file %s", sv.dir, ErrNotRepairable, sv.first(), sv.lostFront, orEmpty)
+	case sv.deleted.count > 0 && !l.Cut && l.DropBytes == 0: // no entry follows
+		return fmt.Errorf("%w: %w", ErrNotRepairable, sv.deleted.list[0])
+	case sv.stuck != nil:
+		return fmt.Errorf("%w: %w", ErrNotRepairable, sv.stuck)
+	}
+	for _, x := range sv.parts {
+		if x.passed && l.rebuilds(x) {
+			return fmt.Errorf("%s: %w: it is unusable and cannot be rebuilt, because lines of deleted entries in %s are "+
+				"damaged: put the index file %s", indexPath(sv.dir, x.first), ErrNotRepairable, x.path, orEmpty)
+		}
+	}
+	return nil
+}
+
+// rebuilds reports whether a part stays sealed and needs a new index file.
+func (l *LogRepair) rebuilds(x walkedPart) bool {
+	return x.badIndex != nil && x.path != l.File && !slices.Contains(l.Removed, x.path)
+}
+
 // plan decides which part of the log is kept.
-func (l *LogRepair) plan(sv *survey) {
-	w := &sv.w
-	_, l.Bytes, l.Lines, _ = w.sizes()
-	l.Damage, l.DamageCount = sv.damage, sv.damageCount
-	l.KeptEntries, l.KeptFirst, l.KeptLast = sv.kept.entries, sv.kept.first, sv.kept.last
+func (l *LogRepair) plan(sv *dirSurvey) {
+	_, l.Bytes, l.Lines, _ = sv.sizes()
+	l.Damage, l.DamageCount = sv.loss.list, sv.loss.count
+	l.KeptEntries, l.KeptFirst, l.KeptLast = sv.kept.count, sv.kept.first, sv.kept.last
 	l.KeptLines, l.KeptBytes = l.Lines, l.Bytes
-	l.Cut = sv.damageCount > 0
-	if l.Cut {
-		l.KeptLines, l.KeptBytes = sv.kept.line, sv.kept.end
-		l.LostReadable, l.LostReadableFirst, l.LostReadableLast = sv.behind.entries, sv.behind.first, sv.behind.last
+	if l.Cut = l.DamageCount > 0; l.Cut {
+		l.KeptLines, l.KeptBytes = sv.keptTo.line, sv.keptTo.end
+		l.LostReadable, l.LostReadableFirst, l.LostReadableLast = sv.behind.count, sv.behind.first, sv.behind.last
 		l.planParts(sv)
 	}
 	l.planFront(sv)
 	if l.Cut || l.DropBytes > 0 {
-		l.Link = w.link
+		l.Link = sv.link
 	}
-	for _, e := range sv.badIndexes {
-		// The open part has no index file.
-		if first, ok := parsePartName(filepath.Base(e.File), indexSuffix); ok && partPath(w.dir, first) != l.File &&
-			!slices.Contains(l.Removed, partPath(w.dir, first)) {
-			l.Indexes = append(l.Indexes, e.File)
+	for _, x := range sv.parts {
+		if l.rebuilds(x) {
+			l.Indexes = append(l.Indexes, indexPath(sv.dir, x.first))
 		}
 	}
 }
 
 // planParts finds the part that contains the last kept entry, which becomes the
 // open part, and the parts to remove.
-func (l *LogRepair) planParts(sv *survey) {
-	w := &sv.w
-	at := sv.kept.path
+func (l *LogRepair) planParts(sv *dirSurvey) {
+	at := sv.keptTo.path
 	switch {
 	case at != "":
-	case len(w.parts) > 0:
-		at = w.parts[0].path
-	case len(w.all) > 0 && w.all[0].path != w.link:
-		at = w.all[0].path
+	case len(sv.parts) > 0:
+		at = sv.parts[0].path
+	case len(sv.all) > 0 && sv.all[0].path != sv.link:
+		at = sv.all[0].path
 	default:
-		at = sv.path
+		at = sv.logPath()
 	}
 	l.File = at
-	for _, x := range w.parts {
+	for _, x := range sv.parts {
 		if x.path == at {
-			l.Bytes, l.Lines = x.bytes, x.lines
+			l.Bytes, l.Lines = x.bytes(), x.lines
 		}
 	}
 	behind := false
-	for _, p := range w.all {
+	for _, p := range sv.all {
 		behind = behind || p.path == at
 		// An unfinished deletion should have removed it, or it starts within the
 		// open part.
-		beside := at == sv.path && p.sealed && w.base != 0 && p.first >= w.base
-		if p.path != at && p.path != w.link && (behind || beside || l.KeptLast == 0) {
+		beside := at == sv.logPath() && p.sealed && sv.base != 0 && p.first >= sv.base
+		if p.path != at && p.path != sv.link && (behind || beside || l.KeptLast == 0) {
 			l.Removed = append(l.Removed, p.path)
 		}
 	}
@@ -249,20 +220,20 @@ func (l *LogRepair) planParts(sv *survey) {
 
 // planFront finds damaged lines of deleted entries in the current or future open
 // part, because Open reads all of that part.
-func (l *LogRepair) planFront(sv *survey) {
-	for _, x := range sv.w.parts {
+func (l *LogRepair) planFront(sv *dirSurvey) {
+	for _, x := range sv.parts {
 		if x.path != l.File || !x.passed || x.live <= 0 || l.KeptLast == 0 || !l.Cut && x.sealed {
 			continue
 		}
-		l.DropBytes, l.DeletedDamage = x.live, sv.deleted
+		l.DropBytes, l.DeletedDamage = x.live, sv.deleted.list
 		if l.Cut {
 			continue
 		}
-		l.Bytes, l.Lines, l.KeptLines, l.KeptBytes = x.bytes, x.lines, x.lines, x.end
-		for _, p := range sv.w.all {
+		l.Bytes, l.Lines, l.KeptLines, l.KeptBytes = x.bytes(), x.lines, x.lines, x.end
+		for _, p := range sv.all {
 			// An unfinished deletion should have removed it. After dropFront, Open
 			// could not recognize it any more.
-			if p.sealed && p.path != sv.w.link && sv.w.base != 0 && p.first >= sv.w.base {
+			if p.sealed && p.path != sv.link && sv.base != 0 && p.first >= sv.base {
 				l.Removed = append(l.Removed, p.path)
 			}
 		}
@@ -270,7 +241,7 @@ func (l *LogRepair) planFront(sv *survey) {
 }
 
 // judge determines which entries are lost, given the known commit index.
-func (l *LogRepair) judge(sv *survey, commit uint64) {
+func (l *LogRepair) judge(sv *dirSurvey, commit uint64) {
 	if l.Cut {
 		l.LostFirst = l.Damage[0].Index
 		if l.KeptLast > 0 {
@@ -280,10 +251,13 @@ func (l *LogRepair) judge(sv *survey, commit uint64) {
 			l.LostLast = max(l.LostLast, d.Index)
 		}
 		l.LostLast = max(l.LostLast, sv.behind.last, l.LostFirst)
-		l.LostAcknowledged = sv.behind.laterBatch
-		if after, cutting := sv.w.cut(); cutting && l.KeptLast == after {
+		l.LostAcknowledged = sv.laterBatch
+		if after, cutting := sv.cut(); cutting && l.KeptLast == after {
 			l.LostFirst, l.LostLast, l.LostAcknowledged = 0, 0, false // these entries were already deleted
 		}
+	}
+	if want, ok := sv.reaches(l.KeptLast); !ok {
+		l.LostLast, l.LostAcknowledged = max(l.LostLast, want), true
 	}
 	if commit > l.KeptLast {
 		if l.LostFirst == 0 && l.KeptLast > 0 {
@@ -295,8 +269,8 @@ func (l *LogRepair) judge(sv *survey, commit uint64) {
 }
 
 // plan decides about the state file, given the repair of the log.
-func (s *StateRepair) plan(sv *survey, l *LogRepair, reset bool) {
-	state, damage := sv.w.loaded.st, sv.w.stateDamage
+func (s *StateRepair) plan(sv *dirSurvey, l *LogRepair, reset bool) {
+	state, damage := sv.loaded.st, sv.stateDamage
 	s.Term = sv.maxTerm
 	switch {
 	case damage != nil:
@@ -318,9 +292,8 @@ func (s *StateRepair) plan(sv *survey, l *LogRepair, reset bool) {
 
 // adjust adapts a valid state to the remaining log.
 func (s *StateRepair) adjust(state *stableState, l *LogRepair) {
-	var was StateReport
-	was.fill(loadedState{st: state}, nil)
-	next := &stableState{values: make(map[string][]byte), commit: min(state.commit, l.KeptLast), first: state.first,
+	term := state.term(logstore.KeyCurrentTerm)
+	next := &stableState{values: maps.Clone(state.values), commit: min(state.commit, l.KeptLast), first: state.first,
 		cut: state.cut}
 	if l.Cut {
 		next.cut = nil // the repair removes these entries
@@ -329,9 +302,6 @@ func (s *StateRepair) adjust(state *stableState, l *LogRepair) {
 		next.first = 0 // no entry remains, and the next one may have any index
 	}
 	changed := next.first != state.first || next.cut != state.cut
-	for key, value := range state.values {
-		next.values[key] = value
-	}
 	// A state file of the AionDB crate may be older or newer than the log.
 	s.LowerCommit = state.commit > l.KeptLast && (!state.foreign || l.Cut)
 	s.CommitWas, s.CommitNow = state.commit, state.commit
@@ -341,12 +311,10 @@ func (s *StateRepair) adjust(state *stableState, l *LogRepair) {
 	if state.foreign && !l.Cut {
 		s.CommitWas, s.CommitNow = 0, 0
 	}
-	if s.RaiseTerm = l.Cut && was.CurrentTerm < s.Term; s.RaiseTerm {
-		putUint64(next.values, logstore.KeyCurrentTerm, s.Term)
-		putUint64(next.values, logstore.KeyLastVoteTerm, s.Term)
-		next.values[logstore.KeyLastVoteCand] = nobody
+	if s.RaiseTerm = l.Cut && term < s.Term; s.RaiseTerm {
+		maps.Copy(next.values, deriveState(s.Term).values)
 	} else {
-		s.Term = was.CurrentTerm
+		s.Term = term
 	}
 	if s.LowerCommit || s.RaiseTerm || changed {
 		s.next = next

@@ -79,7 +79,7 @@ func (s *scanner) checkForm() error {
 		form, cure = "as UTF-16", "iconv -f UTF-16LE -t UTF-8"
 	case order == binary.BigEndian:
 		form, cure = "as UTF-16", "iconv -f UTF-16BE -t UTF-8"
-	case bytes.IndexByte(front, '\n') < 0 && bytes.IndexByte(first, '\r') > 0:
+	case bytes.IndexByte(front, '\n') < 0 && bytes.IndexByte(first, '\r') > 0 && first[0] == '{':
 		form, cure = "with CR as its line end", `tr '\r' '\n'`
 	case string(trimBlanks(first)) == "{" && bytes.HasPrefix(trimBlanks(rest), []byte(`"index"`)):
 		form, cure = "as indented JSON", "jq -c ."

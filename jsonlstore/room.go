@@ -2,6 +2,8 @@ package jsonlstore
 
 import (
 	"bytes"
+	"errors"
+	"io"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
@@ -32,4 +34,22 @@ func makeRoom(file vfs.File, end int64, room int) (size int64) {
 }
 
 // isRoom reports whether text consists of spaces.
-func isRoom(text []byte) bool { return len(bytes.TrimLeft(text, " ")) == 0 }
+func isRoom(text []byte) bool {
+	return len(text) == 0 || text[0] == ' ' && bytes.Equal(text[1:], text[:len(text)-1])
+}
+
+// isBlank reports whether the bytes [from, to) are spaces.
+func isBlank(r io.ReaderAt, from, to int64) (bool, error) {
+	buf := make([]byte, min(readChunk, to-from))
+	for from < to {
+		n, err := r.ReadAt(buf[:min(int64(len(buf)), to-from)], from)
+		if err != nil && (n == 0 || !errors.Is(err, io.EOF)) {
+			return false, err
+		}
+		if !isRoom(buf[:n]) {
+			return false, nil
+		}
+		from += int64(n)
+	}
+	return true, nil
+}

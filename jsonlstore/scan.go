@@ -32,26 +32,36 @@ type scanner struct {
 
 	parsed parsedLine // argument of visit, reused for every line
 
-	lines int // number of lines so far, including blank and invalid ones
-
-	// Results from the valid lines.
-	last    uint64 // index of the last valid line; 0: none
-	end     int64  // end of the last valid line
-	unended bool   // the last valid line has no newline
+	scanResult
 
 	// The batch of the last valid line.
 	batch     uint64 // first index, according to its lines
-	batchAt   int64  // offset of its first line in this file
 	batchLine int    // number of its first line in this file
 	batchPrev uint64 // index before that line; 0: none
 
-	bad       []badLine // invalid lines: torn, unless a later batch follows
-	tailBatch uint64    // batch of the valid lines after the invalid ones; 0: none
-	cutBatch  bool      // the last valid line before them has the same batch
-	resync    bool      // after damage: any higher index may follow
-	unwritten *TornTail // zeros at the end of the file
-	room      int64     // number of preallocated spaces at the end of the file
-	blankFrom int64     // end of the last non-blank line without trailing spaces
+	bad       []badLine  // invalid lines: torn, unless a later batch follows
+	tailBatch uint64     // batch of the valid lines after the invalid ones; 0: none
+	cutBatch  bool       // the last valid line before them has the same batch
+	resync    bool       // after damage: any higher index may follow
+	unwritten *tornWrite // zeros at the end of the file
+	blankFrom int64      // end of the last non-blank line without trailing spaces
+}
+
+// scanResult describes the lines that a scanner has read.
+type scanResult struct {
+	lines   int    // number of lines, including blank and invalid ones
+	last    uint64 // index of the last valid line; 0: none
+	end     int64  // end of the last valid line
+	unended bool   // the last valid line has no newline
+	batchAt int64  // offset of the first line of its batch in this file
+	room    int64  // number of preallocated spaces at the end of the file
+}
+
+// tornWrite has the fields of jsonlstore.TornTail.
+type tornWrite struct {
+	Line          int
+	Offset, Bytes int64
+	Reason        string
 }
 
 // badLine is an invalid line that may be part of an interrupted write.
@@ -66,19 +76,10 @@ const maxPendingBad = 1 << 16
 // logAdvice is the advice for a damaged log.
 const logAdvice = "`aiondb-ha log verify DIR` lists all damage, `aiondb-ha log repair DIR` shows what can be saved"
 
-// TornTail describes the remains of an interrupted write. It was never
-// acknowledged, and the next Open removes it.
-type TornTail struct {
-	Line   int    // number of its first line, from 1
-	Offset int64  // byte offset of its first line
-	Bytes  int64  // length up to the end of the file
-	Reason string // why its first line is invalid
-}
-
 // run reads the whole file. torn is nil if there is no interrupted write. The
 // fields of s describe the valid lines before it. visit may have been called for
 // some lines of the interrupted batch.
-func (s *scanner) run() (torn *TornTail, err error) {
+func (s *scanner) run() (torn *tornWrite, err error) {
 	lr := newLineReader(s.r, s.size, s.rules.maxLen())
 	for {
 		line, err := lr.next()
@@ -159,7 +160,7 @@ func (s *scanner) step(line rawLine) error {
 func (s *scanner) endsBlank(line rawLine) {
 	s.lines--
 	if bytes.IndexByte(line.text, 0) >= 0 {
-		s.unwritten = &TornTail{Line: line.number, Offset: line.offset, Reason: "zeros, which were never written"}
+		s.unwritten = &tornWrite{Line: line.number, Offset: line.offset, Reason: "zeros, which were never written"}
 	} else if isRoom(line.text) {
 		s.room = line.skipped + int64(len(line.text))
 	}
@@ -255,7 +256,7 @@ func (s *scanner) reportBad() error {
 }
 
 // finish returns the interrupted write at the end of a file of size bytes.
-func (s *scanner) finish(size int64) *TornTail {
+func (s *scanner) finish(size int64) *tornWrite {
 	if len(s.bad) == 0 {
 		if s.unwritten != nil {
 			s.unwritten.Bytes = size - s.unwritten.Offset
@@ -263,7 +264,7 @@ func (s *scanner) finish(size int64) *TornTail {
 		return s.unwritten
 	}
 	first := s.bad[0].place
-	torn := &TornTail{Line: first.Line, Offset: first.Offset, Reason: first.Reason}
+	torn := &tornWrite{Line: first.Line, Offset: first.Offset, Reason: first.Reason}
 	if s.cutBatch {
 		torn.Line, torn.Offset = s.batchLine, s.batchAt
 		s.last, s.end, s.unended = s.batchPrev, s.batchAt, false // uses the old batchAt

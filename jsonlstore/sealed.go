@@ -1,7 +1,6 @@
 package jsonlstore
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"slices"
@@ -81,6 +80,8 @@ func (c *partCache) get(p *sealedPart) (*loadedPart, error) {
 	return l, nil
 }
 
+const unusableIndexWarning = "reading a sealed part of the log, because its index file is unusable"
+
 // index reads the index file of a part. If the file is unusable, it reads the part.
 func (c *partCache) index(p *sealedPart) (*partIndex, error) {
 	if p.badIndex {
@@ -90,10 +91,10 @@ func (c *partCache) index(p *sealedPart) (*partIndex, error) {
 	if err == nil && (x.count != p.count || x.bytes != p.bytes) {
 		err = fmt.Errorf("%w: it has changed", errBadIndex)
 	}
-	if err == nil || !errors.Is(err, errBadIndex) && !errors.Is(err, fs.ErrNotExist) {
+	if !unusable(err) {
 		return x, err
 	}
-	c.logger.Warn("reading a sealed part of the log, because its index file is unusable", "part", p.path, "error", err)
+	c.logger.Warn(unusableIndexWarning, "part", p.path, "error", err)
 	return c.scan(p)
 }
 

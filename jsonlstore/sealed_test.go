@@ -853,7 +853,7 @@ func TestPartsThatContradictEachOther(t *testing.T) {
 		"another file starts like the open part": {partPath(memDir, base), append(line(base), line(base+1)...),
 			partPath(memDir, base)},
 		"a part after the open one": {partPath(memDir, base+1), line(base + 1), partPath(memDir, base+1)},
-		"a part within another":     {partPath(memDir, second+1), line(second + 1), partPath(memDir, second)},
+		"a part within another":     {partPath(memDir, second+1), line(second + 1), partPath(memDir, second+1)},
 	} {
 		mem := memWithout(files, c.path)
 		if c.text != nil {

@@ -72,27 +72,18 @@ func OpenSource(dir string, opts ...Option) (*Source, error) {
 }
 
 func (s *Source) load() error {
-	o, err := collect(s.opts)
+	_, sv, err := inspect(s.dir, s.opts, readPayloads)
 	if err != nil {
 		return err
 	}
-	report, err := Verify(s.dir, s.opts...)
-	if err != nil {
-		return err
+	if sv.damage.count > 0 {
+		return sv.damage.list[0]
 	}
-	if !report.OK() {
-		return report.Damage[0]
-	}
-	s.first, s.last = report.First, report.Last
-	loaded, err := loadState(o.fs, filepath.Join(s.dir, StateFile))
-	if err != nil {
-		return err
-	}
-	if loaded.st == nil {
+	if sv.loaded.st == nil {
 		return fmt.Errorf("%s has no %s, so its term and vote are unknown; open it once with Open to "+
 			"derive the file from the log", s.dir, StateFile)
 	}
-	s.values = loaded.st.values
+	s.first, s.last, s.values = sv.entries.first, sv.entries.last, sv.loaded.st.values
 	return nil
 }
 

@@ -348,3 +348,28 @@ func (st *stableState) put(key string, value []byte) error {
 func putUint64(values map[string][]byte, key string, n uint64) {
 	values[key] = binary.BigEndian.AppendUint64(nil, n)
 }
+
+// deriveState returns the state for a directory without a state file. maxTerm is
+// the highest term in the log.
+//
+// A new directory starts with an empty state. A log without a state file may be a copy,
+// or the result of the original's trimmed_front. It proves that its last term had a
+// leader, but not for which candidate this node voted. So the node continues with that
+// term and counts its vote in it as used. Votes in higher terms, if any, are lost.
+// Therefore losing raft_state.json is never harmless, and the store always writes it
+// before the first entry.
+func deriveState(maxTerm uint64) *stableState {
+	st := &stableState{values: make(map[string][]byte)}
+	if maxTerm > 0 {
+		putUint64(st.values, logstore.KeyCurrentTerm, maxTerm)
+		putUint64(st.values, logstore.KeyLastVoteTerm, maxTerm)
+		st.values[logstore.KeyLastVoteCand] = nobody
+	}
+	return st
+}
+
+// term returns one of Raft's two terms, or 0 if it is not set.
+func (st *stableState) term(key string) uint64 {
+	term, _ := logstore.Uint64Value(nil, st.values[key]) // decodeState has checked the length
+	return term
+}

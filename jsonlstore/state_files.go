@@ -153,21 +153,6 @@ func (s *Store) replaceStateFile(text []byte) error {
 	return nil
 }
 
-func createAnew(fsys vfs.FS, name string) (vfs.File, error) {
-	if err := removeIfThere(fsys, name); err != nil {
-		return nil, err
-	}
-	return fsys.Create(name, filePerm)
-}
-
-func writeAll(file vfs.File, text []byte) error {
-	n, err := file.WriteAt(text, 0)
-	if err == nil && n < len(text) {
-		err = io.ErrShortWrite
-	}
-	return err
-}
-
 // dropTwin removes the twin. The state file must be valid and synced.
 func (s *Store) dropTwin() error {
 	s.closeQuietly(s.stateFiles.twin)

@@ -1,11 +1,14 @@
 package jsonlstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
 	"path/filepath"
 	"slices"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -66,58 +69,34 @@ type tailScan struct {
 
 // scan reads the whole log. known are the marks of entries that were read before.
 func (f *follower) scan(known []mark) (scan *tailScan, err error) {
-	for attempt := range verifyAttempts {
-		before := scan
-		if scan, err = f.scanOnce(known); errors.Is(err, errMoved) {
-			continue
-		} else if err != nil {
-			return nil, err
-		}
-		// A running node can cause false damage, but real damage stays.
-		if len(scan.damage) == 0 || (attempt > 0 && before != nil && len(scan.damage) == len(before.damage)) {
-			break
-		}
-	}
-	return scan, err
-}
-
-func (f *follower) scanOnce(known []mark) (*tailScan, error) {
 	sums := make(map[uint64]uint32, len(known))
 	for _, m := range known {
 		sums[m.index] = m.sum
 	}
-	scan := &tailScan{}
 	keep := f.show + tailMarks
-	w := logWalk{
-		o: f.o, dir: f.dir,
-		damaged: func(e *logstore.CorruptionError) error {
-			if len(scan.damage) < MaxDamageListed {
-				scan.damage = append(scan.damage, e)
-			}
-			return nil
-		},
-		harmless: func(*logstore.CorruptionError) error { return nil },
-		visit: func(path string, line rawLine, p *parsedLine) error {
-			if scan.first == 0 {
-				scan.first = p.index
-			}
-			m := markOf(path, p.index, line, line.end)
-			if sum, ok := sums[m.index]; ok && sum == m.sum {
-				scan.matched = append(scan.matched, m)
-			}
-			if len(known) > 0 && m.index < known[0].index {
-				scan.before = append(scan.before[:0], m)
-			}
-			if len(scan.marks) == 2*keep {
-				scan.marks = append(scan.marks[:0], scan.marks[keep:]...)
-			}
-			scan.marks = append(scan.marks, m)
-			return nil
-		},
+	visit := func(path string, line rawLine, index uint64, _ *raft.Log) error {
+		scan.first = cmp.Or(scan.first, index)
+		m := markOf(path, index, line, line.end)
+		if sum, ok := sums[m.index]; ok && sum == m.sum {
+			scan.matched = append(scan.matched, m)
+		}
+		if len(known) > 0 && m.index < known[0].index {
+			scan.before = append(scan.before[:0], m)
+		}
+		if len(scan.marks) == 2*keep {
+			scan.marks = append(scan.marks[:0], scan.marks[keep:]...)
+		}
+		scan.marks = append(scan.marks, m)
+		return nil
 	}
-	if err := w.run(); err != nil {
+	w, err := settled(func() (*dirSurvey, error) {
+		scan = &tailScan{}
+		return readDir(f.o, f.dir, request{depth: readLines, visit: visit})
+	})
+	if err != nil {
 		return nil, err
 	}
+	scan.damage = w.loss.list
 	ofTornBatch := func(m mark) bool { return m.index > w.last }
 	scan.marks = slices.DeleteFunc(scan.marks, ofTornBatch)
 	scan.matched = slices.DeleteFunc(scan.matched, ofTornBatch)
@@ -179,11 +158,11 @@ func (f *follower) catchUp(open vfs.File) error {
 		}
 		return nil
 	}
-	sealed, err := listParts(f.o.fs, f.dir)
+	files, err := listParts(f.o.fs, f.dir)
 	if err != nil {
 		return err
 	}
-	sealed = slices.DeleteFunc(sealed, func(p part) bool { return !p.sealed })
+	sealed := slices.DeleteFunc(files.all, func(p part) bool { return !p.sealed })
 	i := 0
 	if n > 0 {
 		for i < len(sealed) && sealed[i].first <= f.last {

@@ -1,8 +1,6 @@
 package jsonlstore
 
-import (
-	"golang.org/x/sys/cpu"
-)
+import "golang.org/x/sys/cpu"
 
 // hasVectors reports whether the CPU has the instructions in text_amd64.s, which all
 // have since about 2009.

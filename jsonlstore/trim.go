@@ -31,8 +31,7 @@ func (s *Store) copyRemaining(minIndex, maxIndex uint64) *openCopy {
 		s.endWrite()
 		return nil
 	}
-	c := &openCopy{log: cur}
-	c.from, _ = cur.span(maxIndex + 1)
+	c := &openCopy{log: cur, from: cur.copyFrom(maxIndex + 1)}
 	var err error
 	if c.file, err = s.createTemp(s.logPath() + tempSuffix); err == nil {
 		s.copy = c
@@ -53,6 +52,18 @@ func (s *Store) copyRemaining(minIndex, maxIndex uint64) *openCopy {
 	}
 	s.dropCopy(c)
 	return nil
+}
+
+// copyFrom returns the offset from which to copy an entry of the open part to the start of a file. It skips
+// sectors of spaces before the entry, which would look like unwritten lines of its batch there.
+func (s *snapshot) copyFrom(index uint64) int64 {
+	from, to := s.span(index)
+	for ; from+vfs.SectorSize < to; from += vfs.SectorSize {
+		if blank, _ := isBlank(s.file, from, from+vfs.SectorSize); !blank { // the copy reports an error
+			break
+		}
+	}
+	return from
 }
 
 // fill writes the copy and syncs it. unsynced is true if a sync has failed.
@@ -99,7 +110,7 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 	if s.cut != nil || cur.count == 0 || cur.first <= cur.base {
 		return nil
 	}
-	from, _ := cur.span(cur.first)
+	from := cur.copyFrom(cur.first)
 	file, size, err := s.writeRemaining(cur, from, copied)
 	if err == nil {
 		if err = s.replaceOpenPart(s.logPath() + tempSuffix); err != nil {

@@ -1,8 +1,6 @@
 package jsonlstore
 
-import (
-	"encoding/binary"
-)
+import "encoding/binary"
 
 // isUTF8 is like utf8.Valid, but twice as fast for text that is not ASCII.
 func isUTF8(text []byte) bool { return utf8Steps.accept(text) }

@@ -5,17 +5,11 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // MaxDamageListed is the maximum length of Report.Damage. DamageCount counts all.
-const MaxDamageListed = 1000
-
-// verifyAttempts is how often Verify reads a damaged log. A running node that
-// deletes entries can cause false damage.
-const verifyAttempts = 3
+const MaxDamageListed = maxListed
 
 // Report is the result of Verify.
 type Report struct {
@@ -40,6 +34,28 @@ type Report struct {
 	DamageCount int
 
 	State StateReport
+	Plan  Plan
+}
+
+// Plan describes what Open and Repair would do to a directory.
+type Plan struct {
+	// Refusal is the error that Open would return; nil: the directory opens. Open does not decode payloads
+	// or read a sealed part that fits its index file, so it leaves damage there to GetLog.
+	Refusal *logstore.CorruptionError
+	// Recovery lists what Open would change, in words for people. It loses no acknowledged entry.
+	Recovery []string
+	// Repair is the result of PlanRepair without options, and Unrepairable its error.
+	Repair       RepairPlan
+	Unrepairable error
+}
+
+// TornTail describes the remains of an interrupted write. It was never
+// acknowledged, and the next Open removes it.
+type TornTail struct {
+	Line   int    // number of its first line, from 1
+	Offset int64  // byte offset of its first line
+	Bytes  int64  // length up to the end of the file
+	Reason string // why its first line is invalid
 }
 
 // TermSpan is a range of consecutive entries with the same term.
@@ -64,156 +80,59 @@ type StateReport struct {
 // OK reports whether nothing is damaged. An interrupted write is not damage.
 func (r *Report) OK() bool { return r.DamageCount == 0 }
 
-func (r *Report) damaged(e *logstore.CorruptionError) {
-	r.DamageCount++
-	if len(r.Damage) < MaxDamageListed {
-		r.Damage = append(r.Damage, e)
-	}
-}
-
 // Verify reads and checks a complete state directory: every checksum and every
 // payload, the contiguity of the entries, the index files, and the state file
 // against the log. It takes no lock and changes nothing, so a node may use the
 // directory meanwhile. Damage is in the report; an error means that the directory
 // could not be read.
 func Verify(dir string, opts ...Option) (Report, error) {
-	o, err := collect(opts)
+	o, sv, err := inspect(dir, opts, readPayloads)
 	if err != nil {
 		return Report{}, err
 	}
-	var report Report
-	err = settled(func() (bool, error) {
-		before := report
-		var err error
-		report, err = verifyOnce(dir, o)
-		return report.OK() || sameDamage(&before, &report), err
-	})
-	return report, err
-}
-
-// settled calls look until done is true. A running node can cause false damage, but
-// that differs from one call to the next, while real damage stays.
-func settled(look func() (done bool, err error)) (err error) {
-	for range verifyAttempts {
-		var done bool
-		if done, err = look(); errors.Is(err, errMoved) {
-			continue
-		}
-		if err != nil || done {
-			return err
-		}
+	r := newReport(sv)
+	r.Plan.Repair, r.Plan.Unrepairable = planRepair(sv, RepairOptions{})
+	if !r.OK() { // find out whether Open reads as far as the damage
+		sv, err = settled(func() (*dirSurvey, error) { return readDir(o, dir, request{depth: readHeads}) })
 	}
-	return err
-}
-
-func sameDamage(a, b *Report) bool {
-	return a.DamageCount == b.DamageCount && a.Damage[0].Error() == b.Damage[0].Error()
-}
-
-func verifyOnce(dir string, o options) (Report, error) {
-	r := Report{File: filepath.Join(dir, LogFile), State: StateReport{File: filepath.Join(dir, StateFile)}}
-	run, before := uint64(0), uint64(0) // start of the last contiguous entries, and the entry before them
-	visit := func(path string, line rawLine, p *parsedLine) error {
-		if r.Entries == 0 || p.index != r.Last+1 {
-			run, before = p.index, r.Last
-		}
-		return r.addLine(path, line, p)
-	}
-	w := logWalk{o: o, dir: dir, visit: visit,
-		damaged: func(e *logstore.CorruptionError) error { r.damaged(e); return nil }}
-	if err := w.run(); err != nil {
+	if err == nil {
+		r.Plan.Recovery = sv.steps()
+	} else if !errors.As(err, &r.Plan.Refusal) {
 		return r, err
-	}
-	if err := w.isStateDirectory(); err != nil {
-		return r, err
-	}
-	r.Sealed, r.Bytes, r.Lines, r.RoomBytes = w.sizes()
-	r.Torn = w.torn
-	r.dropAfter(w.last, run, before)
-	r.Commit = min(r.Commit, r.Last)
-	r.State.fill(w.loaded, w.stateDamage)
-	if e := w.commitBeyond(); e != nil {
-		r.damaged(e)
-	} else if w.loaded.st != nil {
-		r.Commit = max(r.Commit, min(w.loaded.st.commit, r.Last))
-	}
-	if w.stateDamage != nil {
-		r.damaged(w.stateDamage)
 	}
 	return r, nil
 }
 
-func (r *Report) addLine(path string, line rawLine, p *parsedLine) error {
-	var l raft.Log
-	if err := p.fill(&l); err != nil { // invalid despite the right checksum
-		r.damaged(badPayload(path, line, p, err))
-		return nil
+// inspect surveys a state directory that a node may be using.
+func inspect(dir string, opts []Option, depth readDepth) (o options, sv *dirSurvey, err error) {
+	if o, err = collect(opts); err == nil {
+		sv, err = settled(func() (*dirSurvey, error) { return readDir(o, dir, request{depth: depth}) })
 	}
-	if r.Entries == 0 {
-		r.First = p.index
+	if err == nil && len(sv.all) == 0 && sv.loaded.st == nil && sv.damage.count == 0 {
+		err = fmt.Errorf("%s contains neither %s nor %s: not a state directory", dir, LogFile, StateFile)
 	}
-	r.Entries++
-	r.Last = p.index
-	r.Commit = max(r.Commit, min(p.commit, p.index))
-	if n := len(r.Terms); n > 0 && r.Terms[n-1].Term == p.term {
-		r.Terms[n-1].Last = p.index
-	} else {
-		r.Terms = append(r.Terms, TermSpan{Term: p.term, First: p.index, Last: p.index})
-	}
-	return nil
+	return o, sv, err
 }
 
-func badPayload(path string, line rawLine, p *parsedLine, err error) *logstore.CorruptionError {
-	return &logstore.CorruptionError{
-		File: path, Line: line.number, Offset: line.offset, Index: p.index, Reason: err.Error(), Advice: logAdvice,
+func newReport(sv *dirSurvey) Report {
+	r := Report{
+		File: sv.logPath(), Entries: sv.entries.count, First: sv.entries.first, Last: sv.entries.last,
+		Commit: min(sv.commit, sv.entries.last), Torn: (*TornTail)(sv.torn),
+		Damage: sv.damage.list, DamageCount: sv.damage.count,
+		State: StateReport{File: filepath.Join(sv.dir, StateFile), Damaged: sv.stateDamage != nil, Torn: sv.loaded.torn},
 	}
-}
-
-// dropAfter removes the entries after last from the report. They are valid, but
-// belong to an interrupted batch. They are contiguous from run on, and before is
-// the entry in front of run.
-func (r *Report) dropAfter(last, run, before uint64) {
-	if r.Last <= last || r.Entries == 0 {
-		return
+	r.Sealed, r.Bytes, r.Lines, r.RoomBytes = sv.sizes()
+	for _, t := range sv.terms {
+		r.Terms = append(r.Terms, TermSpan(t))
 	}
-	from := max(last+1, run)
-	r.Entries -= int(r.Last - from + 1)
-	if r.Last = last; from == run {
-		r.Last = before
-	}
-	for n := len(r.Terms); n > 0; n-- {
-		if r.Terms[n-1].First <= last {
-			r.Terms[n-1].Last = min(r.Terms[n-1].Last, last)
-			break
+	if s, st := &r.State, sv.loaded.st; st != nil {
+		s.Foreign, s.CommitIndex, s.VotedFor = st.foreign, st.commit, string(st.values[logstore.KeyLastVoteCand])
+		s.CurrentTerm, s.VotedTerm = st.term(logstore.KeyCurrentTerm), st.term(logstore.KeyLastVoteTerm)
+		if st.foreign || st.commit <= sv.last {
+			r.Commit = max(r.Commit, min(st.commit, r.Last))
 		}
-		r.Terms = r.Terms[:n-1]
+	} else {
+		s.Missing = !s.Damaged
 	}
-	if r.Entries == 0 {
-		r.First, r.Last = 0, 0
-	}
-}
-
-func (s *StateReport) fill(l loadedState, damage *logstore.CorruptionError) {
-	st := l.st
-	s.Damaged, s.Torn = damage != nil, l.torn
-	s.Missing = st == nil && damage == nil
-	if st == nil {
-		return
-	}
-	s.Foreign = st.foreign
-	s.CommitIndex = st.commit
-	// Missing keys are zero here. decodeState has checked the length of the values.
-	s.CurrentTerm, _ = logstore.Uint64Value(nil, st.values[logstore.KeyCurrentTerm])
-	s.VotedTerm, _ = logstore.Uint64Value(nil, st.values[logstore.KeyLastVoteTerm])
-	s.VotedFor = string(st.values[logstore.KeyLastVoteCand])
-}
-
-// commitBeyondLog returns the error for a log that has lost its last entries.
-func commitBeyondLog(file string, lines int, offset int64, last, commit uint64) *logstore.CorruptionError {
-	return &logstore.CorruptionError{
-		File: file, Line: lines + 1, Offset: offset, Index: last + 1,
-		Reason: fmt.Sprintf("the log ends with index %d, but according to %s, index %d was committed",
-			last, StateFile, commit),
-		Advice: logAdvice,
-	}
+	return r
 }

@@ -20,21 +20,16 @@ type frozenFile struct {
 const maxFrozen = 4 << 20
 
 // freeze searches backwards for the end of the written bytes.
-func freeze(file vfs.File) (frozenFile, error) {
-	size, err := file.Size()
-	if err != nil {
-		return frozenFile{}, err
-	}
-	f := frozenFile{file: file, from: size, size: size}
-	for step := int64(4 << 10); f.from > 0 && size-f.from < maxFrozen; step = min(2*step, readChunk) {
+func (f *frozenFile) freeze() error {
+	for step := int64(4 << 10); f.from > 0 && f.size-f.from < maxFrozen; step = min(2*step, readChunk) {
 		n := min(step, f.from)
 		buf := make([]byte, n, n+int64(len(f.tail)))
-		k, err := file.ReadAt(buf, f.from-n)
+		k, err := f.file.ReadAt(buf, f.from-n)
 		if err != nil && !errors.Is(err, io.EOF) {
-			return frozenFile{}, err
+			return err
 		}
 		if int64(k) < n { // truncated meanwhile
-			return frozenFile{}, errMoved
+			return errMoved
 		}
 		written := len(trimUnwritten(buf))
 		f.tail = append(buf[written:], f.tail...)
@@ -43,7 +38,7 @@ func freeze(file vfs.File) (frozenFile, error) {
 			break
 		}
 	}
-	return f, nil
+	return nil
 }
 
 // ReadAt implements io.ReaderAt.

@@ -1,10 +1,6 @@
 package jsonlstore
 
-import (
-	"path/filepath"
-
-	"github.com/aiondb/aiondb-ha/logstore"
-)
+import "github.com/aiondb/aiondb-ha/logstore"
 
 // Stats contains statistics of a state directory.
 type Stats struct {
@@ -34,42 +30,15 @@ type Stats struct {
 // Stat returns statistics of a state directory. Like Verify, it takes no lock and
 // changes nothing. An error means that the directory could not be read.
 func Stat(dir string, opts ...Option) (Stats, error) {
-	o, err := collect(opts)
+	_, sv, err := inspect(dir, opts, readCommands)
 	if err != nil {
 		return Stats{}, err
 	}
-	var st Stats
-	err = settled(func() (bool, error) {
-		before := st.DamageCount
-		var err error
-		st, err = statOnce(dir, o)
-		return st.DamageCount == 0 || st.DamageCount == before, err
-	})
-	return st, err
-}
-
-func statOnce(dir string, o options) (Stats, error) {
-	st := Stats{State: StateReport{File: filepath.Join(dir, StateFile)}}
-	sv, err := surveyLog(o, dir)
-	if err != nil {
-		return st, err
-	}
-	w := &sv.w
-	st.State.fill(w.loaded, w.stateDamage)
-	st.StateError = w.stateDamage
-	st.File = sv.path
-	st.Sealed, st.Bytes, st.Lines, st.RoomBytes = w.sizes()
-	st.Entries, st.First, st.Last, st.Terms = sv.entries, sv.first, sv.last, sv.terms
-	st.Batches, st.Types, st.Commands = sv.batches, sv.types, sv.commands
-	st.Torn, st.DamageCount = w.torn, sv.damageCount+len(sv.badIndexes)+len(sv.deleted)
-	st.Commit = min(sv.commit, sv.last)
-	if st.StateError != nil {
-		st.DamageCount++
-	}
-	if w.commitBeyond() != nil {
-		st.DamageCount++
-	} else if w.loaded.st != nil {
-		st.Commit = max(st.Commit, min(w.loaded.st.commit, sv.last))
-	}
-	return st, nil
+	r := newReport(sv)
+	return Stats{
+		File: r.File, Sealed: r.Sealed, Bytes: r.Bytes, Lines: r.Lines, RoomBytes: r.RoomBytes,
+		Entries: r.Entries, First: r.First, Last: r.Last, Terms: r.Terms, Commit: r.Commit,
+		Batches: sv.batches, Types: sv.types, Commands: sv.commands,
+		Torn: r.Torn, DamageCount: r.DamageCount, State: r.State, StateError: sv.stateDamage,
+	}, nil
 }
