@@ -8,6 +8,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/codec"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -41,7 +44,7 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 		return nil
 	}
 	for _, l := range logs {
-		if err := checkSize(l, s.rules.maxEntry); err != nil {
+		if err := codec.CheckSize(l, s.rules.MaxEntry); err != nil {
 			return err
 		}
 	}
@@ -50,7 +53,7 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 		return fmt.Errorf("storing log entries %d to %d in %s: %w", logs[0].Index, logs[len(logs)-1].Index, s.logPath(), err)
 	}
 	if next.commit != cur.commit {
-		s.marks = append(s.marks, commitMark{index: next.last(), commit: next.commit})
+		s.marks = append(s.marks, logfile.CommitMark{Index: next.last(), Commit: next.commit})
 	}
 	if next.base != cur.base {
 		s.maxTerm = 0
@@ -78,7 +81,7 @@ func (s *Store) storeBatch(cur *snapshot, logs []*raft.Log) (*snapshot, int, err
 		}
 		s.logger.Warn("cannot seal the open part of the log; it continues to grow", "file", s.logPath(), "error", err)
 		s.sealAt = cur.end + s.partBytes/sealAgain
-		if err := removeIfThere(s.fs, indexPath(s.dir, cur.base)); err != nil {
+		if err := fileutil.RemoveIfThere(s.fs, logfile.IndexPath(s.dir, cur.base)); err != nil {
 			s.logger.Warn("removing an unused index file", "dir", s.dir, "error", err) // the next Open removes it
 		}
 	}
@@ -112,7 +115,7 @@ func (s *Store) encodeBatch(cur *snapshot, logs []*raft.Log) (*snapshot, []byte)
 			}
 		}
 		from := len(buf)
-		buf = appendLine(buf, l, commit, batch)
+		buf = codec.AppendLine(buf, l, commit, batch)
 		next.add(l.Index, cur.end+int64(from), cur.end+int64(len(buf)))
 		sample(s.metrics.logSize, len(buf)-from)
 	}
@@ -138,7 +141,7 @@ func (s *Store) appendBytes(cur *snapshot, buf []byte) error {
 		return err
 	}
 	if end := cur.end + int64(len(buf)); end > s.size {
-		s.size = makeRoom(cur.file, end, s.room)
+		s.size = logfile.MakeRoom(cur.file, end, s.room)
 	}
 	if err := cur.file.Sync(); err != nil {
 		return s.latch(err)

@@ -8,6 +8,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -20,7 +23,7 @@ import (
 // The caller owns the entries.
 func Cat(dir string, opts ...Option) iter.Seq2[*raft.Log, error] {
 	return func(yield func(*raft.Log, error) bool) {
-		if err := cat(dir, opts, yield); err != nil && err != errStopped { //nolint:errorlint // never wrapped
+		if err := cat(dir, opts, yield); err != nil && err != survey.ErrStopped { //nolint:errorlint // never wrapped
 			yield(nil, err)
 		}
 	}
@@ -34,8 +37,8 @@ func cat(dir string, opts []Option, yield func(*raft.Log, error) bool) error {
 		return err
 	}
 	c := catalog{o: o, dir: dir, yield: yield}
-	for range walkAttempts {
-		if err = c.walk(); !errors.Is(err, errMoved) {
+	for range survey.Attempts {
+		if err = c.walk(); !errors.Is(err, survey.ErrMoved) {
 			return err
 		}
 	}
@@ -44,7 +47,7 @@ func cat(dir string, opts []Option, yield func(*raft.Log, error) bool) error {
 
 // catalog is a Cat in progress.
 type catalog struct {
-	o     options
+	o     config.Options
 	dir   string
 	yield func(*raft.Log, error) bool
 
@@ -55,25 +58,25 @@ type catalog struct {
 
 func (c *catalog) give(l *raft.Log, err error) error {
 	if !c.yield(l, err) {
-		return errStopped
+		return survey.ErrStopped
 	}
 	return nil
 }
 
 func (c *catalog) walk() error {
-	sv, err := readDir(c.o, c.dir, request{depth: readPayloads, found: c.damaged,
-		visit: func(_ string, _ rawLine, index uint64, l *raft.Log) error {
+	sv, err := survey.Read(c.o, c.dir, survey.Request{Depth: survey.Payloads, Found: c.damaged,
+		Visit: func(_ string, _ logfile.Line, index uint64, l *raft.Log) error {
 			if index <= c.last {
 				return nil
 			}
 			c.last = index
 			return c.give(l, nil)
 		}})
-	if err != nil || len(sv.all) > 0 {
+	if err != nil || len(sv.All) > 0 {
 		return err
 	}
 	path := filepath.Join(c.dir, LogFile)
-	file, err := c.o.fs.Open(path)
+	file, err := c.o.FS.Open(path)
 	if err != nil {
 		return fmt.Errorf("opening %s: %w", path, err)
 	}
@@ -90,11 +93,11 @@ func (c *catalog) damaged(e *logstore.CorruptionError) error {
 	if !c.real[what] {
 		c.real = make(map[string]bool)
 		confirm := func(e *logstore.CorruptionError) error { c.real[e.Error()] = true; return nil }
-		if _, err := readDir(c.o, c.dir, request{depth: readPayloads, found: confirm}); err != nil {
+		if _, err := survey.Read(c.o, c.dir, survey.Request{Depth: survey.Payloads, Found: confirm}); err != nil {
 			return err
 		}
 		if !c.real[what] {
-			return fmt.Errorf("%s: %w", c.dir, errMoved)
+			return fmt.Errorf("%s: %w", c.dir, survey.ErrMoved)
 		}
 	}
 	if c.told == nil {

@@ -37,7 +37,8 @@
 // [Verify], [Cat], [Stat] and [Tail] read a directory without changing it, even
 // while a node uses it. They see all parts of the log at one point in time.
 // [Repair] makes a damaged directory usable again and keeps a copy of every file
-// that it changes. [PlanRepair] returns what it would do.
+// that it changes. [PlanRepair] returns what it would do, and the [Plan] in the
+// report of Verify also says what Open would do.
 //
 // # Metrics
 //

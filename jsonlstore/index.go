@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -54,7 +55,7 @@ func (s *snapshot) holds(index uint64) bool {
 // must be in s and below s.base.
 func (s *snapshot) partOf(index uint64) int {
 	n, found := slices.BinarySearchFunc(s.parts, index,
-		func(p *sealedPart, index uint64) int { return cmp.Compare(p.first, index) })
+		func(p *sealedPart, index uint64) int { return cmp.Compare(p.First, index) })
 	if !found {
 		n--
 	}
@@ -111,10 +112,11 @@ func (s *snapshot) cutOpen(count int) {
 }
 
 // index returns the index of the open part, for sealing it.
-func (s *snapshot) index() *partIndex {
-	x := &partIndex{partHead: partHead{first: s.base, count: s.count, bytes: s.end}, starts: newStarts(s.count, s.end)}
+func (s *snapshot) index() *logfile.Index {
+	x := &logfile.Index{Head: logfile.Head{First: s.base, Count: s.count, Bytes: s.end},
+		Starts: logfile.NewStarts(s.count, s.end)}
 	for n := range s.count {
-		x.starts.add(s.offset(n))
+		x.Starts.Add(s.offset(n))
 	}
 	return x
 }
@@ -130,12 +132,12 @@ func (s *snapshot) trimmed(from int64, file vfs.File) *snapshot {
 }
 
 // reopen makes a sealed part the open one and deletes all entries after last.
-func (s *snapshot) reopen(x *partIndex, file vfs.File, last uint64) {
+func (s *snapshot) reopen(x *logfile.Index, file vfs.File, last uint64) {
 	s.file, s.count, s.end = file, 0, 0
-	s.parts = slices.Clip(s.parts[:s.partOf(x.first)])
+	s.parts = slices.Clip(s.parts[:s.partOf(x.First)])
 	first := s.first
-	for index := x.first; index <= last; index++ {
-		from, to := x.span(index)
+	for index := x.First; index <= last; index++ {
+		from, to := x.Span(index)
 		s.add(index, from, to)
 	}
 	s.first = first

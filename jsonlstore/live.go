@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/statefile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -33,7 +35,7 @@ type liveFiles struct {
 	log, state string      // paths
 	ending     ending
 	nextPart   int  // the sealed part to check next
-	marked     bool // expectedFile exists
+	marked     bool // logfile.ExpectedName exists
 	fault      atomic.Pointer[error]
 }
 
@@ -185,7 +187,7 @@ func (s *Store) mendState() error {
 		if err := s.keepAside(s.live.state); err != nil {
 			return err
 		}
-		if err := s.replaceStateFile(padState(encodeState(s.stable.Load()), 0)); err != nil {
+		if err := s.replaceStateFile(statefile.Pad(statefile.Encode(s.stable.Load()), 0)); err != nil {
 			return fmt.Errorf("restoring %s: %w", s.live.state, err)
 		}
 	} else if named(s.stateFiles.twin, s.twinPath()) {
@@ -228,16 +230,16 @@ func (s *Store) mendSealedParts() error {
 	parts := s.snap.Load().parts
 	for range min(len(parts), patrolParts) {
 		p := parts[s.live.nextPart%len(parts)]
-		if info, err := s.fs.Stat(p.path); err != nil || info.SizeBytes < p.bytes {
+		if info, err := s.fs.Stat(p.path); err != nil || info.SizeBytes < p.Bytes {
 			l := p.loaded.Load()
 			if l == nil || named(l.file, p.path) {
 				return fmt.Errorf("%s is missing or too short: put it back, or replace this node", p.path)
 			}
-			file, _, err := s.restoreFile(p.path, l.file, p.bytes)
+			file, _, err := s.restoreFile(p.path, l.file, p.Bytes)
 			if err != nil {
 				return err
 			}
-			if err := errors.Join(file.Truncate(p.bytes), file.Close()); err != nil {
+			if err := errors.Join(file.Truncate(p.Bytes), file.Close()); err != nil {
 				return err
 			}
 		}
@@ -248,9 +250,9 @@ func (s *Store) mendSealedParts() error {
 
 // restoreFile makes a durable copy of from, up to end and with room, and names it path.
 func (s *Store) restoreFile(path string, from vfs.File, end int64) (file vfs.File, size int64, err error) {
-	temp := s.live.log + tempSuffix
+	temp := s.live.log + fileutil.TempSuffix
 	file, size, err = s.writeNewPart(temp, func(file vfs.File) (int64, error) {
-		return end, copyRange(io.NewOffsetWriter(file, 0), from, 0, end)
+		return end, fileutil.CopyRange(io.NewOffsetWriter(file, 0), from, 0, end)
 	})
 	if err == nil {
 		err = s.keepAside(path)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -24,7 +25,7 @@ type editedStore struct {
 
 func newEditedStore(t *testing.T, partBytes int64) *editedStore {
 	e := &editedStore{t: t, old: map[string][]byte{},
-		Store: mustOpen(t, filepath.Join(t.TempDir(), "s"), func(o *options) { o.room, o.partBytes = testRoom, partBytes })}
+		Store: openOnDisk(t, filepath.Join(t.TempDir(), "s"), func(o *options) { o.Room, o.PartBytes = 1300, partBytes })}
 	t.Cleanup(func() { _ = e.Close() })
 	e.must(errors.Join(e.write(), e.write()))
 	for _, name := range []string{LogFile, StateFile} {
@@ -165,15 +166,15 @@ func TestOverwrittenLogRefusesAppends(t *testing.T) {
 	}
 	e.must(os.WriteFile(e.path(LogFile), complete, 0))
 	e.must(errors.Join(e.write(), e.Fault()))
-	if _, err := os.Stat(e.path(expectedFile)); err == nil {
-		t.Errorf("%s remains", expectedFile)
+	if _, err := os.Stat(e.path(logfile.ExpectedName)); err == nil {
+		t.Errorf("%s remains", logfile.ExpectedName)
 	}
 }
 
 func TestMovedDirectoryRefusesAppends(t *testing.T) {
 	e := newEditedStore(t, partBytes)
 	e.must(os.Rename(e.dir, e.dir+".old"))
-	e.must(mustOpen(t, e.dir).Close())
+	e.must(openOnDisk(t, e.dir).Close())
 	if e.write() == nil || len(bytes.TrimSpace(e.text(LogFile))) > 0 {
 		t.Fatal("the store acknowledges an entry, or writes to the directory of another")
 	}
@@ -185,7 +186,7 @@ func TestMovedDirectoryRefusesAppends(t *testing.T) {
 
 func TestRemovedLockAndSealedPartReturn(t *testing.T) {
 	e := newEditedStore(t, 1)
-	e.must(errors.Join(os.Remove(e.path(LockFile)), os.Remove(partPath(e.dir, 2)), e.write()))
+	e.must(errors.Join(os.Remove(e.path(LockFile)), os.Remove(logfile.PartPath(e.dir, 2)), e.write()))
 	if whole, err := e.afterKill(); !whole {
 		t.Errorf("acknowledged data is missing: %v", err)
 	}
@@ -196,7 +197,7 @@ func TestRemovedLockAndSealedPartReturn(t *testing.T) {
 
 // BenchmarkFileChecks reports the median time of an append, as a ratio to one without the checks of the files.
 func BenchmarkFileChecks(b *testing.B) {
-	s := mustOpen(b, b.TempDir())
+	s := openOnDisk(b, b.TempDir())
 	defer func() { _ = s.Close() }()
 	s.live.patrol.Stop()
 	patrols := [2]*time.Timer{nil, s.live.patrol}
@@ -215,4 +216,13 @@ func BenchmarkFileChecks(b *testing.B) {
 		b.ReportMetric(median(took[1])/median(took[0]), "ratio")
 		b.ReportMetric(median(took[1])-median(took[0]), "ns-more")
 	}
+}
+
+func openOnDisk(t testing.TB, dir string, opts ...Option) *Store {
+	t.Helper()
+	s, err := Open(dir, opts...)
+	if err != nil {
+		t.Fatalf("Open: %v", err)
+	}
+	return s
 }

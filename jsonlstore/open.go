@@ -8,6 +8,9 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
@@ -28,18 +31,18 @@ func Open(dir string, opts ...Option) (*Store, error) {
 		return nil, errors.New("opening the log store: the name of the state directory is empty")
 	}
 	op := opening{s: &Store{
-		dir: filepath.Clean(dir), fs: o.fs, logger: o.logger, rules: o.rules, room: o.room, metrics: newMetricKeys(),
+		dir: filepath.Clean(dir), fs: o.FS, logger: o.Logger, rules: o.Rules, room: o.Room, metrics: newMetricKeys(),
 	}}
 	op.s.flight.epoch = time.Now()
-	op.s.partBytes, op.s.sealAt = o.partBytes, o.partBytes
-	op.s.cache = &partCache{fs: o.fs, dir: op.s.dir, logger: o.logger, rules: o.rules, limit: o.loadedParts}
+	op.s.partBytes, op.s.sealAt = o.PartBytes, o.PartBytes
+	op.s.cache = &partCache{fs: o.FS, dir: op.s.dir, logger: o.Logger, rules: o.Rules, limit: o.LoadedParts}
 	if err := op.run(o); err != nil {
 		if undoErr := op.undo(); undoErr != nil {
 			err = fmt.Errorf("%w (and its changes could not be undone: %w)", err, undoErr)
 		}
 		return nil, err
 	}
-	if op.newFile && op.plan.newState {
+	if op.newFile && op.plan.NewState {
 		op.s.warnIfUnmigrated()
 	}
 	return op.s, nil
@@ -53,11 +56,11 @@ type opening struct {
 	file    vfs.File // the part that becomes the open one
 	newFile bool
 
-	found *dirSurvey
-	plan  recovery
+	found *survey.Result
+	plan  survey.Recovery
 }
 
-func (op *opening) run(o options) (err error) {
+func (op *opening) run(o config.Options) (err error) {
 	s := op.s
 	if err := op.makeDir(); err != nil {
 		return err
@@ -67,10 +70,10 @@ func (op *opening) run(o options) (err error) {
 	} else if err != nil {
 		return op.unwritable(err)
 	}
-	if op.found, err = readDir(o, s.dir, request{depth: readHeads, hold: op.hold}); err != nil {
+	if op.found, err = survey.Read(o, s.dir, survey.Request{Depth: survey.Heads, Hold: op.hold}); err != nil {
 		return err
 	}
-	op.plan = op.found.planRecovery()
+	op.plan = op.found.PlanRecovery()
 	if err := op.recover(); err != nil {
 		return op.unwritable(err)
 	}
@@ -96,18 +99,18 @@ func (op *opening) undo() error {
 		errs = append(errs, op.file.Close())
 	}
 	op.s.closeStateFiles()
-	if op.plan.newState {
-		errs = append(errs, removeIfThere(op.s.fs, op.s.statePath()))
+	if op.plan.NewState {
+		errs = append(errs, fileutil.RemoveIfThere(op.s.fs, op.s.statePath()))
 	}
 	if op.newFile {
-		errs = append(errs, removeIfThere(op.s.fs, op.s.logPath()))
+		errs = append(errs, fileutil.RemoveIfThere(op.s.fs, op.s.logPath()))
 	}
 	if op.s.lock != nil {
 		errs = append(errs, op.s.lock.Undo())
 	}
 	for i := len(op.made) - 1; i >= 0; i-- {
 		// It is not empty if the store of another node has been created in it meanwhile.
-		if err := removeIfThere(op.s.fs, op.made[i]); !errors.Is(err, fs.ErrExist) {
+		if err := fileutil.RemoveIfThere(op.s.fs, op.made[i]); !errors.Is(err, fs.ErrExist) {
 			errs = append(errs, err)
 		}
 	}

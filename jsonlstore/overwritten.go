@@ -5,12 +5,10 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
-
-// expectedFile holds the last index of the log while the open part may lack entries that the store cannot
-// restore. Without it, the next Open could not tell the shortened log from a complete one.
-const expectedFile = "raft_log.expected"
 
 // endingLen is enough for the checksum of the last line.
 const endingLen = 16
@@ -56,26 +54,26 @@ func (s *Store) overwritten(log *snapshot) error {
 		"which then checks the whole file", s.live.log, log.last()), s.mark(log))
 }
 
-// mark writes expectedFile.
+// mark writes logfile.ExpectedName.
 func (s *Store) mark(log *snapshot) error {
 	if s.live.marked {
 		return nil
 	}
-	file, err := createAnew(s.fs, filepath.Join(s.dir, expectedFile))
+	file, err := fileutil.CreateAnew(s.fs, filepath.Join(s.dir, logfile.ExpectedName))
 	if err != nil {
 		return err
 	}
 	s.live.marked = true
-	return errors.Join(writeAll(file, fmt.Appendf(nil, "%d\n", log.last())), file.Sync(), file.Close(),
+	return errors.Join(fileutil.WriteAll(file, fmt.Appendf(nil, "%d\n", log.last())), file.Sync(), file.Close(),
 		s.fs.SyncDir(s.dir))
 }
 
-// unmark removes expectedFile, because the log is complete.
+// unmark removes logfile.ExpectedName, because the log is complete.
 func (s *Store) unmark() error {
 	if !s.live.marked {
 		return nil
 	}
-	err := errors.Join(removeIfThere(s.fs, filepath.Join(s.dir, expectedFile)), s.fs.SyncDir(s.dir))
+	err := errors.Join(fileutil.RemoveIfThere(s.fs, filepath.Join(s.dir, logfile.ExpectedName)), s.fs.SyncDir(s.dir))
 	s.live.marked = err != nil
 	return err
 }

@@ -1,7 +1,6 @@
 package jsonlstore
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -11,6 +10,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
@@ -89,7 +89,7 @@ func (s *Store) GetLog(index uint64, log *raft.Log) error {
 			giveBack(buf)
 			return fmt.Errorf("reading log entry %d from %s: %w", index, s.pathOf(at), err)
 		}
-		err = s.rules.entry(text, index, log)
+		err = s.rules.Entry(text, index, log)
 		if err == nil {
 			giveBack(buf)
 			return nil
@@ -123,8 +123,8 @@ func (s *Store) place(snap *snapshot, index uint64) (at place, err error) {
 	if at.loaded, err = s.cache.get(at.part); err != nil {
 		return at, err
 	}
-	at.file, at.limit = at.loaded.file, at.loaded.bytes
-	at.from, at.to = at.loaded.span(index)
+	at.file, at.limit = at.loaded.file, at.loaded.Bytes
+	at.from, at.to = at.loaded.Span(index)
 	return at, nil
 }
 
@@ -188,41 +188,10 @@ func giveBack(b *lineBuffer) {
 	}
 }
 
-// entry decodes a line and checks that it has the given index.
-func (r lineRules) entry(text []byte, index uint64, log *raft.Log) error {
-	if p, ok := parseWritten(text); ok && p.index == index && p.entry(log) {
-		return nil
-	}
-	p, err := r.parseAny(text)
-	if err != nil {
-		return err
-	}
-	if p.index != index {
-		return &logstore.ContiguityError{Expected: index, Given: p.index}
-	}
-	return p.fill(log)
-}
-
 // damageAt returns the error for a damaged line.
 func (s *Store) damageAt(at place, index uint64, reason error) error {
 	return &logstore.CorruptionError{
-		File: s.pathOf(at), Line: lineAt(at.file, at.from), Offset: at.from, Index: index,
-		Reason: reason.Error(), Advice: logAdvice,
+		File: s.pathOf(at), Line: logfile.LineAt(at.file, at.from), Offset: at.from, Index: index,
+		Reason: reason.Error(), Advice: logfile.Advice,
 	}
-}
-
-// lineAt returns the number of the line at offset, or 0 after a read error. It
-// reads the file up to there, so use it only for error messages.
-func lineAt(r io.ReaderAt, offset int64) int {
-	number := 1
-	buf := make([]byte, 64<<10)
-	for at := int64(0); at < offset; {
-		n, err := r.ReadAt(buf[:min(int64(len(buf)), offset-at)], at)
-		if n == 0 && err != nil {
-			return 0
-		}
-		number += bytes.Count(buf[:n], []byte{'\n'})
-		at += int64(n)
-	}
-	return number
 }

@@ -10,6 +10,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/statefile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -32,7 +36,7 @@ type RepairResult struct {
 // A repair loses entries that this node may have acknowledged. If possible, start
 // the node with an empty directory instead.
 func Repair(dir string, r RepairOptions, opts ...Option) (res RepairResult, err error) {
-	o, seen, err := inspect(dir, opts, readPayloads)
+	o, seen, err := inspect(dir, opts, survey.Payloads)
 	if err != nil {
 		return res, err
 	}
@@ -40,20 +44,20 @@ func Repair(dir string, r RepairOptions, opts ...Option) (res RepairResult, err 
 	if res.RepairPlan, err = planRepair(seen, r); err != nil || !res.Needed() {
 		return res, err
 	}
-	lock, err := lockDir(o.fs, dir, " (log repair)")
+	lock, err := lockDir(o.FS, dir, " (log repair)")
 	if err != nil {
 		return RepairResult{}, err
 	}
 	defer func() { err = errors.Join(err, lock.Undo()) }()
-	sv, err := readDir(o, dir, request{depth: readPayloads})
+	sv, err := survey.Read(o, dir, survey.Request{Depth: survey.Payloads})
 	if err != nil {
 		return RepairResult{}, err
 	}
 	if res.RepairPlan, err = planRepair(sv, r); err != nil || !res.Needed() {
 		return res, err
 	}
-	if !sv.sameDamage(seen) { // one faulty read must not remove entries
-		return RepairResult{}, fmt.Errorf("%s: %w; stop the node first", dir, errMoved)
+	if !sv.SameDamage(seen) { // one faulty read must not remove entries
+		return RepairResult{}, fmt.Errorf("%s: %w; stop the node first", dir, survey.ErrMoved)
 	}
 	if res.State.NeedsReset && !res.State.Reset {
 		return res, fmt.Errorf("%s: %s: %w; nothing was changed", res.State.File, res.State.Problem, ErrNeedsReset)
@@ -61,7 +65,7 @@ func Repair(dir string, r RepairOptions, opts ...Option) (res RepairResult, err 
 	if r.Now.IsZero() {
 		r.Now = time.Now()
 	}
-	if err := (repairing{&res, o.fs, sv, r.Now.UTC().Format(copySuffix)}).apply(); err != nil {
+	if err := (repairing{&res, o.FS, sv, r.Now.UTC().Format(copySuffix)}).apply(); err != nil {
 		return res, err
 	}
 	if res.After, err = Verify(dir, opts...); err != nil {
@@ -83,7 +87,7 @@ const (
 type repairing struct {
 	*RepairResult
 	fs     vfs.FS
-	found  *dirSurvey
+	found  *survey.Result
 	suffix string // of the copies
 }
 
@@ -98,7 +102,7 @@ func (r repairing) apply() error {
 	next, was := r.State.next, cmp.Or(r.State.was, r.State.next)
 	if next != nil {
 		meanwhile := *next
-		meanwhile.first, meanwhile.cut = was.first, was.cut
+		meanwhile.First, meanwhile.Cut = was.First, was.Cut
 		if err := r.writeState(&meanwhile); err != nil {
 			return err
 		}
@@ -106,21 +110,21 @@ func (r repairing) apply() error {
 	if err := r.cutLog(); err != nil {
 		return fmt.Errorf("cutting the log in %s: %w", r.Log.File, err)
 	}
-	for _, x := range r.found.parts {
+	for _, x := range r.found.Parts {
 		if r.Log.rebuilds(x) {
-			_, err := writeIndex(r.fs, r.Dir, &x.index)
+			_, err := logfile.WriteIndex(r.fs, r.Dir, &x.Index)
 			if err = r.synced(err); err != nil {
-				return fmt.Errorf("rebuilding the index of %s: %w", x.path, err)
+				return fmt.Errorf("rebuilding the index of %s: %w", x.Path, err)
 			}
 		}
 	}
-	if next != nil && (next.first != was.first || next.cut != was.cut) {
+	if next != nil && (next.First != was.First || next.Cut != was.Cut) {
 		if err := r.writeState(next); err != nil {
 			return err
 		}
 	}
-	if _, ok := r.found.reaches(r.Log.KeptLast); !ok {
-		return r.setAside(filepath.Join(r.Dir, expectedFile))
+	if _, ok := r.found.Reaches(r.Log.KeptLast); !ok {
+		return r.setAside(filepath.Join(r.Dir, logfile.ExpectedName))
 	}
 	return nil
 }
@@ -134,17 +138,17 @@ func (r repairing) synced(err error) error {
 }
 
 // writeState replaces the state file. Then it removes the twin, which may have been the only valid state.
-func (r repairing) writeState(st *stableState) error {
-	path, text := r.State.File, bytes.NewReader(encodeState(st))
-	if err := replaceFile(r.fs, path, path+copyTemp, text, 0, text.Size()); err != nil {
+func (r repairing) writeState(st *statefile.State) error {
+	path, text := r.State.File, bytes.NewReader(statefile.Encode(st))
+	if err := fileutil.ReplaceFile(r.fs, path, path+copyTemp, text, 0, text.Size()); err != nil {
 		return fmt.Errorf("replacing %s: %w", path, err)
 	}
-	return r.synced(removeIfThere(r.fs, path+tempSuffix))
+	return r.synced(fileutil.RemoveIfThere(r.fs, path+fileutil.TempSuffix))
 }
 
 // cutLog removes everything from the log that is not kept.
 func (r repairing) cutLog() error {
-	l, open := &r.Log, r.found.logPath()
+	l, open := &r.Log, r.found.LogPath()
 	if l.Link != "" { // before the file is renamed or truncated
 		if err := r.removePart(l.Link); err != nil {
 			return err
@@ -161,8 +165,8 @@ func (r repairing) cutLog() error {
 			return err
 		}
 		return r.removePart(l.File) // the new open part has all of its remaining entries
-	case l.Cut && len(r.found.all) > 0:
-		if err := truncateFile(r.fs, l.File, l.KeptBytes, true); err != nil || l.File == open {
+	case l.Cut && len(r.found.All) > 0:
+		if err := fileutil.TruncateFile(r.fs, l.File, l.KeptBytes, true); err != nil || l.File == open {
 			return err
 		}
 		if err := r.removeIndex(l.File); err != nil {
@@ -182,7 +186,7 @@ func (r repairing) keepCopies() error {
 	}
 	paths = append(paths, r.Log.Indexes...)
 	if r.State.next != nil && !r.State.Missing {
-		paths = append(paths, r.State.File, r.State.File+tempSuffix)
+		paths = append(paths, r.State.File, r.State.File+fileutil.TempSuffix)
 	}
 	for _, path := range paths {
 		info, err := r.fs.Stat(path)
@@ -224,8 +228,8 @@ func (r repairing) copyFile(path, temp, source string, from, to int64) error {
 	if err != nil {
 		return err
 	}
-	defer src.Close() // read only
-	return replaceFile(r.fs, path, temp, src, from, to)
+	defer func() { _ = src.Close() }() // read only
+	return fileutil.ReplaceFile(r.fs, path, temp, src, from, to)
 }
 
 // setAside renames a file to the name of a copy.
@@ -237,13 +241,13 @@ func (r repairing) setAside(path string) error {
 }
 
 func (r repairing) removePart(path string) error {
-	return r.synced(errors.Join(r.removeIndex(path), removeIfThere(r.fs, path)))
+	return r.synced(errors.Join(r.removeIndex(path), fileutil.RemoveIfThere(r.fs, path)))
 }
 
 // removeIndex removes the index file of path, if that is a sealed part.
 func (r repairing) removeIndex(path string) error {
-	if first, ok := parsePartName(filepath.Base(path), partSuffix); ok {
-		return removeIfThere(r.fs, indexPath(r.Dir, first))
+	if first, ok := logfile.ParseName(filepath.Base(path), logfile.PartSuffix); ok {
+		return fileutil.RemoveIfThere(r.fs, logfile.IndexPath(r.Dir, first))
 	}
 	return nil
 }

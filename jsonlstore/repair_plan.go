@@ -8,6 +8,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/statefile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -97,8 +100,8 @@ type StateRepair struct {
 	LowerCommit          bool
 	CommitWas, CommitNow uint64
 
-	next *stableState // state to write; nil: unchanged
-	was  *stableState // state with the old bounds of the log, in effect until the log is changed; nil: next
+	next *statefile.State // state to write; nil: unchanged
+	was  *statefile.State // state with the old bounds of the log, in effect until the log is changed; nil: next
 }
 
 // Needed reports whether there is anything to repair.
@@ -116,7 +119,7 @@ var ErrNotRepairable = errors.New("this log cannot be repaired")
 // PlanRepair returns what Repair would do with the same options. It takes no lock
 // and changes nothing.
 func PlanRepair(dir string, r RepairOptions, opts ...Option) (RepairPlan, error) {
-	_, sv, err := inspect(dir, opts, readPayloads)
+	_, sv, err := inspect(dir, opts, survey.Payloads)
 	if err != nil {
 		return RepairPlan{}, err
 	}
@@ -124,124 +127,124 @@ func PlanRepair(dir string, r RepairOptions, opts ...Option) (RepairPlan, error)
 }
 
 // planRepair returns the part of the plan that needs confirmation. It only looks at the survey.
-func planRepair(sv *dirSurvey, r RepairOptions) (RepairPlan, error) {
-	p := RepairPlan{Dir: sv.dir, Log: LogRepair{File: sv.logPath()},
-		State: StateRepair{File: filepath.Join(sv.dir, StateFile)}}
+func planRepair(sv *survey.Result, r RepairOptions) (RepairPlan, error) {
+	p := RepairPlan{Dir: sv.Dir, Log: LogRepair{File: sv.LogPath()},
+		State: StateRepair{File: filepath.Join(sv.Dir, StateFile)}}
 	p.Log.plan(sv)
 	if err := p.Log.obstacle(sv); err != nil {
 		return RepairPlan{}, err
 	}
 	if !p.Log.Cut && p.Log.DropBytes == 0 {
-		p.Torn = (*TornTail)(sv.torn)
+		p.Torn = (*TornTail)(sv.Torn)
 	}
 	p.State.plan(sv, &p.Log, r.ResetState)
-	p.Log.judge(sv, max(sv.commit, p.State.CommitWas))
+	p.Log.judge(sv, max(sv.Commit, p.State.CommitWas))
 	return p, nil
 }
 
 // obstacle returns why the repair would leave no usable log, or nil.
-func (l *LogRepair) obstacle(sv *dirSurvey) error {
+func (l *LogRepair) obstacle(sv *survey.Result) error {
 	const orEmpty = "back or, while all other nodes run, start the node with an empty directory"
 	switch {
-	case sv.lostFront > 0:
+	case sv.LostFront > 0:
 		return fmt.Errorf("%s: %w: the entries %d to %d at its start are missing, and the rest is unusable without "+
-			"them: put the missing file %s", sv.dir, ErrNotRepairable, sv.first(), sv.lostFront, orEmpty)
-	case sv.deleted.count > 0 && !l.Cut && l.DropBytes == 0: // no entry follows
-		return fmt.Errorf("%w: %w", ErrNotRepairable, sv.deleted.list[0])
-	case sv.stuck != nil:
-		return fmt.Errorf("%w: %w", ErrNotRepairable, sv.stuck)
+			"them: put the missing file %s", sv.Dir, ErrNotRepairable, sv.First(), sv.LostFront, orEmpty)
+	case sv.Deleted.Count > 0 && !l.Cut && l.DropBytes == 0: // no entry follows
+		return fmt.Errorf("%w: %w", ErrNotRepairable, sv.Deleted.List[0])
+	case sv.Stuck != nil:
+		return fmt.Errorf("%w: %w", ErrNotRepairable, sv.Stuck)
 	}
-	for _, x := range sv.parts {
-		if x.passed && l.rebuilds(x) {
+	for _, x := range sv.Parts {
+		if x.Passed && l.rebuilds(x) {
 			return fmt.Errorf("%s: %w: it is unusable and cannot be rebuilt, because lines of deleted entries in %s are "+
-				"damaged: put the index file %s", indexPath(sv.dir, x.first), ErrNotRepairable, x.path, orEmpty)
+				"damaged: put the index file %s", logfile.IndexPath(sv.Dir, x.First), ErrNotRepairable, x.Path, orEmpty)
 		}
 	}
 	return nil
 }
 
 // rebuilds reports whether a part stays sealed and needs a new index file.
-func (l *LogRepair) rebuilds(x walkedPart) bool {
-	return x.badIndex != nil && x.path != l.File && !slices.Contains(l.Removed, x.path)
+func (l *LogRepair) rebuilds(x survey.Part) bool {
+	return x.BadIndex != nil && x.Path != l.File && !slices.Contains(l.Removed, x.Path)
 }
 
 // plan decides which part of the log is kept.
-func (l *LogRepair) plan(sv *dirSurvey) {
-	_, l.Bytes, l.Lines, _ = sv.sizes()
-	l.Damage, l.DamageCount = sv.loss.list, sv.loss.count
-	l.KeptEntries, l.KeptFirst, l.KeptLast = sv.kept.count, sv.kept.first, sv.kept.last
+func (l *LogRepair) plan(sv *survey.Result) {
+	_, l.Bytes, l.Lines, _ = sv.Sizes()
+	l.Damage, l.DamageCount = sv.Loss.List, sv.Loss.Count
+	l.KeptEntries, l.KeptFirst, l.KeptLast = sv.Kept.Count, sv.Kept.First, sv.Kept.Last
 	l.KeptLines, l.KeptBytes = l.Lines, l.Bytes
 	if l.Cut = l.DamageCount > 0; l.Cut {
-		l.KeptLines, l.KeptBytes = sv.keptTo.line, sv.keptTo.end
-		l.LostReadable, l.LostReadableFirst, l.LostReadableLast = sv.behind.count, sv.behind.first, sv.behind.last
+		l.KeptLines, l.KeptBytes = sv.KeptTo.Line, sv.KeptTo.End
+		l.LostReadable, l.LostReadableFirst, l.LostReadableLast = sv.Behind.Count, sv.Behind.First, sv.Behind.Last
 		l.planParts(sv)
 	}
 	l.planFront(sv)
 	if l.Cut || l.DropBytes > 0 {
-		l.Link = sv.link
+		l.Link = sv.Link
 	}
-	for _, x := range sv.parts {
+	for _, x := range sv.Parts {
 		if l.rebuilds(x) {
-			l.Indexes = append(l.Indexes, indexPath(sv.dir, x.first))
+			l.Indexes = append(l.Indexes, logfile.IndexPath(sv.Dir, x.First))
 		}
 	}
 }
 
 // planParts finds the part that contains the last kept entry, which becomes the
 // open part, and the parts to remove.
-func (l *LogRepair) planParts(sv *dirSurvey) {
-	at := sv.keptTo.path
+func (l *LogRepair) planParts(sv *survey.Result) {
+	at := sv.KeptTo.Path
 	switch {
 	case at != "":
-	case len(sv.parts) > 0:
-		at = sv.parts[0].path
-	case len(sv.all) > 0 && sv.all[0].path != sv.link:
-		at = sv.all[0].path
+	case len(sv.Parts) > 0:
+		at = sv.Parts[0].Path
+	case len(sv.All) > 0 && sv.All[0].Path != sv.Link:
+		at = sv.All[0].Path
 	default:
-		at = sv.logPath()
+		at = sv.LogPath()
 	}
 	l.File = at
-	for _, x := range sv.parts {
-		if x.path == at {
-			l.Bytes, l.Lines = x.bytes(), x.lines
+	for _, x := range sv.Parts {
+		if x.Path == at {
+			l.Bytes, l.Lines = x.Bytes(), x.Lines
 		}
 	}
 	behind := false
-	for _, p := range sv.all {
-		behind = behind || p.path == at
+	for _, p := range sv.All {
+		behind = behind || p.Path == at
 		// An unfinished deletion should have removed it, or it starts within the
 		// open part.
-		beside := at == sv.logPath() && p.sealed && sv.base != 0 && p.first >= sv.base
-		if p.path != at && p.path != sv.link && (behind || beside || l.KeptLast == 0) {
-			l.Removed = append(l.Removed, p.path)
+		beside := at == sv.LogPath() && p.Sealed && sv.Base != 0 && p.First >= sv.Base
+		if p.Path != at && p.Path != sv.Link && (behind || beside || l.KeptLast == 0) {
+			l.Removed = append(l.Removed, p.Path)
 		}
 	}
 }
 
 // planFront finds damaged lines of deleted entries in the current or future open
 // part, because Open reads all of that part.
-func (l *LogRepair) planFront(sv *dirSurvey) {
-	for _, x := range sv.parts {
-		if x.path != l.File || !x.passed || x.live <= 0 || l.KeptLast == 0 || !l.Cut && x.sealed {
+func (l *LogRepair) planFront(sv *survey.Result) {
+	for _, x := range sv.Parts {
+		if x.Path != l.File || !x.Passed || x.Live <= 0 || l.KeptLast == 0 || !l.Cut && x.Sealed {
 			continue
 		}
-		l.DropBytes, l.DeletedDamage = x.live, sv.deleted.list
+		l.DropBytes, l.DeletedDamage = x.Live, sv.Deleted.List
 		if l.Cut {
 			continue
 		}
-		l.Bytes, l.Lines, l.KeptLines, l.KeptBytes = x.bytes(), x.lines, x.lines, x.end
-		for _, p := range sv.all {
+		l.Bytes, l.Lines, l.KeptLines, l.KeptBytes = x.Bytes(), x.Lines, x.Lines, x.End
+		for _, p := range sv.All {
 			// An unfinished deletion should have removed it. After dropFront, Open
 			// could not recognize it any more.
-			if p.sealed && p.path != sv.link && sv.base != 0 && p.first >= sv.base {
-				l.Removed = append(l.Removed, p.path)
+			if p.Sealed && p.Path != sv.Link && sv.Base != 0 && p.First >= sv.Base {
+				l.Removed = append(l.Removed, p.Path)
 			}
 		}
 	}
 }
 
 // judge determines which entries are lost, given the known commit index.
-func (l *LogRepair) judge(sv *dirSurvey, commit uint64) {
+func (l *LogRepair) judge(sv *survey.Result, commit uint64) {
 	if l.Cut {
 		l.LostFirst = l.Damage[0].Index
 		if l.KeptLast > 0 {
@@ -250,13 +253,13 @@ func (l *LogRepair) judge(sv *dirSurvey, commit uint64) {
 		for _, d := range l.Damage {
 			l.LostLast = max(l.LostLast, d.Index)
 		}
-		l.LostLast = max(l.LostLast, sv.behind.last, l.LostFirst)
-		l.LostAcknowledged = sv.laterBatch
-		if after, cutting := sv.cut(); cutting && l.KeptLast == after {
+		l.LostLast = max(l.LostLast, sv.Behind.Last, l.LostFirst)
+		l.LostAcknowledged = sv.LaterBatch
+		if after, cutting := sv.Cut(); cutting && l.KeptLast == after {
 			l.LostFirst, l.LostLast, l.LostAcknowledged = 0, 0, false // these entries were already deleted
 		}
 	}
-	if want, ok := sv.reaches(l.KeptLast); !ok {
+	if want, ok := sv.Reaches(l.KeptLast); !ok {
 		l.LostLast, l.LostAcknowledged = max(l.LostLast, want), true
 	}
 	if commit > l.KeptLast {
@@ -269,9 +272,9 @@ func (l *LogRepair) judge(sv *dirSurvey, commit uint64) {
 }
 
 // plan decides about the state file, given the repair of the log.
-func (s *StateRepair) plan(sv *dirSurvey, l *LogRepair, reset bool) {
-	state, damage := sv.loaded.st, sv.stateDamage
-	s.Term = sv.maxTerm
+func (s *StateRepair) plan(sv *survey.Result, l *LogRepair, reset bool) {
+	state, damage := sv.Loaded.St, sv.StateDamage
+	s.Term = sv.MaxTerm
 	switch {
 	case damage != nil:
 		s.Problem = damage.Reason
@@ -286,33 +289,33 @@ func (s *StateRepair) plan(sv *dirSurvey, l *LogRepair, reset bool) {
 	}
 	s.NeedsReset, s.Reset = true, reset
 	if reset {
-		s.next = deriveState(sv.maxTerm)
+		s.next = statefile.Derive(sv.MaxTerm)
 	}
 }
 
 // adjust adapts a valid state to the remaining log.
-func (s *StateRepair) adjust(state *stableState, l *LogRepair) {
-	term := state.term(logstore.KeyCurrentTerm)
-	next := &stableState{values: maps.Clone(state.values), commit: min(state.commit, l.KeptLast), first: state.first,
-		cut: state.cut}
+func (s *StateRepair) adjust(state *statefile.State, l *LogRepair) {
+	term := state.Term(logstore.KeyCurrentTerm)
+	next := &statefile.State{Values: maps.Clone(state.Values), Commit: min(state.Commit, l.KeptLast), First: state.First,
+		Cut: state.Cut}
 	if l.Cut {
-		next.cut = nil // the repair removes these entries
+		next.Cut = nil // the repair removes these entries
 	}
-	if l.KeptLast < next.first {
-		next.first = 0 // no entry remains, and the next one may have any index
+	if l.KeptLast < next.First {
+		next.First = 0 // no entry remains, and the next one may have any index
 	}
-	changed := next.first != state.first || next.cut != state.cut
+	changed := next.First != state.First || next.Cut != state.Cut
 	// A state file of the AionDB crate may be older or newer than the log.
-	s.LowerCommit = state.commit > l.KeptLast && (!state.foreign || l.Cut)
-	s.CommitWas, s.CommitNow = state.commit, state.commit
+	s.LowerCommit = state.Commit > l.KeptLast && (!state.Foreign || l.Cut)
+	s.CommitWas, s.CommitNow = state.Commit, state.Commit
 	if s.LowerCommit {
-		s.CommitNow = next.commit
+		s.CommitNow = next.Commit
 	}
-	if state.foreign && !l.Cut {
+	if state.Foreign && !l.Cut {
 		s.CommitWas, s.CommitNow = 0, 0
 	}
 	if s.RaiseTerm = l.Cut && term < s.Term; s.RaiseTerm {
-		maps.Copy(next.values, deriveState(s.Term).values)
+		maps.Copy(next.Values, statefile.Derive(s.Term).Values)
 	} else {
 		s.Term = term
 	}

@@ -8,16 +8,18 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
-// partBytes is the length at which the open part is sealed. It limits how much Open
+// PartBytes is the length at which the open part is sealed. It limits how much Open
 // reads, and how much space deleted entries may use at the front. Sealing takes
 // four syncs per part.
 const partBytes = 16 << 20
 
 // sealAgain defines when sealing is retried after an error: when the open part has
-// grown by partBytes/sealAgain.
+// grown by PartBytes/sealAgain.
 const sealAgain = 16
 
 // storeInNewPart seals the open part and stores the batch in a new one. The new
@@ -37,20 +39,20 @@ func (s *Store) storeInNewPart(cur *snapshot, logs []*raft.Log) (next *snapshot,
 		return nil, 0, err
 	}
 	x := cur.index()
-	x.maxTerm = s.maxTerm
+	x.MaxTerm = s.maxTerm
 	if n := len(s.marks); n > 0 {
-		x.mark = s.marks[n-1]
+		x.Mark = s.marks[n-1]
 	}
-	if synced, err := writeIndex(s.fs, s.dir, x); err != nil {
+	if synced, err := logfile.WriteIndex(s.fs, s.dir, x); err != nil {
 		if synced {
 			err = s.latch(err)
 		}
 		return nil, 0, err
 	}
-	sealed := &sealedPart{partHead: x.partHead, path: partPath(s.dir, x.first)}
+	sealed := &sealedPart{Head: x.Head, path: logfile.PartPath(s.dir, x.First)}
 	fresh := snapshot{first: cur.first, parts: append(slices.Clip(cur.parts), sealed), gen: cur.gen, commit: cur.commit}
 	next, buf := s.encodeBatch(&fresh, logs)
-	temp := s.logPath() + tempSuffix
+	temp := s.logPath() + fileutil.TempSuffix
 	file, end, err := s.writeNewPart(temp, func(file vfs.File) (int64, error) {
 		n, err := file.WriteAt(buf, 0)
 		if err == nil && n < len(buf) {
@@ -77,11 +79,11 @@ func (s *Store) storeInNewPart(cur *snapshot, logs []*raft.Log) (next *snapshot,
 // one part. Otherwise a missing first part would not be detected.
 func (s *Store) noteFirst(cur *snapshot) error {
 	stable := s.stable.Load()
-	if stable.first > 0 {
+	if stable.First > 0 {
 		return nil
 	}
 	changed := *stable
-	changed.first, changed.commit = cur.first, cur.commit
+	changed.First, changed.Commit = cur.first, cur.commit
 	return s.replaceState(&changed)
 }
 
@@ -94,9 +96,9 @@ func (s *Store) writeNewPart(path string,
 	}
 	end, err := fill(file)
 	if err != nil {
-		return nil, 0, errors.Join(err, file.Close(), removeIfThere(s.fs, path))
+		return nil, 0, errors.Join(err, file.Close(), fileutil.RemoveIfThere(s.fs, path))
 	}
-	size = makeRoom(file, end, s.room)
+	size = logfile.MakeRoom(file, end, s.room)
 	if err := file.Sync(); err != nil {
 		return nil, 0, errors.Join(s.latch(err), file.Close())
 	}
@@ -107,21 +109,21 @@ func (s *Store) writeNewPart(path string,
 // copy of a deletion that has not locked the store yet.
 func (s *Store) createTemp(path string) (vfs.File, error) {
 	s.dropCopy(s.copy)
-	if err := removeIfThere(s.fs, path); err != nil {
+	if err := fileutil.RemoveIfThere(s.fs, path); err != nil {
 		return nil, err
 	}
-	return s.fs.Create(path, filePerm)
+	return s.fs.Create(path, fileutil.Perm)
 }
 
 // exchangeOpenPart gives the open part its name as a sealed part, then renames temp
 // to raft_log.jsonl.
 func (s *Store) exchangeOpenPart(temp, sealed string) error {
 	if err := s.fs.Link(s.logPath(), sealed); err != nil {
-		return errors.Join(err, removeIfThere(s.fs, temp))
+		return errors.Join(err, fileutil.RemoveIfThere(s.fs, temp))
 	}
 	if !named(s.snap.Load().file, sealed) {
 		return errors.Join(errors.New("another program has just replaced the open part"), s.fs.Remove(sealed),
-			removeIfThere(s.fs, temp))
+			fileutil.RemoveIfThere(s.fs, temp))
 	}
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return s.latch(err)
@@ -142,7 +144,7 @@ func (s *Store) exchangeOpenPart(temp, sealed string) error {
 // an error, either the old file is unchanged or the store is latched.
 func (s *Store) replaceOpenPart(temp string) error {
 	if err := s.fs.Rename(temp, s.logPath()); err != nil {
-		return errors.Join(err, removeIfThere(s.fs, temp))
+		return errors.Join(err, fileutil.RemoveIfThere(s.fs, temp))
 	}
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		// The rename may be durable or not, so neither file can be written from now on.
@@ -188,8 +190,8 @@ func (s *Store) free(file vfs.File) {
 func (s *Store) removePart(p *sealedPart) error {
 	s.cache.drop(p)
 	defer s.free(s.hold(p.path))
-	for _, path := range []string{indexPath(s.dir, p.first), p.path} {
-		if err := removeIfThere(s.fs, path); err != nil {
+	for _, path := range []string{logfile.IndexPath(s.dir, p.First), p.path} {
+		if err := fileutil.RemoveIfThere(s.fs, path); err != nil {
 			return fmt.Errorf("removing a part of the log that is no longer needed: %w", err)
 		}
 	}

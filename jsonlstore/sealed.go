@@ -9,13 +9,16 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/codec"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // sealedPart is a sealed part of an open log. Its head never changes.
 type sealedPart struct {
-	partHead
+	logfile.Head
 	path string
 
 	loaded    atomic.Pointer[loadedPart] // nil: not in the cache
@@ -27,7 +30,7 @@ type sealedPart struct {
 
 // loadedPart is the index and the open file of a part.
 type loadedPart struct {
-	*partIndex
+	*logfile.Index
 	file vfs.File
 }
 
@@ -41,7 +44,7 @@ type partCache struct {
 	fs     vfs.FS
 	dir    string
 	logger hclog.Logger
-	rules  lineRules
+	rules  codec.Rules
 	limit  int
 
 	clock  atomic.Int64 // incremented for every loaded part
@@ -83,15 +86,15 @@ func (c *partCache) get(p *sealedPart) (*loadedPart, error) {
 const unusableIndexWarning = "reading a sealed part of the log, because its index file is unusable"
 
 // index reads the index file of a part. If the file is unusable, it reads the part.
-func (c *partCache) index(p *sealedPart) (*partIndex, error) {
+func (c *partCache) index(p *sealedPart) (*logfile.Index, error) {
 	if p.badIndex {
 		return c.scan(p)
 	}
-	x, err := loadIndex(c.fs, c.dir, p.first)
-	if err == nil && (x.count != p.count || x.bytes != p.bytes) {
-		err = fmt.Errorf("%w: it has changed", errBadIndex)
+	x, err := logfile.LoadIndex(c.fs, c.dir, p.First)
+	if err == nil && (x.Count != p.Count || x.Bytes != p.Bytes) {
+		err = fmt.Errorf("%w: it has changed", logfile.ErrBadIndex)
 	}
-	if !unusable(err) {
+	if !logfile.Unusable(err) {
 		return x, err
 	}
 	c.logger.Warn(unusableIndexWarning, "part", p.path, "error", err)
@@ -99,12 +102,12 @@ func (c *partCache) index(p *sealedPart) (*partIndex, error) {
 }
 
 // scan builds the index from the part, which was valid when the store was opened.
-func (c *partCache) scan(p *sealedPart) (*partIndex, error) {
-	x, err := scanPart(c.fs, part{path: p.path, first: p.first, sealed: true}, c.rules)
-	if err == nil && x.count != p.count {
+func (c *partCache) scan(p *sealedPart) (*logfile.Index, error) {
+	x, err := survey.ScanPart(c.fs, logfile.Part{Path: p.path, First: p.First, Sealed: true}, c.rules)
+	if err == nil && x.Count != p.Count {
 		err = &logstore.CorruptionError{
-			File: p.path, Offset: x.bytes, Index: x.last() + 1, Advice: logAdvice,
-			Reason: fmt.Sprintf("it ends with index %d, but ended with index %d before", x.last(), p.last()),
+			File: p.path, Offset: x.Bytes, Index: x.Last() + 1, Advice: logfile.Advice,
+			Reason: fmt.Sprintf("it ends with index %d, but ended with index %d before", x.Last(), p.Last()),
 		}
 	}
 	return x, err
@@ -160,8 +163,8 @@ func (c *partCache) recheck(p *sealedPart, l *loadedPart) bool {
 	}
 	p.rechecked = true
 	x, err := c.scan(p)
-	if err != nil || p.loaded.Load() != l || slices.Equal(x.starts.short, l.starts.short) &&
-		slices.Equal(x.starts.long, l.starts.long) {
+	if err != nil || p.loaded.Load() != l || slices.Equal(x.Starts.Short, l.Starts.Short) &&
+		slices.Equal(x.Starts.Long, l.Starts.Long) {
 		return false
 	}
 	c.logger.Warn("the index file of a sealed part of the log is wrong", "part", p.path)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
@@ -20,7 +21,7 @@ func (s *Store) Keys() ([][]byte, error) {
 	if s.closed.Load() {
 		return nil, logstore.ErrClosed
 	}
-	return sortedKeys(s.stable.Load().values), nil
+	return sortedKeys(s.stable.Load().Values), nil
 }
 
 func sortedKeys(values map[string][]byte) [][]byte {
@@ -72,18 +73,18 @@ func OpenSource(dir string, opts ...Option) (*Source, error) {
 }
 
 func (s *Source) load() error {
-	_, sv, err := inspect(s.dir, s.opts, readPayloads)
+	_, sv, err := inspect(s.dir, s.opts, survey.Payloads)
 	if err != nil {
 		return err
 	}
-	if sv.damage.count > 0 {
-		return sv.damage.list[0]
+	if sv.Damage.Count > 0 {
+		return sv.Damage.List[0]
 	}
-	if sv.loaded.st == nil {
+	if sv.Loaded.St == nil {
 		return fmt.Errorf("%s has no %s, so its term and vote are unknown; open it once with Open to "+
 			"derive the file from the log", s.dir, StateFile)
 	}
-	s.first, s.last, s.values = sv.entries.first, sv.entries.last, sv.loaded.st.values
+	s.first, s.last, s.values = sv.Entries.First, sv.Entries.Last, sv.Loaded.St.Values
 	return nil
 }
 

@@ -6,32 +6,19 @@ import (
 	"fmt"
 	"maps"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/statefile"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
-// stableState is the content of raft_state.json. It is immutable; the writer
-// creates a new one and swaps the pointer.
-type stableState struct {
-	values map[string][]byte
-	commit uint64 // commit_index; never above the last index of the log
-
-	// Entries below first are deleted, even if their lines still exist. 0: unknown;
-	// then all existing entries belong to the log.
-	first uint64
-	// cut, if not nil, records an unfinished deletion at the end: entries above
-	// *cut are deleted, or all entries if it is 0. The value it points to never
-	// changes.
-	cut *uint64
-
-	foreign bool // written by the AionDB crate, without a checksum
-}
+// MaxStateBytes bounds raft_state.json to 64 MiB.
+const MaxStateBytes = statefile.MaxBytes
 
 // Get implements raft.StableStore.
 func (s *Store) Get(key []byte) ([]byte, error) {
 	if s.closed.Load() {
 		return nil, logstore.ErrClosed
 	}
-	val, ok := s.stable.Load().values[string(key)]
+	val, ok := s.stable.Load().Values[string(key)]
 	if !ok {
 		return nil, logstore.ErrKeyNotFound
 	}
@@ -43,7 +30,7 @@ func (s *Store) GetUint64(key []byte) (uint64, error) {
 	if s.closed.Load() {
 		return 0, logstore.ErrClosed
 	}
-	val, ok := s.stable.Load().values[string(key)]
+	val, ok := s.stable.Load().Values[string(key)]
 	if !ok {
 		return 0, logstore.ErrKeyNotFound
 	}
@@ -85,19 +72,19 @@ func (s *Store) setStable(change func(values map[string][]byte) error) error {
 	}
 	defer s.endWrite()
 	cur := s.stable.Load()
-	next := &stableState{values: maps.Clone(cur.values), commit: s.snap.Load().commit, first: cur.first, cut: cur.cut}
-	if err := change(next.values); err != nil {
+	next := &statefile.State{Values: maps.Clone(cur.Values), Commit: s.snap.Load().commit, First: cur.First, Cut: cur.Cut}
+	if err := change(next.Values); err != nil {
 		return err
 	}
-	if maps.EqualFunc(cur.values, next.values, bytes.Equal) {
+	if maps.EqualFunc(cur.Values, next.Values, bytes.Equal) {
 		return nil
 	}
 	return s.replaceState(next)
 }
 
 // replaceState writes raft_state.json, then publishes the new state to readers.
-func (s *Store) replaceState(next *stableState) error {
-	text := encodeState(next)
+func (s *Store) replaceState(next *statefile.State) error {
+	text := statefile.Encode(next)
 	if len(text) > MaxStateBytes {
 		return &logstore.TooLargeError{What: s.statePath(), SizeBytes: int64(len(text)), Limit: MaxStateBytes}
 	}

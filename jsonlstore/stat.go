@@ -1,6 +1,9 @@
 package jsonlstore
 
-import "github.com/aiondb/aiondb-ha/logstore"
+import (
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
+	"github.com/aiondb/aiondb-ha/logstore"
+)
 
 // Stats contains statistics of a state directory.
 type Stats struct {
@@ -30,7 +33,7 @@ type Stats struct {
 // Stat returns statistics of a state directory. Like Verify, it takes no lock and
 // changes nothing. An error means that the directory could not be read.
 func Stat(dir string, opts ...Option) (Stats, error) {
-	_, sv, err := inspect(dir, opts, readCommands)
+	_, sv, err := inspect(dir, opts, survey.Commands)
 	if err != nil {
 		return Stats{}, err
 	}
@@ -38,7 +41,7 @@ func Stat(dir string, opts ...Option) (Stats, error) {
 	return Stats{
 		File: r.File, Sealed: r.Sealed, Bytes: r.Bytes, Lines: r.Lines, RoomBytes: r.RoomBytes,
 		Entries: r.Entries, First: r.First, Last: r.Last, Terms: r.Terms, Commit: r.Commit,
-		Batches: sv.batches, Types: sv.types, Commands: sv.commands,
-		Torn: r.Torn, DamageCount: r.DamageCount, State: r.State, StateError: sv.stateDamage,
+		Batches: sv.Batches, Types: sv.Types, Commands: sv.Commands,
+		Torn: r.Torn, DamageCount: r.DamageCount, State: r.State, StateError: sv.StateDamage,
 	}, nil
 }

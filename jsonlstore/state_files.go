@@ -1,14 +1,11 @@
 package jsonlstore
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"io"
-	"io/fs"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/statefile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
-	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // stateFiles are raft_state.json and its twin, raft_state.json.tmp. A new state is
@@ -34,7 +31,7 @@ type stateFiles struct {
 // writeState writes text to the state file and syncs it.
 func (s *Store) writeState(text []byte) error {
 	f := &s.stateFiles
-	text = padState(text, len(f.text))
+	text = statefile.Pad(text, len(f.text))
 	if f.state == nil || len(text) != len(f.text) {
 		if err := s.replaceStateFile(text); err != nil {
 			return err
@@ -44,10 +41,10 @@ func (s *Store) writeState(text []byte) error {
 	if err := s.writeTwin(text); err != nil {
 		return err
 	}
-	if err := writeAll(f.state, text); err != nil {
+	if err := fileutil.WriteAll(f.state, text); err != nil {
 		// The twin has the rejected state. Restore the old text in the state file
 		// and sync it before returning the error.
-		undoErr := writeAll(f.state, f.text)
+		undoErr := fileutil.WriteAll(f.state, f.text)
 		if undoErr == nil {
 			undoErr = f.state.Sync()
 		}
@@ -82,16 +79,16 @@ func (s *Store) reserveTwin() error {
 
 // adoptState allows writes in place to the state file found by Open, if this store
 // wrote it and it has whole sectors.
-func (s *Store) adoptState(l loadedState) error {
+func (s *Store) adoptState(l statefile.Loaded) error {
 	f := &s.stateFiles
-	if f.state != nil || l.st == nil || l.st.foreign || len(l.text) == 0 || len(l.text)%statePad != 0 {
+	if f.state != nil || l.St == nil || l.St.Foreign || len(l.Text) == 0 || len(l.Text)%statefile.PadBytes != 0 {
 		return nil
 	}
 	file, err := s.fs.OpenReadWrite(s.statePath())
 	if err != nil {
 		return err
 	}
-	f.state, f.text = file, l.text
+	f.state, f.text = file, l.Text
 	return nil
 }
 
@@ -101,13 +98,13 @@ func (s *Store) writeTwin(text []byte) error {
 	f := &s.stateFiles
 	made := f.twin == nil
 	if made {
-		file, err := createAnew(s.fs, s.twinPath())
+		file, err := fileutil.CreateAnew(s.fs, s.twinPath())
 		if err != nil {
 			return err
 		}
 		f.twin = file
 	}
-	if err := writeAll(f.twin, text); err != nil {
+	if err := fileutil.WriteAll(f.twin, text); err != nil {
 		if made {
 			err = errors.Join(err, s.dropTwin())
 		}
@@ -131,12 +128,12 @@ func (s *Store) replaceStateFile(text []byte) error {
 		return err
 	}
 	f := &s.stateFiles
-	file, err := createAnew(s.fs, s.twinPath())
+	file, err := fileutil.CreateAnew(s.fs, s.twinPath())
 	if err != nil {
 		return err
 	}
 	f.twin = file
-	if err := writeAll(file, text); err != nil {
+	if err := fileutil.WriteAll(file, text); err != nil {
 		return errors.Join(err, s.dropTwin())
 	}
 	if err := file.Sync(); err != nil {
@@ -157,7 +154,7 @@ func (s *Store) replaceStateFile(text []byte) error {
 func (s *Store) dropTwin() error {
 	s.closeQuietly(s.stateFiles.twin)
 	s.stateFiles.twin = nil
-	return removeIfThere(s.fs, s.twinPath())
+	return fileutil.RemoveIfThere(s.fs, s.twinPath())
 }
 
 // closeQuietly closes a file and only logs an error. file may be nil.
@@ -188,26 +185,26 @@ func (s *Store) endState() {
 	}
 }
 
-// settleState makes the state found by loadState durable in the state file, and
+// settleState makes the state found by statefile.Load durable in the state file, and
 // removes a twin with another state.
-func (s *Store) settleState(l loadedState) (err error) {
+func (s *Store) settleState(l statefile.Loaded) (err error) {
 	f := &s.stateFiles
 	switch {
-	case l.st == nil || l.twinLen == 0:
-		return removeIfThere(s.fs, s.twinPath())
-	case l.torn:
+	case l.St == nil || l.TwinLen == 0:
+		return fileutil.RemoveIfThere(s.fs, s.twinPath())
+	case l.Torn:
 		s.logger.Warn("restoring the state file from its second copy after an interrupted write", "file",
 			s.statePath())
 		if f.state, err = s.fs.OpenReadWrite(s.statePath()); err != nil {
 			return err
 		}
-		if err := writeAll(f.state, l.text); err != nil {
+		if err := fileutil.WriteAll(f.state, l.Text); err != nil {
 			return err
 		}
-		f.text = l.text
+		f.text = l.Text
 		return f.state.Sync()
-	case int64(len(l.text)) != l.twinLen:
-		return removeIfThere(s.fs, s.twinPath()) // not from a write in place
+	case int64(len(l.Text)) != l.TwinLen:
+		return fileutil.RemoveIfThere(s.fs, s.twinPath()) // not from a write in place
 	}
 	// If the last sync failed, the state file may look valid without being on disk.
 	// So write it again in the usual way.
@@ -217,98 +214,6 @@ func (s *Store) settleState(l loadedState) (err error) {
 	if f.state, err = s.fs.OpenReadWrite(s.statePath()); err != nil {
 		return err
 	}
-	f.text = l.text
-	return s.writeState(l.text)
-}
-
-// loadedState is the result of loadState.
-type loadedState struct {
-	st      *stableState // nil: no state file
-	text    []byte       // its encoding
-	twinLen int64        // length of the twin, valid or not; 0: none
-	torn    bool         // the state file is invalid; st and text are from the twin
-}
-
-// stateAttempts is how often an invalid state file is read, because a running node
-// may be writing it.
-const stateAttempts = 4
-
-// loadState reads the state files of a directory without changing them. A store may
-// be running. If the state file is invalid and the twin cannot replace it, the
-// error is a *logstore.CorruptionError.
-func loadState(fsys vfs.FS, path string) (l loadedState, err error) {
-	var before []byte
-	for attempt := range stateAttempts {
-		text, err := readBounded(fsys, path)
-		if err != nil {
-			return l, err
-		}
-		twin, err := readBounded(fsys, path+tempSuffix)
-		if err != nil {
-			return l, err
-		}
-		l = loadedState{text: text, twinLen: int64(len(twin))}
-		if text == nil {
-			return l, nil
-		}
-		var reason error
-		l.st, reason = decodeState(text)
-		if reason == nil && !l.st.foreign {
-			return l, nil
-		}
-		// A mix of two of our states may look like a valid state file of the AionDB
-		// crate, but then the twin has the same length.
-		if len(twin) == len(text) {
-			if st, err := decodeState(twin); err == nil && !st.foreign {
-				l.st, l.text, l.torn = st, twin, true
-				return l, nil
-			}
-		}
-		if reason == nil {
-			return l, nil
-		}
-		if len(text) <= MaxStateBytes {
-			if st := decodeResavedState(text); st != nil {
-				return loadedState{st: st, twinLen: l.twinLen}, nil // without its text, the next write replaces the file
-			}
-		}
-		if attempt > 0 && bytes.Equal(before, text) || attempt == stateAttempts-1 {
-			return loadedState{}, &logstore.CorruptionError{File: path, Reason: reason.Error(), Advice: stateAdvice}
-		}
-		before = text
-	}
-	return l, err
-}
-
-// readBounded reads a file, but at most one byte more than MaxStateBytes. It
-// returns nil if the file does not exist.
-func readBounded(fsys vfs.FS, path string) ([]byte, error) {
-	file, err := fsys.Open(path)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("opening %s: %w", path, err)
-	}
-	defer file.Close() // read only
-	text, err := io.ReadAll(io.NewSectionReader(file, 0, MaxStateBytes+1))
-	if err != nil {
-		return nil, fmt.Errorf("reading %s: %w", path, err)
-	}
-	return text, nil
-}
-
-// statePad is the unit of the length of a state file, so that the length rarely
-// changes.
-const statePad = vfs.SectorSize
-
-// padState inserts spaces before the last newline to fill whole sectors, and at
-// least atLeast bytes. atLeast must be a multiple of statePad.
-func padState(text []byte, atLeast int) []byte {
-	size := max((len(text)+statePad-1)/statePad*statePad, atLeast)
-	if missing := size - len(text); missing > 0 {
-		text = append(text[:len(text)-1], bytes.Repeat([]byte{' '}, missing)...)
-		text = append(text, '\n')
-	}
-	return text
+	f.text = l.Text
+	return s.writeState(l.Text)
 }

@@ -10,24 +10,24 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/codec"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/statefile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // The files of a state directory.
 const (
-	LogFile   = "raft_log.jsonl"
-	StateFile = "raft_state.json"
+	LogFile   = logfile.OpenName // raft_log.jsonl
+	StateFile = statefile.Name   // raft_state.json
 	LockFile  = "raft.lock"
-
-	tempSuffix = ".tmp" // of a file that will replace another
 )
 
-// Permissions of new files and directories.
-const (
-	dirPerm  = 0o700
-	filePerm = 0o600
-)
+// dirPerm is the permission of new directories.
+const dirPerm = 0o700
 
 // DefaultMaxEntryBytes is the default of WithMaxEntrySize, and its maximum. It
 // ensures that the length of a line fits in 32 bits.
@@ -43,16 +43,16 @@ type Store struct {
 	dir     string
 	fs      vfs.FS
 	logger  hclog.Logger
-	rules   lineRules
+	rules   codec.Rules
 	room    int // spaces to preallocate, in bytes
 	metrics metricKeys
 	cache   *partCache // sealed parts, for readers
 
 	partBytes int64 // length at which the open part is sealed
 
-	snap   atomic.Pointer[snapshot]    // the log, for readers
-	stable atomic.Pointer[stableState] // the stable values, for readers
-	staged atomic.Uint64               // by StageCommitIndex
+	snap   atomic.Pointer[snapshot]        // the log, for readers
+	stable atomic.Pointer[statefile.State] // the stable values, for readers
+	staged atomic.Uint64                   // by StageCommitIndex
 	flight inFlight
 	closed atomic.Bool
 
@@ -61,14 +61,14 @@ type Store struct {
 
 	mu         sync.Mutex // held during writes
 	lock       vfs.Lock
-	size       int64         // length of the open part with the spaces after the last entry
-	marks      []commitMark  // commit indexes in the open part, in order
-	maxTerm    uint64        // upper bound of the terms in the open part
-	sealAt     int64         // seal the open part at this length
-	cut        *pendingCut   // unfinished deletion at the end; nil: none
-	copy       *openCopy     // raft_log.jsonl.tmp, if a deletion is copying entries to it; nil: none
-	stale      []*sealedPart // parts to remove
-	buf        []byte        // reused by encodeBatch
+	size       int64                // length of the open part with the spaces after the last entry
+	marks      []logfile.CommitMark // commit indexes in the open part, in order
+	maxTerm    uint64               // upper bound of the terms in the open part
+	sealAt     int64                // seal the open part at this length
+	cut        *pendingCut          // unfinished deletion at the end; nil: none
+	copy       *openCopy            // raft_log.jsonl.tmp, if a deletion is copying entries to it; nil: none
+	stale      []*sealedPart        // parts to remove
+	buf        []byte               // reused by encodeBatch
 	stateFiles stateFiles
 	live       liveFiles
 	failed     error // set by latch; wraps logstore.ErrFailed
@@ -78,26 +78,15 @@ type Store struct {
 
 var _ logstore.VoteStore = (*Store)(nil)
 
-// commitMark is a commit index in the line of an entry.
-type commitMark struct{ index, commit uint64 }
-
 // Option configures a store; see the With functions.
 type Option func(*options)
 
-type options struct {
-	logger hclog.Logger
-	rules  lineRules
-	fs     vfs.FS
-	room   int
-
-	partBytes   int64
-	loadedParts int
-}
+type options config.Options
 
 // WithLogger sets the logger for messages to operators, such as the removal of an
 // interrupted write. By default, only the warning about a new store beside another
 // store's log is logged, to hclog.Default.
-func WithLogger(l hclog.Logger) Option { return func(o *options) { o.logger = l } }
+func WithLogger(l hclog.Logger) Option { return func(o *options) { o.Logger = l } }
 
 // WithMaxEntrySize sets the maximum total size of Data and Extensions of an entry,
 // in bytes. StoreLogs rejects larger entries with an error that wraps
@@ -105,7 +94,7 @@ func WithLogger(l hclog.Logger) Option { return func(o *options) { o.logger = l 
 //
 // Set the same limit on all nodes, and never lower it. The leader would resend a
 // rejected entry forever, and a log with an entry above the limit does not open.
-func WithMaxEntrySize(bytes int) Option { return func(o *options) { o.rules.maxEntry = bytes } }
+func WithMaxEntrySize(bytes int) Option { return func(o *options) { o.Rules.MaxEntry = bytes } }
 
 // WithForeignCommands allows the store to read logs written by the AionDB crate.
 // Their lines have no checksum, so a flipped bit is detected only if it makes the
@@ -114,30 +103,30 @@ func WithMaxEntrySize(bytes int) Option { return func(o *options) { o.rules.maxE
 // not a command of the program. Without this option, and after an error, a line
 // without a checksum counts as damaged.
 func WithForeignCommands(normalize func(command []byte) (payload []byte, err error)) Option {
-	return func(o *options) { o.rules.foreign = normalize }
+	return func(o *options) { o.Rules.Foreign = normalize }
 }
 
-func collect(opts []Option) (options, error) {
-	o := options{rules: lineRules{maxEntry: DefaultMaxEntryBytes}, fs: vfs.OS{},
-		room: roomBytes, partBytes: partBytes, loadedParts: maxLoadedParts}
+func collect(opts []Option) (config.Options, error) {
+	o := config.Options{Rules: codec.Rules{MaxEntry: DefaultMaxEntryBytes}, FS: vfs.OS{},
+		Room: logfile.RoomBytes, PartBytes: partBytes, LoadedParts: maxLoadedParts}
 	for _, opt := range opts {
-		opt(&o)
+		opt((*options)(&o))
 	}
-	if o.logger == nil {
-		o.logger = unsetLogger{hclog.NewNullLogger()}
+	if o.Logger == nil {
+		o.Logger = unsetLogger{hclog.NewNullLogger()}
 	}
-	if o.rules.maxEntry == 0 {
-		o.rules.maxEntry = DefaultMaxEntryBytes
+	if o.Rules.MaxEntry == 0 {
+		o.Rules.MaxEntry = DefaultMaxEntryBytes
 	}
-	if o.rules.maxEntry < 0 || o.rules.maxEntry > DefaultMaxEntryBytes {
-		return o, fmt.Errorf("maximum entry size %d: want 1 to %d bytes", o.rules.maxEntry, DefaultMaxEntryBytes)
+	if o.Rules.MaxEntry < 0 || o.Rules.MaxEntry > DefaultMaxEntryBytes {
+		return o, fmt.Errorf("maximum entry size %d: want 1 to %d bytes", o.Rules.MaxEntry, DefaultMaxEntryBytes)
 	}
 	return o, nil
 }
 
 func (s *Store) logPath() string   { return filepath.Join(s.dir, LogFile) }
 func (s *Store) statePath() string { return filepath.Join(s.dir, StateFile) }
-func (s *Store) twinPath() string  { return s.statePath() + tempSuffix }
+func (s *Store) twinPath() string  { return s.statePath() + fileutil.TempSuffix }
 
 // Close closes the store after a write in progress has ended. Further calls return
 // the same result.

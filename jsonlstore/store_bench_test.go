@@ -4,12 +4,14 @@ import (
 	"testing"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/testkit"
 )
 
 // BenchmarkStoreLog appends entries to a store on disk, each with a sync.
 func BenchmarkStoreLog(b *testing.B) {
-	benchLines(b, func(b *testing.B, l *raft.Log) {
-		s := mustOpen(b, b.TempDir())
+	testkit.BenchLines(b, func(b *testing.B, l *raft.Log) {
+		s := openOnDisk(b, b.TempDir())
 		defer s.Close()
 		for l.Index = 1; b.Loop(); l.Index++ {
 			if err := s.StoreLog(l); err != nil {

@@ -5,6 +5,8 @@ import (
 	"io"
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -33,7 +35,7 @@ func (s *Store) copyRemaining(minIndex, maxIndex uint64) *openCopy {
 	}
 	c := &openCopy{log: cur, from: cur.copyFrom(maxIndex + 1)}
 	var err error
-	if c.file, err = s.createTemp(s.logPath() + tempSuffix); err == nil {
+	if c.file, err = s.createTemp(s.logPath() + fileutil.TempSuffix); err == nil {
 		s.copy = c
 	}
 	s.endWrite()
@@ -59,7 +61,7 @@ func (s *Store) copyRemaining(minIndex, maxIndex uint64) *openCopy {
 func (s *snapshot) copyFrom(index uint64) int64 {
 	from, to := s.span(index)
 	for ; from+vfs.SectorSize < to; from += vfs.SectorSize {
-		if blank, _ := isBlank(s.file, from, from+vfs.SectorSize); !blank { // the copy reports an error
+		if blank, _ := logfile.IsBlank(s.file, from, from+vfs.SectorSize); !blank { // the copy reports an error
 			break
 		}
 	}
@@ -74,10 +76,10 @@ func (c *openCopy) fill(room int) (unsynced bool, err error) {
 		return err
 	}
 	to := &vfs.SyncedWriter{To: io.NewOffsetWriter(c.file, 0), Sync: sync}
-	if err := copyRange(to, c.log.file, c.from, c.log.end); err != nil {
+	if err := fileutil.CopyRange(to, c.log.file, c.from, c.log.end); err != nil {
 		return unsynced, err
 	}
-	c.size = makeRoom(c.file, c.log.end-c.from, room)
+	c.size = logfile.MakeRoom(c.file, c.log.end-c.from, room)
 	err = sync()
 	return unsynced, err
 }
@@ -89,7 +91,7 @@ func (s *Store) dropCopy(c *openCopy) {
 		return
 	}
 	s.copy = nil
-	if err := removeIfThere(s.fs, s.logPath()+tempSuffix); err != nil {
+	if err := fileutil.RemoveIfThere(s.fs, s.logPath()+fileutil.TempSuffix); err != nil {
 		s.logger.Warn("removing an unused copy of the log", "dir", s.dir, "error", err) // the next Open removes it
 	}
 	s.free(c.file)
@@ -113,7 +115,7 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 	from := cur.copyFrom(cur.first)
 	file, size, err := s.writeRemaining(cur, from, copied)
 	if err == nil {
-		if err = s.replaceOpenPart(s.logPath() + tempSuffix); err != nil {
+		if err = s.replaceOpenPart(s.logPath() + fileutil.TempSuffix); err != nil {
 			err = errors.Join(err, file.Close())
 		}
 	}
@@ -126,7 +128,7 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 		return nil
 	}
 	s.size, s.sealAt = size, s.partBytes
-	s.marks = slices.DeleteFunc(s.marks, func(m commitMark) bool { return m.index < cur.first })
+	s.marks = slices.DeleteFunc(s.marks, func(m logfile.CommitMark) bool { return m.Index < cur.first })
 	s.snap.Store(cur.trimmed(from, file))
 	s.free(cur.file) // concurrent reads notice and try again
 	return nil
@@ -136,16 +138,16 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 // and its length. It completes the copy if nothing but appends has happened since.
 func (s *Store) writeRemaining(cur *snapshot, from int64, c *openCopy) (file vfs.File, size int64, err error) {
 	if c == nil || s.copy != c || c.from != from || c.log.file != cur.file || c.log.gen != cur.gen {
-		return s.writeNewPart(s.logPath()+tempSuffix, func(file vfs.File) (int64, error) {
-			return cur.end - from, copyRange(io.NewOffsetWriter(file, 0), cur.file, from, cur.end)
+		return s.writeNewPart(s.logPath()+fileutil.TempSuffix, func(file vfs.File) (int64, error) {
+			return cur.end - from, fileutil.CopyRange(io.NewOffsetWriter(file, 0), cur.file, from, cur.end)
 		})
 	}
 	if cur.end > c.log.end {
-		if err := copyRange(io.NewOffsetWriter(c.file, c.log.end-from), cur.file, c.log.end, cur.end); err != nil {
+		if err := fileutil.CopyRange(io.NewOffsetWriter(c.file, c.log.end-from), cur.file, c.log.end, cur.end); err != nil {
 			return nil, 0, err // DeleteRange drops the copy
 		}
 		if end := cur.end - from; end > c.size {
-			c.size = makeRoom(c.file, end, s.room)
+			c.size = logfile.MakeRoom(c.file, end, s.room)
 		}
 		if err := c.file.Sync(); err != nil {
 			return nil, 0, s.latch(err)

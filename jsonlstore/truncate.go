@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -53,7 +54,7 @@ func (s *Store) DeleteRange(minIndex, maxIndex uint64) error {
 // that remain after a crash.
 func (s *Store) cutFront(cur *snapshot, first uint64) error {
 	changed := *s.stable.Load()
-	changed.first, changed.commit = first, cur.commit
+	changed.First, changed.Commit = first, cur.commit
 	if err := s.replaceState(&changed); err != nil {
 		return err
 	}
@@ -86,7 +87,7 @@ func (s *Store) removeStale() error {
 
 // cutTail deletes all entries after last; 0: all entries.
 func (s *Store) cutTail(cur *snapshot, last uint64) error {
-	if last < cur.base && (len(cur.parts) > 0 || s.stable.Load().first > 0) {
+	if last < cur.base && (len(cur.parts) > 0 || s.stable.Load().First > 0) {
 		return s.cutParts(cur, last)
 	}
 	next := *cur
@@ -98,7 +99,7 @@ func (s *Store) cutTail(cur *snapshot, last uint64) error {
 		next.cutOpen(int(last - cur.base + 1))
 	}
 	marks := s.marks
-	for len(marks) > 0 && marks[len(marks)-1].index > next.last() {
+	for len(marks) > 0 && marks[len(marks)-1].Index > next.last() {
 		marks = marks[:len(marks)-1]
 	}
 	next.commit = min(cur.commit, next.last())
@@ -127,25 +128,25 @@ func (s *Store) cutTail(cur *snapshot, last uint64) error {
 // keepCommit prepares the state file for the truncation of the open part to next,
 // with the remaining marks. The commit index must not exceed the last entry, and
 // moves to the state file if the line that contains it is deleted.
-func (s *Store) keepCommit(next *snapshot, marks []commitMark) error {
+func (s *Store) keepCommit(next *snapshot, marks []logfile.CommitMark) error {
 	stable := s.stable.Load()
-	if max(stable.commit, lastMark(next.parts, marks)) == next.commit {
+	if max(stable.Commit, lastMark(next.parts, marks)) == next.commit {
 		return nil
 	}
 	changed := *stable
-	changed.commit = next.commit
+	changed.Commit = next.commit
 	return s.replaceState(&changed)
 }
 
 // lastMark returns the commit index in the lines of the log, given the marks of the
 // open part; 0: none.
-func lastMark(parts []*sealedPart, marks []commitMark) uint64 {
+func lastMark(parts []*sealedPart, marks []logfile.CommitMark) uint64 {
 	if n := len(marks); n > 0 {
-		return marks[n-1].commit
+		return marks[n-1].Commit
 	}
 	for _, p := range slices.Backward(parts) {
-		if p.mark.index > 0 {
-			return p.mark.commit
+		if p.Mark.Index > 0 {
+			return p.Mark.Commit
 		}
 	}
 	return 0
@@ -184,15 +185,15 @@ func (s *Store) cutParts(cur *snapshot, last uint64) error {
 		}
 		next = *cur
 		next.gen++
-		next.reopen(l.partIndex, file, last)
+		next.reopen(l.Index, file, last)
 		next.commit = min(cur.commit, last)
-		maxTerm = max(maxTerm, p.maxTerm)
+		maxTerm = max(maxTerm, p.MaxTerm)
 		cut.reopen, cut.gone = p.path, cur.parts[n:]
 	}
 	changed := *s.stable.Load()
-	changed.commit, changed.cut = next.commit, &last
+	changed.Commit, changed.Cut = next.commit, &last
 	if last == 0 {
-		changed.first = 0
+		changed.First = 0
 	}
 	if err := s.replaceState(&changed); err != nil {
 		if next.file != cur.file {
@@ -259,6 +260,6 @@ func (s *Store) carryOut(cut *pendingCut) error {
 		return s.latch(err)
 	}
 	changed := *s.stable.Load()
-	changed.cut = nil
+	changed.Cut = nil
 	return s.replaceState(&changed)
 }

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"path/filepath"
 
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // MaxDamageListed is the maximum length of Report.Damage. DamageCount counts all.
-const MaxDamageListed = maxListed
+const MaxDamageListed = survey.MaxListed
 
 // Report is the result of Verify.
 type Report struct {
@@ -86,17 +88,19 @@ func (r *Report) OK() bool { return r.DamageCount == 0 }
 // directory meanwhile. Damage is in the report; an error means that the directory
 // could not be read.
 func Verify(dir string, opts ...Option) (Report, error) {
-	o, sv, err := inspect(dir, opts, readPayloads)
+	o, sv, err := inspect(dir, opts, survey.Payloads)
 	if err != nil {
 		return Report{}, err
 	}
 	r := newReport(sv)
 	r.Plan.Repair, r.Plan.Unrepairable = planRepair(sv, RepairOptions{})
 	if !r.OK() { // find out whether Open reads as far as the damage
-		sv, err = settled(func() (*dirSurvey, error) { return readDir(o, dir, request{depth: readHeads}) })
+		sv, err = survey.Settled(func() (*survey.Result, error) {
+			return survey.Read(o, dir, survey.Request{Depth: survey.Heads})
+		})
 	}
 	if err == nil {
-		r.Plan.Recovery = sv.steps()
+		r.Plan.Recovery = sv.Steps()
 	} else if !errors.As(err, &r.Plan.Refusal) {
 		return r, err
 	}
@@ -104,32 +108,32 @@ func Verify(dir string, opts ...Option) (Report, error) {
 }
 
 // inspect surveys a state directory that a node may be using.
-func inspect(dir string, opts []Option, depth readDepth) (o options, sv *dirSurvey, err error) {
+func inspect(dir string, opts []Option, depth survey.Depth) (o config.Options, sv *survey.Result, err error) {
 	if o, err = collect(opts); err == nil {
-		sv, err = settled(func() (*dirSurvey, error) { return readDir(o, dir, request{depth: depth}) })
+		sv, err = survey.Settled(func() (*survey.Result, error) { return survey.Read(o, dir, survey.Request{Depth: depth}) })
 	}
-	if err == nil && len(sv.all) == 0 && sv.loaded.st == nil && sv.damage.count == 0 {
+	if err == nil && len(sv.All) == 0 && sv.Loaded.St == nil && sv.Damage.Count == 0 {
 		err = fmt.Errorf("%s contains neither %s nor %s: not a state directory", dir, LogFile, StateFile)
 	}
 	return o, sv, err
 }
 
-func newReport(sv *dirSurvey) Report {
+func newReport(sv *survey.Result) Report {
 	r := Report{
-		File: sv.logPath(), Entries: sv.entries.count, First: sv.entries.first, Last: sv.entries.last,
-		Commit: min(sv.commit, sv.entries.last), Torn: (*TornTail)(sv.torn),
-		Damage: sv.damage.list, DamageCount: sv.damage.count,
-		State: StateReport{File: filepath.Join(sv.dir, StateFile), Damaged: sv.stateDamage != nil, Torn: sv.loaded.torn},
+		File: sv.LogPath(), Entries: sv.Entries.Count, First: sv.Entries.First, Last: sv.Entries.Last,
+		Commit: min(sv.Commit, sv.Entries.Last), Torn: (*TornTail)(sv.Torn),
+		Damage: sv.Damage.List, DamageCount: sv.Damage.Count,
+		State: StateReport{File: filepath.Join(sv.Dir, StateFile), Damaged: sv.StateDamage != nil, Torn: sv.Loaded.Torn},
 	}
-	r.Sealed, r.Bytes, r.Lines, r.RoomBytes = sv.sizes()
-	for _, t := range sv.terms {
+	r.Sealed, r.Bytes, r.Lines, r.RoomBytes = sv.Sizes()
+	for _, t := range sv.Terms {
 		r.Terms = append(r.Terms, TermSpan(t))
 	}
-	if s, st := &r.State, sv.loaded.st; st != nil {
-		s.Foreign, s.CommitIndex, s.VotedFor = st.foreign, st.commit, string(st.values[logstore.KeyLastVoteCand])
-		s.CurrentTerm, s.VotedTerm = st.term(logstore.KeyCurrentTerm), st.term(logstore.KeyLastVoteTerm)
-		if st.foreign || st.commit <= sv.last {
-			r.Commit = max(r.Commit, min(st.commit, r.Last))
+	if s, st := &r.State, sv.Loaded.St; st != nil {
+		s.Foreign, s.CommitIndex, s.VotedFor = st.Foreign, st.Commit, string(st.Values[logstore.KeyLastVoteCand])
+		s.CurrentTerm, s.VotedTerm = st.Term(logstore.KeyCurrentTerm), st.Term(logstore.KeyLastVoteTerm)
+		if st.Foreign || st.Commit <= sv.Last {
+			r.Commit = max(r.Commit, min(st.Commit, r.Last))
 		}
 	} else {
 		s.Missing = !s.Damaged

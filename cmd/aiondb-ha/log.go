@@ -30,7 +30,8 @@ func (a *app) logCommand() *cobra.Command {
 			Use: "verify DIR", Short: "check every byte of a state directory",
 			Long: "The command checks checksums, order and payloads, and compares the two files. The node may be\n" +
 				"running. On damage, the exit status is 1, and file, line and offset are printed. An incomplete end\n" +
-				"after a crash (a torn tail) is not damage: the node removes it when it starts.",
+				"after a crash (a torn tail) is not damage: the node removes it when it starts. The command also\n" +
+				"prints what the next start and a repair would do.",
 			Example: "aiondb-ha log verify /var/lib/aiondb/ha/node-1\naiondb-ha log verify --json DIR | jq .damage",
 		}, inStateDir(simple(runLogVerify))),
 		a.data(&cobra.Command{
@@ -126,6 +127,7 @@ type verdict struct {
 	DamageCount int          `json:"damage_count"`
 	Damage      []damageBody `json:"damage"`
 	State       stateBody    `json:"state"`
+	Plan        planBody     `json:"plan"`
 }
 
 type termBody struct {
@@ -162,6 +164,7 @@ func newVerdict(r jsonlstore.Report) verdict {
 	v := verdict{
 		OK: r.OK(), File: r.File, Sealed: r.Sealed, Bytes: r.Bytes, Lines: r.Lines, Entries: r.Entries, First: r.First,
 		Last: r.Last, Commit: r.Commit,
+		Plan:  newPlanBody(r.Plan),
 		Terms: []termBody{}, DamageCount: r.DamageCount, Damage: []damageBody{},
 		State: stateBody{r.State.File, r.State.Missing && stateDamage(r) == nil, r.State.CurrentTerm, r.State.VotedTerm,
 			strings.ToValidUTF8(r.State.VotedFor, "\ufffd"), r.State.CommitIndex},
@@ -220,6 +223,7 @@ func reportTable(r jsonlstore.Report, style term.Style) *term.Table {
 	tab.entries(r.Entries, r.First, r.Last, terms, r.Commit)
 	tab.row("state", "%s", stateText(r.State, stateDamage(r), r.Entries, ""))
 	tab.torn(r.Torn)
+	tab.plan(r)
 	if r.OK() {
 		tab.row("verdict", "%s", style.Green("no damage"))
 	} else {

@@ -1,5 +1,0 @@
-//go:build !race
-
-package jsonlstore
-
-const raceEnabled = false
