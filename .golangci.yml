@@ -46,7 +46,7 @@ linters:
         linters: [gosec, errcheck, bodyclose, errorlint, unconvert, nolintlint]
       - path: _test\.go
         text: "SA4000" # tests compare two calls of the same function
-      - path: ^(logstore/storetest|internal/lab/(e2e|leak|sim)|jsonlstore/crashtest)/
+      - path: ^(logstore/storetest|internal/lab/(e2e|leak|sim))/
         linters: [gosec, errcheck]
 
       # The user who starts the program chooses the files. Only these packages receive
@@ -72,10 +72,12 @@ linters:
         text: "G115"
       # Offsets and counts of an open file, which are never negative. Values from the
       # disk are compared with the size of the file, as uint64, before use.
-      - path: ^jsonlstore/(encode|index|open|parts|partindex|truncate|verify)\.go|^migrate/boltstore/(meta|tree)\.go
+      - path: ^jsonlstore/(index|truncate|internal/(codec/encode|logfile/part(s|index)))\.go
+        text: "G115"
+      - path: ^migrate/boltstore/(meta|tree)\.go
         text: "G115"
       # Eight bytes are processed as one number, and only the low bits matter.
-      - path: ^(fsm/command/canonical|jsonlstore/(base64|compact|text_amd64|textblock|utf8))\.go
+      - path: ^(fsm/command/canonical|jsonlstore/internal/codec/(base64|compact|text_amd64|textblock|utf8))\.go
         text: "G115"
       # msgpack defines how the bytes of a number are reinterpreted.
       - path: ^jsonlstore/logview/msgpack\.go
