@@ -36,7 +36,8 @@ func TestGateTerminatesTLS(t *testing.T) {
 	g, file := newGroup(t, 1), filepath.Join(t.TempDir(), "both.pem")
 	key, err := x509.MarshalPKCS8PrivateKey(https.TLS.Certificates[0].PrivateKey)
 	g.Must(err)
-	g.Must(os.WriteFile(file, append(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}),
+	withBOM := "\ufeff" + string(pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
+	g.Must(os.WriteFile(file, append([]byte(withBOM),
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: https.Certificate().Raw})...), 0o600))
 	env := aiontest.Environ(tlsPrefix+"MODE=require", tlsPrefix+"CERT_PATH="+file, tlsPrefix+"KEY_PATH="+file)
 	g.tune = func(c *Config) { c.Environ = env }

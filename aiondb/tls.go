@@ -10,6 +10,8 @@ import (
 	"os"
 	"slices"
 	"strings"
+
+	"github.com/aiondb/aiondb-ha/internal/textinput"
 )
 
 // clientTLS returns how the gate at addr encrypts. It reads the server's variables, and makes the demands that the
@@ -54,8 +56,10 @@ func (e environment) checkExposure(addr string, encrypted bool) error {
 }
 
 func loadTLS(cert, key, clientCA string) (*tls.Config, error) {
-	pair, err := tls.LoadX509KeyPair(cert, key)
-	if err != nil {
+	certText, certErr := os.ReadFile(cert)
+	keyText, keyErr := os.ReadFile(key)
+	pair, err := tls.X509KeyPair(textinput.Unindent(certText), textinput.Unindent(keyText))
+	if err = cmp.Or(certErr, keyErr, err); err != nil {
 		return nil, fmt.Errorf("load %[1]sCERT_PATH and %[1]sKEY_PATH: %w", tlsPrefix, err)
 	}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}}
@@ -63,7 +67,7 @@ func loadTLS(cert, key, clientCA string) (*tls.Config, error) {
 		return conf, nil
 	}
 	conf.ClientAuth, conf.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
-	if text, err := os.ReadFile(clientCA); !conf.ClientCAs.AppendCertsFromPEM(text) {
+	if text, err := os.ReadFile(clientCA); !conf.ClientCAs.AppendCertsFromPEM(textinput.Unindent(text)) {
 		return nil, fmt.Errorf("load %sCLIENT_CA_PATH: %w", tlsPrefix, cmp.Or(err, errors.New("it has no PEM certificate")))
 	}
 	return conf, nil

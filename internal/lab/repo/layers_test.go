@@ -38,7 +38,7 @@ var layers = map[string][]string{
 		"golang.org/x/sys/unix"},
 	"aiondb": {"protocol", "failover", "fencing", "aiondb/internal/format", "aiondb/internal/gate",
 		"aiondb/internal/mirror", "internal/replog", "internal/durable", "internal/clock", "internal/term",
-		"github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5"},
+		"internal/textinput", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5"},
 	"internal/pgwire":  {},
 	"internal/custody": {"protocol"},
 	"internal/plan":    {"protocol", "fsm", "failover/machine"},
