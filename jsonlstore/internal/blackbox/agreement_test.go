@@ -66,6 +66,7 @@ func randomImages(t *testing.T) iter.Seq2[*memfs.FS, *rand.Rand] {
 }
 
 func TestAgreementOnCrashImages(t *testing.T) {
+	t.Parallel()
 	n, want, outcomes := 0, agreementCases(t), map[string]int{}
 	for image := range randomImages(t) {
 		outcome, damaged := checkAgreement(t, image, fmt.Sprint("image ", n))
@@ -82,6 +83,7 @@ func TestAgreementOnCrashImages(t *testing.T) {
 
 // TestAgreementOnDamagedDirectories counts only the directories in which the changes amount to damage.
 func TestAgreementOnDamagedDirectories(t *testing.T) {
+	t.Parallel()
 	n, want, outcomes := 0, agreementCases(t), map[string]int{}
 	for image, rng := range randomImages(t) {
 		files := image.Files()
@@ -194,13 +196,13 @@ func (a agreement) open(fs *memfs.FS, r Report) (outcome string) {
 			a.check(strings.Contains(steps, filepath.Base(name)), "Open has removed a file without a plan", name, steps)
 		}
 	}
+	again, err := Verify(memDir, a.on(fs)...)
+	a.check(err == nil && again.Plan.Refusal == nil && len(again.Plan.Recovery) == 0, "Open has left steps", err, again)
 	if steps == "" {
 		a.check(bytes.Equal(bytes.Trim(before[memLog], "\x00 \n\r\t"), bytes.Trim(after[memLog], "\x00 \n\r\t")),
 			"Open has changed the log without a plan")
 		return "opens"
 	}
-	again, err := Verify(memDir, a.on(fs)...)
-	a.check(err == nil && again.Plan.Refusal == nil && len(again.Plan.Recovery) == 0, "Open has left steps", err, again)
 	return "recovers"
 }
 
@@ -250,6 +252,31 @@ func TestStateThatContradictsTheLog(t *testing.T) {
 	} {
 		if outcome, _ := checkAgreement(t, memWith(files), what); outcome != "refused, repaired" {
 			t.Errorf("%s: %s", what, outcome)
+		}
+	}
+}
+
+// Without a state file, the term comes from all parts.
+func TestPlannedTermCoversSealedParts(t *testing.T) {
+	s := mustOpen(t, memDir, onMem(memWith(map[string][]byte{
+		logfile.PartPath(memDir, 1): codec.AppendLine(nil, &raft.Log{Index: 1, Term: 7}, 0, 0),
+		memLog:                      codec.AppendLine(nil, &raft.Log{Index: 2, Term: 3}, 0, 0),
+	})))
+	defer s.Close()
+	if term, err := s.GetUint64([]byte(logstore.KeyCurrentTerm)); term != 7 {
+		t.Errorf("term %d, %v", term, err)
+	}
+}
+
+// Damage in a deleted entry of a sealed part counts only if Open has to read that part.
+func TestPlannedRefusalForADeletedEntry(t *testing.T) {
+	for suffix, want := range map[string]string{"": "opens", "\n": "refused, not repairable"} {
+		files, _ := sealedFiles(t, 600, 24)
+		withState(t, files, func(st *statefile.State) { st.First = 3 })
+		path := logfile.PartPath(memDir, 1)
+		files[path] = append(flipLine(files[path], 1), suffix...)
+		if outcome, _ := checkAgreement(t, memWith(files), want); outcome != want {
+			t.Errorf("with %q at the end: %s", suffix, outcome)
 		}
 	}
 }

@@ -290,3 +290,15 @@ func TestFullDiskWhileTheStateIsWritten(t *testing.T) {
 		}
 	}
 }
+
+// An editor may strip the white space from the end of both files that a killed node has left.
+func TestStateWithoutFinalNewline(t *testing.T) {
+	text := bytes.TrimSpace(stateText(7, 1))
+	fs := memWith(map[string][]byte{memLog: nil, memState: text, memTwin: text})
+	for range 2 {
+		s := mustOpen(t, memDir, onMem(fs))
+		if term := getTerm(t, s); s.Close() != nil || term != 7 {
+			t.Fatalf("term %d", term)
+		}
+	}
+}

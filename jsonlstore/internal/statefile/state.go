@@ -405,8 +405,9 @@ const PadBytes = vfs.SectorSize
 // least atLeast bytes. atLeast must be a multiple of PadBytes.
 func Pad(text []byte, atLeast int) []byte {
 	size := max((len(text)+PadBytes-1)/PadBytes*PadBytes, atLeast)
-	if missing := size - len(text); missing > 0 {
-		text = append(text[:len(text)-1], bytes.Repeat([]byte{' '}, missing)...)
+	if len(text) < size {
+		text = bytes.TrimSuffix(text, []byte{'\n'})
+		text = append(text, bytes.Repeat([]byte{' '}, size-len(text)-1)...)
 		text = append(text, '\n')
 	}
 	return text
