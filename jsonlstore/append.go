@@ -141,12 +141,22 @@ func (s *Store) appendBytes(cur *snapshot, buf []byte) error {
 		return err
 	}
 	if end := cur.end + int64(len(buf)); end > s.size {
-		s.size = logfile.MakeRoom(cur.file, end, s.room)
+		s.size = logfile.MakeRoom(cur.file, end, s.nextRoom())
 	}
 	if err := cur.file.Sync(); err != nil {
 		return s.latch(err)
 	}
 	return nil
+}
+
+// firstRoomBytes is the room after a deletion has truncated or replaced the open part. To write the whole
+// room takes milliseconds, and the next deletion would discard it.
+const firstRoomBytes = 64 << 10
+
+// nextRoom returns how many spaces to preallocate. After a deletion, that doubles each time up to s.room.
+func (s *Store) nextRoom() int {
+	s.lastRoom = min(max(2*s.lastRoom, firstRoomBytes), s.room)
+	return s.lastRoom
 }
 
 // takeBack removes the remains of a failed write and syncs. Otherwise they could be

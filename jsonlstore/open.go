@@ -34,7 +34,7 @@ func Open(dir string, opts ...Option) (*Store, error) {
 		dir: filepath.Clean(dir), fs: o.FS, logger: o.Logger, rules: o.Rules, room: o.Room, metrics: newMetricKeys(),
 	}}
 	op.s.flight.epoch = time.Now()
-	op.s.partBytes, op.s.sealAt = o.PartBytes, o.PartBytes
+	op.s.partBytes, op.s.sealAt, op.s.lastRoom = o.PartBytes, o.PartBytes, o.Room
 	op.s.cache = &partCache{fs: o.FS, dir: op.s.dir, logger: o.Logger, rules: o.Rules, limit: o.LoadedParts}
 	if err := op.run(o); err != nil {
 		if undoErr := op.undo(); undoErr != nil {

@@ -98,7 +98,7 @@ func (s *Store) writeNewPart(path string,
 	if err != nil {
 		return nil, 0, errors.Join(err, file.Close(), fileutil.RemoveIfThere(s.fs, path))
 	}
-	size = logfile.MakeRoom(file, end, s.room)
+	size = logfile.MakeRoom(file, end, s.nextRoom())
 	if err := file.Sync(); err != nil {
 		return nil, 0, errors.Join(s.latch(err), file.Close())
 	}

@@ -62,6 +62,7 @@ type Store struct {
 	mu         sync.Mutex // held during writes
 	lock       vfs.Lock
 	size       int64                // length of the open part with the spaces after the last entry
+	lastRoom   int                  // spaces that were last preallocated; 0 after a deletion
 	marks      []logfile.CommitMark // commit indexes in the open part, in order
 	maxTerm    uint64               // upper bound of the terms in the open part
 	sealAt     int64                // seal the open part at this length

@@ -43,7 +43,7 @@ func (s *Store) copyRemaining(minIndex, maxIndex uint64) *openCopy {
 		return nil
 	}
 
-	unsynced, err := c.fill(s.room)
+	unsynced, err := c.fill(min(firstRoomBytes, s.room))
 	if err == nil {
 		return c
 	}
@@ -113,6 +113,7 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 		return nil
 	}
 	from := cur.copyFrom(cur.first)
+	s.lastRoom = 0
 	file, size, err := s.writeRemaining(cur, from, copied)
 	if err == nil {
 		if err = s.replaceOpenPart(s.logPath() + fileutil.TempSuffix); err != nil {
@@ -147,7 +148,7 @@ func (s *Store) writeRemaining(cur *snapshot, from int64, c *openCopy) (file vfs
 			return nil, 0, err // DeleteRange drops the copy
 		}
 		if end := cur.end - from; end > c.size {
-			c.size = logfile.MakeRoom(c.file, end, s.room)
+			c.size = logfile.MakeRoom(c.file, end, s.nextRoom())
 		}
 		if err := c.file.Sync(); err != nil {
 			return nil, 0, s.latch(err)

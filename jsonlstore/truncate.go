@@ -116,7 +116,7 @@ func (s *Store) cutTail(cur *snapshot, last uint64) error {
 		s.snap.Store(&back)
 		return err
 	}
-	s.size = next.end
+	s.size, s.lastRoom = next.end, 0
 	s.marks = slices.Clip(marks)
 	s.staged.Store(min(s.staged.Load(), next.last()))
 	if err := cur.file.Sync(); err != nil {
@@ -236,7 +236,7 @@ func (s *Store) carryOut(cut *pendingCut) error {
 	if err := cur.file.Truncate(cur.end); err != nil {
 		return err
 	}
-	s.size, s.sealAt = cur.end, s.partBytes
+	s.size, s.sealAt, s.lastRoom = cur.end, s.partBytes, 0
 	if err := cur.file.Sync(); err != nil {
 		return s.latch(err)
 	}

@@ -151,3 +151,22 @@ func TestNoRoomForRoom(t *testing.T) {
 		checkImage(t, history{acked: ref.Clone()}, fs.CrashClone(memfs.LoseEverything), "no space to preallocate")
 	}
 }
+
+func TestRoomGrowsAfterADeletion(t *testing.T) {
+	for _, deleted := range []uint64{1, 3} { // the front, the tail
+		fs := memfs.New()
+		s := mustOpen(t, memDir, onMem(fs), tune(func(o *config.Options) { o.Room = 256 << 10 }))
+		mustStore(t, s, someLogs(1, 3, 1))
+		mustDelete(t, s, deleted, deleted)
+		for _, want := range []int64{64 << 10, 128 << 10, 256 << 10, 256 << 10} {
+			last, _ := s.LastIndex()
+			mustStore(t, s, []*raft.Log{{Index: last + 1, Data: make([]byte, want)}}) // more than the room
+			if room := int64(len(fs.Files()[memLog])) - writtenLen(fs); room != want {
+				t.Errorf("after the deletion of %d: %d bytes of room, want %d", deleted, room, want)
+			}
+		}
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
