@@ -54,7 +54,7 @@ func (b *bench) add(r row) { b.rows = append(b.rows, r) }
 
 // run makes all selected measurements.
 func (b *bench) run() error {
-	for _, part := range []func(*bench) error{storeLogs, getLog, stableStore, largeLogs, mixedLoad} {
+	for _, part := range []func(*bench) error{storeLogs, slowAppends, getLog, stableStore, largeLogs, mixedLoad} {
 		if err := part(b); err != nil {
 			return err
 		}

@@ -135,6 +135,9 @@ func TestGoals(t *testing.T) {
 	if !slices.Equal(met, []bool{true, false, false, true}) {
 		t.Errorf("met: %v", met)
 	}
+	if !row.judge(atMost(1.07, nameWAL)).Level || row.Goals[0].Level || row.Goals[1].Level || row.Goals[2].Level {
+		t.Errorf("only a bound between the lower quartile and the median is level: %+v", row)
+	}
 }
 
 func TestFlags(t *testing.T) {

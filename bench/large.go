@@ -284,7 +284,7 @@ func (l *large) append() error {
 	defer done()
 	sides := map[bool]func(k kind) func(int) (float64, error){
 		true: func(k kind) func(int) (float64, error) {
-			return appendRound(l.bench.scale.appends, 1, 0, nil, lanes[k.name].append)
+			return appendRound(appendLoad{calls: l.bench.scale.appends, count: 1, quantile: 0.5}, nil, lanes[k.name].append)
 		},
 		false: func(k kind) func(int) (float64, error) {
 			small, err := openLane(k, filepath.Join(l.scratch, k.name), l.data)
@@ -295,7 +295,7 @@ func (l *large) append() error {
 				return broken(k.name, err).round
 			}
 			lanes["small "+k.name] = small // closed with the others
-			return appendRound(l.bench.scale.appends, 1, 0, nil, small.append)
+			return appendRound(appendLoad{calls: l.bench.scale.appends, count: 1, quantile: 0.5}, nil, small.append)
 		},
 	}
 	small, big := l.each(sides[false]), l.each(sides[true])

@@ -215,6 +215,9 @@ func (b *bench) addMixed(group string, outcome []series, all map[string]*latenci
 					r.Ratios[peer] = ratio
 				}
 			}
+			if op == "StoreLogs" && p.q <= 0.99 {
+				r.Goals = []goal{r.judge(atMost(1, nameWAL))}
+			}
 			b.add(r)
 		}
 	}

@@ -69,15 +69,17 @@ func (r report) writeMarkdown(w io.Writer) {
 
 // summary counts the met and the missed goals.
 func (r report) summary() string {
-	var met, missed int
+	var met, level, missed int
 	for _, row := range r.Rows {
 		for _, g := range row.Goals {
 			if g.Met {
 				met++
+			} else if g.Level {
+				level++
 			} else {
 				missed++
 			}
 		}
 	}
-	return fmt.Sprintf("goals: %d met, %d missed", met, missed)
+	return fmt.Sprintf("goals: %d met, %d level, %d missed", met, level, missed)
 }

@@ -37,6 +37,8 @@ type goal struct {
 	Peer  string  `json:"peer,omitempty"`
 	Bound float64 `json:"bound"`
 	Met   bool    `json:"met"`
+	// Level means that the median ratio exceeds Bound, but its lower quartile does not.
+	Level bool `json:"level,omitempty"`
 }
 
 // name returns a short name of the goal.
@@ -88,6 +90,7 @@ func (r *row) judge(g goal) goal {
 	}
 	ratio, ok := r.Ratios[g.Peer]
 	g.Met = ok && ratio.Median <= g.Bound
+	g.Level = ok && !g.Met && ratio.Q1 <= g.Bound
 	return g
 }
 

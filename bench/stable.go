@@ -73,7 +73,7 @@ func pairedStable(b *bench, dir string, size int, do func(s store, n uint64) (ti
 		return nil, err
 	}
 	defer func() { _ = d.close() }()
-	cs = append(cs, contender{nameDisk, appendRound(calls, 1, 0, nil, d.append)})
+	cs = append(cs, contender{nameDisk, appendRound(appendLoad{calls: calls, count: 1, quantile: 0.5}, nil, d.append)})
 	return alternate(b.scale.rounds, cs), nil
 }
 

@@ -71,19 +71,22 @@ func goalText(r row) string {
 	return strings.Join(parts, ", ")
 }
 
-// verdict returns the names of the missed goals, or "met".
+// verdict returns the names of the missed goals, "level" or "met".
 func verdict(r row) string {
 	if len(r.Goals) == 0 {
 		return ""
 	}
 	var missed []string
+	word := "met"
 	for _, g := range r.Goals {
-		if !g.Met {
+		if g.Level {
+			word = "level"
+		} else if !g.Met {
 			missed = append(missed, g.name())
 		}
 	}
 	if missed == nil {
-		return "met"
+		return word
 	}
 	return "MISSED: " + strings.Join(missed, ", ")
 }
