@@ -64,7 +64,9 @@ func (w *copiesWorld) happens(event string) {
 	case "a time as replica":
 		w.Primary = false
 		w.pass(10, 0, 0)
-		w.Primary = true
+		w.Primary, w.Voters = true, w.Voters[1:] // and one without a vote
+		w.pass(1, 0, 0)
+		w.Voters = append(ids{1}, w.Voters...)
 	}
 }
 
@@ -73,7 +75,7 @@ func (w *copiesWorld) pass(ticks, second, third int) {
 	for range ticks {
 		w.Now, w.Position.LSN = w.Now.Add(time.Second/ticksPerSecond), w.Position.LSN+1
 		others, plans := w.planner.Watch(w.View)
-		w.never(plans != (w.Primary && (w.data().len() < len(w.Voters) || !w.Rules.WriteSet.Empty())),
+		w.never(plans != (w.Primary && w.data().has(0) && (w.data().len() < len(w.Voters) || !w.Rules.WriteSet.Empty())),
 			"it plans without need, or not at all")
 		if !plans {
 			w.reported = [6]protocol.LSN{}
@@ -103,6 +105,7 @@ func (w *copiesWorld) pass(ticks, second, third int) {
 			}
 		}
 		w.commit(w.planner.Next(w.View, positions), up, steady)
+		w.never(len(w.planner.marks) > 3*ticksPerSecond, "its memory grows")
 	}
 }
 

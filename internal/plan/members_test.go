@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -167,6 +168,10 @@ func (c club) command(m Members, n int, verb string) club {
 		err = m.CheckQuorum(o, change, silent.ids())
 		to.never((err == nil) != (writable && 2*(running.len()-spare) > voters.len()),
 			"an order endangers the quorum, or a safe one is refused")
+		early := o.Removes && voters&open != 0 && 2*(running.len()-spare) <= voters.len()
+		why := fmt.Sprint(err)
+		to.never(strings.Contains(why, "is needed until") != early || strings.Contains(why, "last voter") != (voters == 0),
+			"the refusal gives the wrong advice")
 	}
 	if to.commands--; err != nil && to.violation == "" {
 		return c
@@ -213,6 +218,11 @@ func (c club) advance(m Members, change fsm.MemberChange) (club, MemberStep) {
 	c.never(blind == GiveVote, "a new primary gives a vote before it knows its own progress")
 	empty, _ := m.Next(change, Evidence{Index: 1, Reached: 1, Answers: Positions{}})
 	c.never(empty == GiveVote && !c.witnesses.has(n), "an empty primary gives a vote to a silent node")
+	if before.orders[n].free { // the old directory counts no more, whatever the write set says
+		m.Rules.WriteSet.Nodes = node.ids()
+		same, _ := m.Next(change, e)
+		c.never(same != step, "a new directory waits for the write set")
+	}
 	m.Primary = false
 	_, wait = m.Next(change, e)
 	c.never(wait == nil, "a replica changes members")

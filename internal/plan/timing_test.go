@@ -109,12 +109,14 @@ func (r rules) search() (violation string, states int) {
 	return violation, len(seen)
 }
 
-// commitsReset reports whether a replica proposes its timing.
+// commitsReset reports whether a replica proposes its timing as soon as there is a leader, and no earlier.
 func commitsReset(own Basis, revision uint64) bool {
 	var r Rollout
+	r.Begin(View{}, Timings{Own: own, Revision: revision})
+	_, early := r.Next()
 	r.Begin(View{}, Timings{Own: own, Revision: revision, HasLeader: true})
 	step, due := r.Next()
-	return due && step.Do == CommitReset
+	return !early && due && step.Do == CommitReset
 }
 
 // TestModelOfTimingChanges compares each refusal with the harm that the change could do.
