@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -18,14 +19,15 @@ const (
 	freshFor = 400 * time.Millisecond
 )
 
-// request asks for a record. It is the request for failovers with a time limit, which versions
-// without records never set. They answer with their failovers; a new kind of request would be
+// request asks for a record. It is the request for failovers with a time limit that no deadline
+// gives. Versions without records answer with their failovers; a new kind of request would be
 // a malformed message to them.
-var request = protocol.ForwardRequest{Kind: protocol.ForwardFailovers, TimeoutUS: uint64(askTimeout / time.Microsecond)}
+var request = protocol.ForwardRequest{Kind: protocol.ForwardFailovers, TimeoutUS: math.MaxUint64}
 
 // Answer returns the reply to a peer's request for the record, and false for any other message.
 func (r *Recorder) Answer(m protocol.Message) (protocol.Message, bool) {
-	if asked, is := m.(protocol.ForwardRequest); !is || asked.Kind != request.Kind || asked.TimeoutUS == 0 {
+	asked, is := m.(protocol.ForwardRequest)
+	if !is || asked.Kind != request.Kind || asked.TimeoutUS != request.TimeoutUS {
 		return nil, false
 	}
 	r.observe()

@@ -58,6 +58,14 @@ func TestVerdicts(t *testing.T) {
 	}
 }
 
+func TestVerdictOnANodeThatWaitsToJoin(t *testing.T) {
+	nodes := append(view("P"), api.NodeInfo{NodeID: 2, Alive: true, Address: "10.0.0.2:7600"})
+	got := reasons(nodes, map[protocol.NodeID][]string{1: nil})
+	if len(got) != 1 || !strings.Contains(got[0], "node add 10.0.0.2:7600") {
+		t.Errorf("reasons: %q", got)
+	}
+}
+
 func TestNodesAgreeOnTheTimeline(t *testing.T) {
 	now := time.Unix(1000, 0)
 	nodes := []*history{newHistory(1, now), newHistory(2, now), newHistory(3, now)}

@@ -97,6 +97,11 @@ func reasons(nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) []stri
 			list = append(list, fmt.Sprintf("node %s is in maintenance", n.NodeID))
 		}
 		texts, answered := warnings[n.NodeID]
+		if n.Alive && !answered && !n.Voter {
+			list = append(list, fmt.Sprintf("node %s runs, but has no vote and sends no report: if it is new, "+
+				"run `aiondb-ha node add %s`", n.NodeID, n.Address))
+			continue
+		}
 		if !n.Alive || !answered {
 			list = append(list, fmt.Sprintf("node %s does not answer", n.NodeID))
 			continue
