@@ -12,6 +12,8 @@ import (
 	"slices"
 	"strconv"
 	"syscall"
+
+	"github.com/aiondb/aiondb-ha/internal/durable"
 )
 
 // account is the operating system user that runs PostgreSQL.
@@ -103,9 +105,10 @@ func (a account) writeFile(path string, data []byte) error {
 	return a.writeFrom(path, bytes.NewReader(data))
 }
 
-// writeFrom is writeFile for contents of any size.
+// writeFrom is writeFile for contents of any size. Unlike durable.Replace it follows no link, because this
+// process may be root.
 func (a account) writeFrom(path string, data io.Reader) error {
-	temp := path + ".tmp"
+	temp := path + durable.TempSuffix
 	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
@@ -121,10 +124,7 @@ func (a account) writeFrom(path string, data io.Reader) error {
 		err = a.own(temp)
 	}
 	if err == nil {
-		err = os.Rename(temp, path)
-	}
-	if err == nil {
-		err = syncDir(filepath.Dir(path))
+		err = durable.Rename(temp, path)
 	}
 	return err
 }
@@ -161,17 +161,4 @@ func (a account) checkParents(dir string) error {
 			return nil
 		}
 	}
-}
-
-// syncDir makes changes of names in a directory durable.
-func syncDir(dir string) error { return syncFile(dir) }
-
-// syncFile makes the contents of a file durable, also those that another process wrote.
-func syncFile(path string) error {
-	f, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	defer f.Close()
-	return f.Sync()
 }

@@ -105,7 +105,8 @@ func checkMovable(from, home string) error {
 				"the same one", dir, home)
 		}
 		if err := unix.Access(dir, unix.W_OK); err != nil {
-			return fmt.Errorf("this node cannot write to %s: %w: under systemd, add it to ReadWritePaths", dir, err)
+			return fmt.Errorf("this node cannot write to %s: %w: give it to the user of the node, and under "+
+				"systemd add it to ReadWritePaths", dir, err)
 		}
 	}
 	return nil

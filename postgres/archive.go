@@ -10,7 +10,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -39,9 +38,15 @@ func dropArchiveOrders(data string) error {
 	return err
 }
 
+// archives reports whether the server may archive WAL.
+func (s *server) archives() bool {
+	p := s.current()
+	return p == nil || cmp.Or(p.launch.configured["archive_mode"], "off") != "off"
+}
+
 // archiveUnused has the history files of unused epochs archived, if the server archives.
 func (s *server) archiveUnused(unused []protocol.Epoch) error {
-	if p := s.current(); p != nil && cmp.Or(p.launch.configured["archive_mode"], "off") == "off" {
+	if !s.archives() {
 		return nil
 	}
 	return s.wal().archive(unused)
@@ -70,10 +75,7 @@ func (s *server) spool(ctx context.Context, orders []string) error {
 	for _, order := range orders {
 		order = strings.TrimSuffix(order, ".ready")
 		name := filepath.Base(order)
-		f, err := os.OpenFile(filepath.Join(s.wal().path, name), os.O_RDONLY|syscall.O_NOFOLLOW, 0)
-		if err == nil {
-			err = errors.Join(s.account.writeFrom(filepath.Join(s.path(spoolDir), name), f), f.Close())
-		}
+		err := s.copyWAL(filepath.Join(s.wal().path, name), filepath.Join(s.path(spoolDir), name))
 		if err == nil {
 			err = os.Rename(order+".ready", order+".done")
 		}

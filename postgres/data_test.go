@@ -169,16 +169,19 @@ func TestLogicalSlotSurvives(t *testing.T) {
 	if major, _, _ := version(emptyCluster(t).bin); major < 17 {
 		t.Skip("needs PostgreSQL 17 or later: make postgres-short")
 	}
-	c := workingCluster(t, "wal_level = logical\nhot_standby_feedback = on\nsync_replication_slots = on")
+	c := workingCluster(t, "wal_level = logical\nhot_standby_feedback = on\nsync_replication_slots = on\nautovacuum = off")
 	check(t, c.nodes[2].Close())
 	c.must(1, "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)")
 	c.must(1, "INSERT INTO t VALUES (2)")
+	c.switchWAL(1)
 	c.must(1, "CHECKPOINT")
+	const copied = "SELECT count(*) FROM pg_replication_slots WHERE synced AND NOT temporary"
+	c.untilAnswer(2, copied, "1")             // although the consumer has not read
 	check(t, c.reopen(3).Discard(c.within())) // its new data is later than the slot
 	c.demote(3, 2, 1)
 	c.untilWarning(3, "would lose the logical slot changes")
 	c.until("both replicas to have the slot", func() error {
-		c.must(1, "SELECT pg_log_standby_snapshot()") // PostgreSQL completes a copy only when the consumer moves on
+		c.must(1, "SELECT pg_log_standby_snapshot()") // node 3 lacks the WAL that the slot needs until it moves on
 		c.must(1, "SELECT count(*) FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
 		for _, id := range others(1) {
 			if len(c.must(id, "SELECT FROM pg_replication_slots WHERE synced AND NOT temporary")) == 0 {
@@ -189,8 +192,18 @@ func TestLogicalSlotSurvives(t *testing.T) {
 	})
 	c.must(1, "INSERT INTO t VALUES (4711)")
 	c.kill(1)
-	c.untilAnswer(c.elect(3, 2, 3), "SELECT count(*) FROM pg_logical_slot_peek_changes('changes', NULL, NULL) "+
-		"WHERE data LIKE '%:4711'", "1")
+	const unread = "SELECT count(*) FROM pg_logical_slot_peek_changes('changes', NULL, NULL) WHERE data LIKE '%:4711'"
+	next := c.elect(3, 2, 3)
+
+	// The consumer stays away until the first primary is back in its role.
+	c.must(next, "DROP TABLE t")
+	c.must(next, "VACUUM pg_class, pg_attribute")
+	c.reopen(1)
+	c.demote(1, 3, next)
+	c.untilAnswer(1, copied, "1")
+	c.untilAnswer(1, "SELECT count(*) FROM pg_replication_slots WHERE temporary", "0")
+	c.promote(4, 1)
+	c.untilAnswer(1, unread, "1")
 }
 
 // Limits can be lowered, the last primary leaves clean data, and a stale lock file harms no other server.
@@ -219,6 +232,26 @@ func TestStopAndStart(t *testing.T) {
 	if c.nodes[0].server.current() != other {
 		t.Error("the node has stopped a server that is not its own")
 	}
+}
+
+// A server that somebody has started with pg_ctl would run without a fence. The node replaces it by its own.
+func TestServerOfPgCtlIsReplaced(t *testing.T) {
+	c := workingCluster(t, "")
+	db := c.nodes[1]
+	check(t, db.lock(c.within())) // pg_ctl wins the race for the start
+	_, err := db.server.run(c.within(), "pg_ctl", "restart", "-D", db.server.path(dataDir),
+		"-l", db.server.path("other.log"))
+	theirs := lockOwner(db.server.dataPath(pidFile))
+	db.unlock()
+	check(t, err)
+	c.until("the node's own server", func() error {
+		if !db.server.ready() || serves(theirs, db.server.path(dataDir)) {
+			return errors.New("it does not run alone")
+		}
+		return nil
+	})
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.untilRows(2, "2")
 }
 
 // A dry run and a refusal leave a server as it was. What a restore or another tool leaves does no harm.

@@ -7,6 +7,8 @@ import (
 	"os"
 	"path/filepath"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/durable"
 )
 
 // exchangeFile exists while directories of the data change places.
@@ -56,7 +58,7 @@ func (st *store) actions(e exchange) (all []func() error) {
 			if !exists(path) {
 				return nil
 			}
-			return errors.Join(os.RemoveAll(path), syncDir(filepath.Dir(path)))
+			return errors.Join(os.RemoveAll(path), durable.Sync(filepath.Dir(path)))
 		})
 	}
 	e.Remove = nil // the new data will have these names
@@ -71,7 +73,7 @@ func (st *store) actions(e exchange) (all []func() error) {
 	}
 	for _, l := range e.Link {
 		all = append(all, func() error { return removeFile(l.From) }, func() error {
-			return errors.Join(os.Symlink(l.To, l.From), syncDir(filepath.Dir(l.From)))
+			return errors.Join(os.Symlink(l.To, l.From), durable.Sync(filepath.Dir(l.From)))
 		})
 	}
 	for _, path := range append(e.Clean, st.path(exchangeFile)) {

@@ -8,6 +8,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/aiondb/aiondb-ha/internal/durable"
 )
 
 // exists reports whether there may be a file. Only a certain "no" is false.
@@ -23,15 +25,15 @@ func removeFile(path string) error {
 	} else if err != nil {
 		return err
 	}
-	return syncDir(filepath.Dir(path))
+	return durable.Sync(filepath.Dir(path))
 }
 
 // rename moves a file or directory durably.
 func rename(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
+	if err := durable.Rename(from, to); err != nil {
 		return err
 	}
-	return errors.Join(syncDir(filepath.Dir(to)), syncDir(filepath.Dir(from)))
+	return durable.Sync(filepath.Dir(from))
 }
 
 // list returns the paths in dir whose names have a prefix and a suffix, sorted. A missing directory is

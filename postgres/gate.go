@@ -97,6 +97,9 @@ func (g *gate) serve(ctx context.Context, node net.Conn) error {
 		defer leave()
 		hello = hello.With("application_name", memberPrefix+name)
 	}
+	if err := g.server.restorePartials(); err != nil {
+		g.server.cfg.Logger.Warn("cannot restore a partial WAL file, so a late replica may need a new copy", "error", err)
+	}
 	server, greeting, err := g.login(login, hello)
 	if err != nil {
 		return err
@@ -150,6 +153,7 @@ func (g *gate) login(ctx context.Context, hello pgwire.Startup) (net.Conn, []byt
 		// The superuser needs no grants, and has reserved connections.
 		ways := []pgwire.Startup{hello.With("user", AdminRole).With(s.sessionSettings()...)}
 		if replicates(hello) {
+			hello = hello.With(s.noTimeouts()...)
 			ways = []pgwire.Startup{hello, hello.With("user", AdminRole)}
 		}
 		var refusal error

@@ -22,8 +22,12 @@ func check(t testing.TB, err error) {
 // workingCluster returns a cluster whose primary is node 1 in epoch 2. All nodes have the settings, and
 // the table t with one row.
 func workingCluster(t *testing.T, settings string) *cluster {
-	c := newCluster(t)
-	db := c.nodes[0]
+	return newCluster(t).work(settings)
+}
+
+// work makes a workingCluster of three open nodes.
+func (c *cluster) work(settings string) *cluster {
+	t, db := c.t, c.nodes[0]
 	check(t, db.lock(c.within()))
 	err := db.store.create(c.within())
 	if err == nil {

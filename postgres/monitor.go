@@ -25,6 +25,11 @@ const (
 	// maxMissedPings is how many of them in a row a postmaster may leave unanswered: about ten seconds. They
 	// are counted, not timed, because a node that was suspended has not asked.
 	maxMissedPings = 5
+
+	// tryLoginLocks fails with lockNotAvailable if new sessions would wait. The planner locks the indexes too.
+	tryLoginLocks = "SET LOCAL lock_timeout = 1; SELECT FROM pg_authid LIMIT 0; SELECT FROM pg_database LIMIT 0; " +
+		"SELECT FROM pg_db_role_setting LIMIT 0"
+	lockNotAvailable = "55P03"
 )
 
 // monitor finds out whether the server works for its clients, and what needs attention.
@@ -41,6 +46,7 @@ type monitor struct {
 	// Owned by review:
 	reviews     int
 	differences []string
+	anchor      anchor
 
 	mu         sync.Mutex
 	sampled    *primacy // in which vitals were taken
@@ -53,7 +59,7 @@ type monitor struct {
 type vitals struct {
 	ready     bool
 	deaf      bool          // the postmaster has not answered the last connection attempt
-	mute      time.Duration // since the last answer to a query, be it a refusal
+	mute      time.Duration // since a new session would last have got an answer, be it a refusal
 	still     time.Duration // since commits or WAL last got through
 	refusal   *pgwire.Error // of the primary
 	replayLag uint64
@@ -114,17 +120,24 @@ func (m *monitor) sample(ctx context.Context) {
 		now.primacy = nil
 	}
 	var flows bool
+	var fed time.Time
 	var err error
 	if now.primacy != nil {
 		flows, err = m.sampleCommits(ctx, now.primacy.Quorum)
 	} else {
-		flows, err = m.sampleReplay(ctx, now.target, &v)
+		flows = !now.target.named()
+		fed, err = m.sampleReplay(ctx, &v)
+	}
+	if err == nil {
+		_, err = db.quick.query(ctx, sampleEvery, tryLoginLocks)
 	}
 	at := time.Now()
 	if flows || !v.ready || m.about != now.primacy {
 		m.flowed, m.about = at, now.primacy
+	} else if fed.After(m.flowed) {
+		m.flowed = fed
 	}
-	if !errors.Is(err, context.DeadlineExceeded) || m.answered.IsZero() {
+	if !errors.Is(err, context.DeadlineExceeded) && pgwire.Code(err) != lockNotAvailable || m.answered.IsZero() {
 		m.answered = at
 	}
 	v.still, v.mute = at.Sub(m.flowed), at.Sub(m.answered)
@@ -144,17 +157,21 @@ func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum) (bo
 	return m.confirmed > before || m.confirmed >= flushed[m.db.server.cfg.NodeID], nil
 }
 
-// sampleReplay reports whether a replica gets WAL, if there is a primary.
-func (m *monitor) sampleReplay(ctx context.Context, t target, v *vitals) (bool, error) {
-	p, end := m.db.relay.progress(), m.db.store.wal.known()
+// sampleReplay returns when a working stream last got through in both directions, or the zero time.
+func (m *monitor) sampleReplay(ctx context.Context, v *vitals) (time.Time, error) {
+	end := m.db.store.wal.known()
 	rows, err := m.db.quick.query(ctx, sampleEvery, "SELECT pg_last_wal_replay_lsn()")
+	p := m.db.relay.progress()
 	if err == nil {
 		p.replayed = lsnOrZero(rows[0][0])
 	}
 	if v.refusal = p.refusal; p.replayed != 0 {
 		v.replayLag = uint64(end - min(end, p.replayed))
 	}
-	return !t.named() || p.working && p.silent < faultAfter, err
+	if heard := time.Now().Add(-p.silent); heard.Before(p.fed) {
+		return heard, err
+	}
+	return p.fed, err
 }
 
 // flushedBy has how far the primary and the replicas that count have flushed the WAL.

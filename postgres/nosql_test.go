@@ -145,6 +145,11 @@ func TestCondition(t *testing.T) {
 		c.untilFault(id+1, "")
 	}
 
+	locking := c.hold(1, "BEGIN; REINDEX TABLE pg_authid") // the sessions of the node go on, and new ones wait
+	c.untilFault(1, "a lock on a system catalog")
+	check(t, locking.Close())
+	c.untilFault(1, "")
+
 	c.configure(3, "shared_bufers = 1GB")
 	c.reopen(3)
 	c.untilFault(3, `"shared_bufers"`)

@@ -57,6 +57,20 @@ func (s *server) dialPeer(ctx context.Context, p peer) (net.Conn, error) {
 	return conn, nil
 }
 
+// askPeer runs a query on the server of a node that trusts this one.
+func (s *server) askPeer(ctx context.Context, p peer, query string) ([][]string, error) {
+	conn, err := s.dialPeer(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	session, err := pgwire.Start(ctx, conn, replicationRole, "postgres")
+	if err != nil {
+		return nil, err
+	}
+	defer session.Close()
+	return session.Query(ctx, query)
+}
+
 // join copies between a client and a server until both sides have ended. What the server has sent
 // arrives even if it closes first.
 func join(client, server net.Conn) {
@@ -115,7 +129,7 @@ func (s *source) close() {
 	s.running.Wait()
 }
 
-// listenFor listens on a Unix socket that belongs to the account.
+// listenFor listens on a Unix socket that only the account and root can use, whatever the umask is.
 func listenFor(owner account, path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
 		return nil, err
@@ -124,7 +138,7 @@ func listenFor(owner account, path string) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := owner.own(path); err != nil {
+	if err := errors.Join(os.Chmod(path, 0o600), owner.own(path)); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return l, nil

@@ -13,6 +13,8 @@ const (
 	// steadyAfter is how long a stream must last to count as working although nothing is replayed. One
 	// that asks for removed WAL, or gets WAL that does not fit, ends within milliseconds.
 	steadyAfter = 500 * time.Millisecond
+	// quietAfter is how long a primary must have sent nothing before it is asked for a sign of life.
+	quietAfter = 100 * time.Millisecond
 	// undefinedFile is the SQLSTATE of a primary that no longer has a WAL or history file.
 	undefinedFile = "58P01"
 )
@@ -23,6 +25,7 @@ type progress struct {
 	open      bool           // there is a connection to a primary
 	working   bool           // that connection has brought the replay on, or has lasted
 	silent    time.Duration  // since the receiver last said anything on it
+	fed       time.Time      // when the primary last did
 	epoch     protocol.Epoch // of that primary
 	flushed   protocol.LSN
 	replayed  protocol.LSN
@@ -34,7 +37,7 @@ type progress struct {
 type flow struct {
 	accepted          bool      // the primary has authenticated the receiver
 	copying           time.Time // since when it sends WAL; zero: not yet
-	heard             time.Time
+	heard, fed        time.Time // the last message of the receiver, and of the primary
 	flushed, replayed protocol.LSN
 	advanced          bool
 	refusal           *pgwire.Error
@@ -46,6 +49,7 @@ func (f *flow) working(now time.Time) bool {
 
 // fromPrimary notes a message of the WAL sender.
 func (f *flow) fromPrimary(kind byte, body []byte) {
+	f.fed = time.Now()
 	switch kind {
 	case 'Z':
 		f.accepted = true
@@ -79,6 +83,12 @@ func (r *relay) tap(note func(byte, []byte)) io.Writer {
 	}}
 }
 
+func (r *relay) quiet(s *stream) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return time.Since(s.fed) > quietAfter
+}
+
 // tally counts a stream that has ended. The caller holds mu.
 func (r *relay) tally(s *stream) {
 	switch {
@@ -106,7 +116,7 @@ func (r *relay) progress() progress {
 		}
 		p.flushed, p.replayed = max(p.flushed, s.flushed), max(p.replayed, s.replayed)
 		if s.working(now) {
-			p.working, p.fruitless, p.refusal = true, 0, nil
+			p.working, p.fed, p.fruitless, p.refusal = true, s.fed, 0, nil
 		}
 	}
 	return p

@@ -173,11 +173,16 @@ func TestRelaySkipsReplies(t *testing.T) {
 	}
 	for _, in := range []io.Reader{strings.NewReader(sent), iotest.OneByteReader(strings.NewReader(sent))} {
 		var got strings.Builder
-		if err := copyReplies(&got, in, nil); err != io.EOF || got.String() != want {
+		if err := copyReplies(&got, in, nil, func() bool { return false }); err != io.EOF || got.String() != want {
 			t.Errorf("%v, got\n%q, want\n%q", err, got.String(), want)
 		}
 	}
-	if err := copyReplies(io.Discard, strings.NewReader("d\x00\x00\x00\x03"), nil); err == io.EOF {
+	var got strings.Builder
+	copyReplies(&got, strings.NewReader(reply(1, 1, 1, 0)+reply(1, 1, 1, 0)), nil, func() bool { return true })
+	if got.String() != reply(1, 1, 1, 0)+reply(1, 1, 1, 1) {
+		t.Errorf("a quiet primary is not asked for a sign of life: %q", got.String())
+	}
+	if err := copyReplies(io.Discard, strings.NewReader("d\x00\x00\x00\x03"), nil, nil); err == io.EOF {
 		t.Error("a message without room for its own length is accepted")
 	}
 }

@@ -35,8 +35,9 @@ var checks = []struct{ query, warning string }{
 		delayWarning},
 	{`SELECT 'paused' WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END`,
 		"the replay of WAL is %s, which makes a failover slow"},
-	{`SELECT slot_name FROM pg_replication_slots s WHERE temporary AND to_jsonb(s) @> '{"synced": true}'`,
-		"a failover would lose the logical slot %s: PostgreSQL completes its copy here when its consumer has read on"},
+	{`SELECT 'hot_standby_feedback' WHERE current_setting('sync_replication_slots', true) = 'on'
+		AND current_setting('hot_standby_feedback') = 'off'`,
+		"PostgreSQL copies no logical slots to this server while it is a replica: turn on %s"},
 	{`SELECT last_failed_wal FROM pg_stat_archiver WHERE NOT pg_is_in_recovery()
 		AND last_failed_time > greatest(last_archived_time, pg_postmaster_start_time())`,
 		"archiving fails for the WAL file %s: see the log of PostgreSQL"},
@@ -101,6 +102,10 @@ func (m *monitor) check(ctx context.Context, now standing, l launch) (warnings [
 		warnings = append(warnings, fmt.Sprintf("%s is %s instead of %s, because a primary had that much: configure the "+
 			"same on all nodes, and restart them", p.name, p.value, l.configured[p.name]))
 	}
+	if lacking := m.tendCopies(now.target, l); len(lacking) > 0 {
+		warnings = append(warnings, fmt.Sprintf("a failover would lose the logical slot %s: PostgreSQL has not copied it "+
+			"to this server yet; if that lasts, let its consumer read on", strings.Join(lacking, ", ")))
+	}
 	if !now.target.named() || !m.db.server.cfg.TrustListener {
 		m.differences = nil
 	} else if m.reviews%compareEvery == 1+checkEvery || len(m.differences) > 0 {
@@ -120,16 +125,7 @@ func (m *monitor) compare(t target) (names []string) {
 	if err != nil {
 		return nil
 	}
-	conn, err := m.db.server.dialPeer(ctx, t.peer())
-	if err != nil {
-		return nil
-	}
-	primary, err := pgwire.Start(ctx, conn, replicationRole, "postgres")
-	if err != nil {
-		return nil
-	}
-	defer primary.Close()
-	theirs, _ := primary.Query(ctx, sharedSettings)
+	theirs, _ := m.db.server.askPeer(ctx, t.peer(), sharedSettings)
 	for _, row := range theirs {
 		if len(row) > 0 && !slices.ContainsFunc(own, func(r []string) bool { return slices.Equal(r, row) }) {
 			names = append(names, row[0])

@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/durable"
 )
 
 const (
@@ -50,6 +52,8 @@ type server struct {
 
 	access   sync.Mutex // held while the rules for authentication are edited
 	repaired time.Time
+
+	restoring sync.Mutex // see restorePartials
 
 	mu      sync.Mutex
 	process *process // nil: it does not run
@@ -160,6 +164,10 @@ func (s *server) makeHome() error {
 			return err
 		}
 	}
+	// The sockets there lead to the primary without a password. A volume manager may have opened the directory.
+	if err := os.Chmod(s.path(relayDir), 0o700); err != nil { //nolint:gosec // a directory
+		return err
+	}
 	if s.cfg.Guard != "" { // the server must be able to read it
 		if err := s.account.own(s.cfg.LeaseFile); err != nil {
 			return err
@@ -169,7 +177,7 @@ func (s *server) makeHome() error {
 		return nil
 	}
 	line := fmt.Sprintf("*:*:*:%s:%s\n", replicationRole, s.cfg.Password.Bytes())
-	return errors.Join(s.account.writeFile(s.path(passFile), []byte(line)), syncDir(filepath.Dir(s.cfg.Dir)))
+	return errors.Join(s.account.writeFile(s.path(passFile), []byte(line)), durable.Sync(filepath.Dir(s.cfg.Dir)))
 }
 
 // checkVersion rejects a data directory that the programs cannot run.

@@ -19,20 +19,29 @@ var errNotReady = errors.New("PostgreSQL accepts no connections yet")
 func (s *server) sessionSettings() []string {
 	settings := []string{
 		"aiondb_guard.for_node", "on", "role", "none", "search_path", "pg_catalog", "session_preload_libraries", "",
-		"local_preload_libraries", "", "statement_timeout", "0", "lock_timeout", "0", "idle_session_timeout", "0",
-		"idle_in_transaction_session_timeout", "0", "default_transaction_isolation", "read committed",
+		"local_preload_libraries", "", "default_transaction_isolation", "read committed",
 		"default_transaction_read_only", "off", "exit_on_error", "off", "jit", "off", "log_statement", "none",
 		"log_min_duration_statement", "-1", "log_duration", "off",
 	}
 	if s.major >= 17 {
-		settings = append(settings, "transaction_timeout", "0", "event_triggers", "off")
+		settings = append(settings, "event_triggers", "off")
+	}
+	return append(settings, s.noTimeouts()...)
+}
+
+// noTimeouts returns the part of sessionSettings that a connection for replication needs. Any role may set it.
+func (s *server) noTimeouts() []string {
+	settings := []string{"statement_timeout", "0", "lock_timeout", "0", "idle_session_timeout", "0",
+		"idle_in_transaction_session_timeout", "0"}
+	if s.major >= 17 {
+		settings = append(settings, "transaction_timeout", "0")
 	}
 	return settings
 }
 
-// connect opens a connection as the superuser.
-func (s *server) connect(ctx context.Context) (*pgwire.Conn, error) {
-	conn, err := pgwire.Connect(ctx, s.cfg.Dir, s.port, AdminRole, "postgres", s.sessionSettings()...)
+// connect opens a connection as the superuser. more has names and values of parameters, in turn.
+func (s *server) connect(ctx context.Context, more ...string) (*pgwire.Conn, error) {
+	conn, err := pgwire.Connect(ctx, s.cfg.Dir, s.port, AdminRole, "postgres", append(s.sessionSettings(), more...)...)
 	s.refused(err)
 	return conn, err
 }

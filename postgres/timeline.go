@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -248,5 +249,5 @@ func (w walDir) remove(timelines []protocol.Epoch) error {
 			}
 		}
 	}
-	return syncDir(w.path)
+	return durable.Sync(w.path)
 }

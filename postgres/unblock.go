@@ -15,7 +15,8 @@ const (
 
 // replayWaits is an SQL condition: the replay of WAL waits for a client. Locks and pinned buffers are
 // ordinary kinds of waiting, but the process that replays WAL waits for them only because of a client.
-const replayWaits = `EXISTS (SELECT 1 FROM pg_stat_activity WHERE backend_type = 'startup' AND
+// The view pg_stat_activity would itself wait for a lock on pg_authid.
+const replayWaits = `EXISTS (SELECT 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup' AND
 	(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))`
 
 // unblocker removes what holds up the replay of WAL. Until the replay continues, a replica cannot be
@@ -28,7 +29,7 @@ type unblocker struct {
 // are any, signals end all sessions.
 func (u *unblocker) unblock(ctx context.Context, quick *session) {
 	s := quick.server
-	rows, err := quick.query(ctx, quickPatience, `SELECT pg_terminate_backend(pid) FROM pg_stat_activity
+	rows, err := quick.query(ctx, quickPatience, `SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL)
 		WHERE backend_type = 'client backend' AND pid <> pg_backend_pid() AND xact_start IS NOT NULL AND `+replayWaits)
 	if len(rows) > 0 {
 		s.cfg.Logger.Warn("ended transactions on this replica that held up the replay of WAL", "number", len(rows))

@@ -99,12 +99,25 @@ func (c *Conn) Broken() bool { return c.broken }
 // an empty text. After an error that is not an *Error, the outcome is unknown and the
 // connection is broken.
 func (c *Conn) Query(ctx context.Context, query string) ([][]string, error) {
+	return c.exchange(ctx, Message('Q', []byte(query+"\x00")))
+}
+
+// Copy runs a command that starts a copy to the server, sends each piece as a message, and ends the copy.
+func (c *Conn) Copy(ctx context.Context, command string, pieces ...[]byte) error {
+	messages := Message('Q', []byte(command+"\x00"))
+	for _, piece := range pieces {
+		messages = append(messages, Message('d', piece)...)
+	}
+	_, err := c.exchange(ctx, append(messages, Message('c', nil)...))
+	return err
+}
+
+func (c *Conn) exchange(ctx context.Context, messages []byte) ([][]string, error) {
 	if c.broken {
 		return nil, net.ErrClosed
 	}
 	defer c.until(ctx)()
-	message := binary.BigEndian.AppendUint32([]byte{'Q'}, uint32(len(query)+5))
-	err := c.send(append(append(message, query...), 0))
+	err := c.send(messages)
 	var rows [][]string
 	if err == nil {
 		rows, err = c.results()

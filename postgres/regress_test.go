@@ -1,0 +1,105 @@
+package postgres
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/fencing/leasefile"
+	"github.com/aiondb/aiondb-ha/internal/clock"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// PostgreSQL's own regression suite has the same output on a primary with the guard and two replicas as on a
+// plain server.
+func TestRegressionSuite(t *testing.T) {
+	source := os.Getenv("AIONDB_TEST_PG_SOURCE")
+	if source == "" {
+		t.Skip("needs the source code of PostgreSQL: make postgres-regress")
+	}
+	c := emptyCluster(t)
+	guard, lease := buildGuard(t, c.bin, c.dir), filepath.Join(c.dir, "lease")
+	node, _, err := leasefile.Create(lease, time.Minute)
+	check(t, err)
+	t.Cleanup(func() { _ = node.Close() })
+	node.Publish(2, clock.Boot()+time.Hour)
+	for id := range protocol.NodeID(3) {
+		c.nodes = append(c.nodes, c.open(id+1, func(cfg *Config) { cfg.Guard, cfg.LeaseFile = guard, lease }))
+	}
+	const settings = "max_prepared_transactions = 5\nshared_buffers = 128MB\n"
+	c.work(settings)
+	c.untilAnswer(1, "SELECT setting FROM pg_settings WHERE name = 'aiondb_guard.lease_file'", lease)
+	s, suite := c.nodes[0].server, c.buildSuite(source)
+	guarded := c.regress(suite, "guarded", s.cfg.Dir, s.port)
+	c.must(1, "INSERT INTO t VALUES (2)")
+	for _, id := range others(1) {
+		c.untilRows(id, "2")
+	}
+
+	data := filepath.Join(c.makeDir("lone"), "data")
+	check(t, s.initdb(c.within(), data))
+	check(t, s.account.writeFile(filepath.Join(data, "postgresql.auto.conf"),
+		[]byte(settings+"listen_addresses = ''\nport = 1\nunix_socket_directories = '"+data+"'\n")))
+	check(t, s.account.writeFile(filepath.Join(data, "pg_hba.conf"), []byte("local all all trust\n")))
+	_, err = s.run(c.within(), "pg_ctl", "start", "-D", data, "-l", data+".log")
+	check(t, err)
+	defer s.run(t.Context(), "pg_ctl", "stop", "-D", data, "-m", "immediate")
+	plain := c.regress(suite, "plain", data, 1)
+
+	if len(plain) == 0 || len(plain) != len(guarded) {
+		t.Fatalf("%d results on the plain server, %d with the guard", len(plain), len(guarded))
+	}
+	for i := range plain {
+		if difference, err := exec.Command("diff", "-u", plain[i], guarded[i]).CombinedOutput(); err != nil {
+			t.Errorf("%v:\n%s", err, difference)
+		}
+	}
+}
+
+func (c *cluster) pgConfig(option string) string {
+	c.t.Helper()
+	out, err := exec.Command(filepath.Join(c.bin, "pg_config"), option).Output()
+	check(c.t, err)
+	return strings.TrimSpace(string(out))
+}
+
+// buildSuite copies the suite to where the servers can read it, and builds its modules.
+func (c *cluster) buildSuite(source string) (dir string) {
+	c.t.Helper()
+	dir = filepath.Join(c.dir, "suite")
+	check(c.t, os.CopyFS(dir, os.DirFS(filepath.Join(source, "src/test/regress"))))
+	for _, module := range []string{"src/test/regress/regress", "contrib/spi/refint", "contrib/spi/autoinc"} {
+		build := exec.Command("cc", "-shared", "-fPIC", "-fwrapv", "-D_GNU_SOURCE", "-DREFINT_VERBOSE",
+			"-I", c.pgConfig("--includedir-server"), "-I", c.pgConfig("--includedir"), "-I", c.dir,
+			"-o", filepath.Join(dir, filepath.Base(module)+".so"), filepath.Join(source, module+".c"))
+		if out, err := build.CombinedOutput(); err != nil {
+			c.t.Fatalf("build %s: %v\n%s", module, err, out)
+		}
+	}
+	return dir
+}
+
+// regress runs the suite on a server, and returns the files with the output of its tests.
+func (c *cluster) regress(suite, name, socket string, port int) []string {
+	c.t.Helper()
+	dir := c.makeDir(name)
+	run := c.nodes[0].server.command(c.t.Context(), "pg_regress", "--bindir", c.bin, "--inputdir", suite,
+		"--dlpath", suite, "--outputdir", dir, "--schedule", filepath.Join(suite, "parallel_schedule"), "--max-connections=4",
+		"--host", socket, "--port", strconv.Itoa(port), "--user", AdminRole)
+	run.Path, run.Dir = filepath.Join(filepath.Dir(c.pgConfig("--pgxs")), "../test/regress/pg_regress"), suite
+	out, err := run.CombinedOutput()
+	c.t.Logf("%s: %s", name, regexp.MustCompile(`.*tests (passed|failed).*`).Find(out))
+	if err != nil {
+		c.t.Errorf("%s: %v; the source code must have the version of the server\n%s\n%.5000s", name, err,
+			out[max(len(out)-500, 0):], contentOf(filepath.Join(dir, "regression.diffs")))
+	}
+	results, err := list(filepath.Join(dir, "results"), "", ".out")
+	check(c.t, err)
+	return slices.Sorted(slices.Values(results))
+}
