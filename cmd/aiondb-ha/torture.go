@@ -27,6 +27,9 @@ func setupTorture(fs *pflag.FlagSet) runner {
 	fs.IntVar(&cfg.Steps, "steps", 0, "end after `N` faults at the latest")
 	fs.DurationVar(&cfg.MaxGap, "max-gap", localcluster.MaxWithoutPrimary,
 		"fail after more than `DURATION` without an acknowledged write while a quorum is connected")
+	fs.DurationVar(&cfg.MaxWrongProbe, "max-wrong-probe", torture.MaxWrongProbe,
+		"with PostgreSQL: fail if a probe contradicts its server for more than `DURATION`")
+	fs.BoolVar(&cfg.Plain, "plain", false, "with PostgreSQL: draw no settings and workloads, and check no probes")
 	fs.IntVar(&cfg.Busy, "busy", 0, "run `N` busy processes meanwhile; every third writes and syncs")
 	fs.StringVar(&cfg.Report, "report", "", "write a report of the run to `FILE`, as HTML")
 	fs.StringVar(&cfg.Keep, "keep", "", "keep data, logs and records in `DIR`, which must be new or empty")

@@ -48,7 +48,8 @@ func TestTorturePostgres(t *testing.T) {
 	if guard, err := postgres.FindGuard(bin); err != nil || guard == "" {
 		t.Skipf("without aiondb_guard a former primary may answer reads; see docs/postgresql.md to install it (%v)", err)
 	}
-	tortures(t, postgresHome(t), "--minutes", "1", "--engine", "postgres")
+	tortures(t, postgresHome(t), "--minutes", "1", "--engine", "postgres", "--seed", "3",
+		"--max-wrong-probe", tortureGap.String())
 }
 
 // tortures runs a torture with its files in a directory, and checks the verdict.

@@ -44,6 +44,13 @@ func (n Node) PostgresPort() int {
 	return port
 }
 
+// ConnectPostgres opens a session of the superuser on that server, whatever defaults a torture has given it.
+func (n Node) ConnectPostgres(ctx context.Context) (*pgwire.Conn, error) {
+	return pgwire.Connect(ctx, n.PostgresDir(), n.PostgresPort(), sqlUser, "postgres", "statement_timeout", "0",
+		"lock_timeout", "0", "idle_session_timeout", "0", "default_transaction_isolation", "read committed",
+		"default_transaction_read_only", "off")
+}
+
 // ServiceName is the name of the service in the file of WriteService.
 const ServiceName = "demo"
 
@@ -260,7 +267,7 @@ func (t *sqlTransport) take(ctx context.Context, node Node) (*pgwire.Conn, error
 		return conn, nil
 	}
 	t.mu.Unlock()
-	conn, err := pgwire.Connect(ctx, node.PostgresDir(), node.PostgresPort(), sqlUser, "postgres")
+	conn, err := node.ConnectPostgres(ctx)
 	var reported *pgwire.Error
 	if errors.As(err, &reported) {
 		return nil, refusal(reported) // it is starting or stopping

@@ -17,6 +17,7 @@ func (r *run) printIntro() {
 	r.Line("  %s  %d nodes, %v, seed %d", r.Bold("torture"), v.Nodes, r.cfg.Duration, v.Seed)
 	r.Line("  network  %s", v.Network)
 	r.Line("  disk     %s", v.Disk)
+	r.printSettings()
 	if len(v.LeftOut) > 0 {
 		r.Line("  %s     not possible on this machine: %s", r.Yellow("note"), strings.Join(v.LeftOut, ", "))
 	}
@@ -48,6 +49,9 @@ func (r *run) printStep(s StepResult) {
 	}
 	if s.Step.During != "" {
 		extra = append(extra, string(s.Step.During))
+	}
+	if s.Workload != "" {
+		extra = append(extra, "with "+s.Workload)
 	}
 	recovery := "recovered after " + term.Millis(s.Whole-s.To)
 	if s.Whole == 0 {
@@ -110,6 +114,10 @@ func (r *run) printVerdict() {
 	}
 	table.Row("longest time until all nodes had recovered from a fault",
 		term.Millis(time.Duration(v.SlowestRecoveryMS*1e6)))
+	if v.CheckedProbes > 0 {
+		table.Row(fmt.Sprintf("longest time with a wrong probe (%s answers)", term.Count(v.CheckedProbes)),
+			term.Millis(time.Duration(v.LongestWrongProbeMS*1e6)))
+	}
 	table.Row("failovers, and those without a fault", fmt.Sprintf("%d, %d", len(v.Failovers), v.UnprovokedFailovers))
 	r.Table(table)
 	r.Line("")

@@ -39,7 +39,7 @@ const (
 	NodeCommand = "torture-node"
 
 	// startTimeout limits the start of the cluster.
-	startTimeout = 60 * time.Second
+	startTimeout = 2 * time.Minute
 	// readBackTimeout limits the reading of all data at the end.
 	readBackTimeout = 3 * time.Minute
 	// checkLimit limits the check of one key for linearizability.
@@ -72,6 +72,10 @@ type Config struct {
 	// MaxGap is the longest permitted time without an acknowledged write while a quorum is
 	// connected; 0 means localcluster.MaxWithoutPrimary.
 	MaxGap time.Duration
+	// MaxWrongProbe is how long a probe may contradict what a client of PostgreSQL finds; 0 means the constant.
+	MaxWrongProbe time.Duration
+	// Plain leaves PostgreSQL with its default settings, without other workloads, and its probes unchecked.
+	Plain bool
 	// Busy is the number of processes that keep the processors and the disk busy meanwhile.
 	Busy int
 	// Keep is a directory for data, logs and records, new or empty. "": they are kept
@@ -123,6 +127,9 @@ func (c Config) Validate() error {
 	if c.MaxGap < 0 {
 		errs = append(errs, fmt.Errorf("%v without a primary: want more than 0", c.MaxGap))
 	}
+	if c.MaxWrongProbe < 0 {
+		errs = append(errs, fmt.Errorf("%v with a wrong probe: want more than 0", c.MaxWrongProbe))
+	}
 	if c.Target != "" && c.Target != OnPrimary && c.Target != OnReplica {
 		errs = append(errs, fmt.Errorf("target %q: want %s or %s", c.Target, OnPrimary, OnReplica))
 	}
@@ -139,6 +146,8 @@ type run struct {
 	final   finalState
 	verdict Verdict
 
+	prepared bool // PostgreSQL has acknowledged a prepared transaction, and nobody has ended it
+
 	from, until time.Duration // when faults were injected, on the clock of the load
 }
 
@@ -150,6 +159,8 @@ type StepResult struct {
 	To    time.Duration   `json:"to_ns"`    // when the fault was over
 	Whole time.Duration   `json:"whole_ns"` // when every node had recovered; 0: never
 	Error string          `json:"error,omitempty"`
+
+	Workload string `json:"workload,omitempty"` // of other clients meanwhile
 }
 
 // Run tortures a cluster and judges it by what the clients saw. The error is the reason
@@ -180,6 +191,7 @@ func Run(ctx context.Context, cfg Config) (Verdict, error) {
 		verdict: Verdict{
 			Verdict: localcluster.Verdict{Nodes: cfg.Nodes, Failovers: []localcluster.Failover{}, Version: cfg.Version},
 			Faults:  map[Fault]int{}, Seed: cfg.Seed, Network: box.Network(), Disk: box.Disk(),
+			Workloads: map[string]int{},
 		},
 	}
 	r.binary, r.diskMachine, r.voters = cfg.Binary, cfg.Nodes, []electorate{firstVoters(cfg.Nodes)}
@@ -240,8 +252,10 @@ func (r *run) torture(ctx context.Context) error {
 	r.from = r.load.Now()
 	timed, cancel := context.WithTimeout(ctx, r.cfg.Duration)
 	defer cancel()
+	judgeProbes := r.watchProbes()
 	err = r.steps(timed, scheduler)
 	r.until = r.load.Now()
+	judgeProbes()
 	r.verdict.Interrupted = ctx.Err() != nil
 	if err == nil {
 		err = r.recovered("at the end")
@@ -312,6 +326,11 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	if _, err := r.cluster.WaitPrimary(ctx, 0); err != nil {
 		return err
 	}
+	if r.drawsForPostgres() {
+		if err := r.configureServers(ctx); err != nil {
+			return err
+		}
+	}
 	load, err := r.cluster.NewLoad(localcluster.LoadConfig{
 		Pace: writePace, SharedKeys: true, Log: filepath.Join(r.dir.path, "requests.jsonl"),
 	})
@@ -342,6 +361,11 @@ func (r *run) doStep(ctx context.Context, s Step) error {
 	if ctx.Err() != nil {
 		return nil
 	}
+	if err := r.redraw(ctx, s); err != nil {
+		return err
+	}
+	workload, stopWorkload := r.startWorkload(ctx, s)
+	defer stopWorkload()
 	node, other, err := r.choose(ctx, s)
 	if err != nil {
 		if ctx.Err() != nil {
@@ -355,7 +379,7 @@ func (r *run) doStep(ctx context.Context, s Step) error {
 	if s.Fault == FaultVoter && r.cluster.FreeMachine() != 0 {
 		s.Target, node = OnNew, r.cluster.NextID()
 	}
-	result := StepResult{Step: s, Node: node, From: r.load.Mark(string(s.Fault), node)}
+	result := StepResult{Step: s, Node: node, From: r.load.Mark(string(s.Fault), node), Workload: workload}
 	r.verdict.Faults[s.Fault]++
 	if s.Fault == FaultDiskFull { // it may have to add that node
 		node, err = r.nodeWithDisk(ctx)
@@ -365,6 +389,7 @@ func (r *run) doStep(ctx context.Context, s Step) error {
 		err = r.inject(ctx, s, node, other)
 	}
 	result.To = r.load.Now()
+	stopWorkload()
 	var exited *localcluster.ExitedError
 	switch {
 	case errors.As(err, &exited):

@@ -46,6 +46,12 @@ type Verdict struct {
 	Script              []string `json:"script"`
 	Violations          []string `json:"violations,omitempty"`
 	Report              string   `json:"report,omitempty"`
+
+	// With PostgreSQL:
+	Settings            []string       `json:"settings,omitempty"`  // each draw
+	Workloads           map[string]int `json:"workloads,omitempty"` // how often each ran
+	CheckedProbes       int            `json:"checked_probes,omitempty"`
+	LongestWrongProbeMS float64        `json:"longest_wrong_probe_ms,omitempty"`
 }
 
 // Spread summarises how long the failovers of one fault took.
