@@ -244,9 +244,6 @@ KEYS ?= 1000000
 backup-times: ## save and restore KEYS=1000000 keys, and measure times, memory, and writes meanwhile
 	AIONDB_E2E_BACKUP=$(KEYS) $(GO) test -count=1 -timeout 1h -run '^TestBackupAtScale$$' -v ./internal/lab/e2e
 
-KILLS   ?= 200
-WRITERS ?= 4
-
 .PHONY: balancer-gap
 balancer-gap: ## kill 20 primaries behind HAProxy, and measure how long clients cannot write
 	AIONDB_E2E_BALANCER=20 $(GO) test -count=1 -v -run '^TestBalancer$$' ./internal/lab/e2e $(TESTFLAGS)
@@ -264,34 +261,6 @@ bench-release: ## compare writes and failovers with those of the last release (O
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
 		$(GO) -C $$dir build ./cmd/aiondb-ha && \
 		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GO) test -run '^$$' -bench AgainstRelease -benchtime 41x ./internal/lab/e2e
-
-.PHONY: postgres-test
-postgres-test: ## kill, switch over and stop PostgreSQL primaries KILLS=200 times, beside WRITERS=4 clients
-	AIONDB_E2E_POSTGRES=$(KILLS) AIONDB_E2E_POSTGRES_WRITERS=$(WRITERS) \
-		$(GO) test -count=1 -timeout 5h -v -run '^TestPostgres$$' ./internal/lab/e2e $(TESTFLAGS)
-
-ADOPTIONS ?= 100
-
-.PHONY: postgres-adoptions
-postgres-adoptions: ## adopt a PostgreSQL server ADOPTIONS=100 times, with a kill or pause at a random moment
-	AIONDB_E2E_ADOPTIONS=$(ADOPTIONS) $(GO) test -count=1 -timeout 3h -v -run '^TestPostgresAdoption$$' ./internal/lab/e2e
-
-PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
-
-.PHONY: postgres-versions postgres-short
-postgres-versions: bin/testreport ## run the tests of the PostgreSQL engine with each directory of programs in PGBINS
-	@test -n "$(PGBINS)" || { echo "name the directories of PostgreSQL's programs with PGBINS=..." >&2; exit 1; }
-	@for bin in $(PGBINS); do $$bin/postgres --version && \
-		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres || exit 1; done
-
-postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|MajorUpgrade
-postgres-short: postgres-versions ## the same for the tests that depend most on the version
-
-GB ?= 5
-
-.PHONY: postgres-large
-postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint; needs eight times that on the disk
-	AIONDB_E2E_POSTGRES_GB=$(GB) $(GO) test -count=1 -timeout 1h -v -run '^TestPostgresLongRecovery$$' ./internal/lab/e2e
 
 .PHONY: slow-tests
 slow-tests: bin/testreport ## run the tests with real processes that take more than a few seconds each
@@ -327,10 +296,6 @@ ETCD    ?= etcd
 .PHONY: bench-etcd
 bench-etcd: build ## compare reads and writes of small keys with etcd, in clusters of three nodes on this machine
 	cd bench && GOWORK=off $(GO) run ./etcd -etcd $(ETCD)
-
-.PHONY: bench-postgres
-bench-postgres: build ## measure with pgbench what a node costs the PostgreSQL server beside it
-	cd bench && GOWORK=off $(GO) run ./postgres
 
 .PHONY: bench-aiondb
 bench-aiondb: build ## compare a cluster with the lone server AIONDB_BIN, and with itself after 1 GB of updates

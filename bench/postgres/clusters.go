@@ -27,14 +27,13 @@ const (
 // cluster has a node beside each server.
 type cluster struct{ *localcluster.Cluster }
 
-func newCluster(o options) (cluster, error) {
-	binary, err := filepath.Abs(o.binary)
+func newCluster(binary, dir string, env []string) (cluster, error) {
+	binary, err := filepath.Abs(binary)
 	if err != nil {
 		return cluster{}, err
 	}
 	c, err := localcluster.New(localcluster.Config{
-		Nodes: servers, Binary: binary, Dir: filepath.Join(o.dir, "ha"),
-		Engine: engines.Postgres})
+		Nodes: servers, Binary: binary, Dir: dir, Env: env, Engine: engines.Postgres})
 	return cluster{c}, err
 }
 
@@ -42,6 +41,10 @@ func (c cluster) start(ctx context.Context) (socket string, port int, err error)
 	if err := c.StartAll(); err != nil {
 		return "", 0, err
 	}
+	return c.primary(ctx)
+}
+
+func (c cluster) primary(ctx context.Context) (socket string, port int, err error) {
 	primary, err := c.WaitWhole(ctx)
 	if err != nil {
 		return "", 0, err

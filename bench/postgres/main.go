@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/bench/pgbench"
@@ -29,12 +30,13 @@ type contestant interface {
 }
 
 type options struct {
-	binary string
-	bin    string
-	dir    string
-	scale  int
-	rounds int
-	length time.Duration
+	binary  string
+	release string
+	bin     string
+	dir     string
+	scale   int
+	rounds  int
+	length  time.Duration
 }
 
 func main() { turns.Main("bench/postgres", execute) }
@@ -44,6 +46,7 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	flags := flag.NewFlagSet("postgres", flag.ContinueOnError)
 	flags.SetOutput(progress)
 	flags.StringVar(&o.binary, "binary", "../bin/aiondb-ha", "the `program` aiondb-ha")
+	flags.StringVar(&o.release, "release", "", "compare with this `program` of an earlier release, also in failovers")
 	flags.StringVar(&o.dir, "dir", "", "`directory` for the data of both, on the disk to measure "+
 		"(default: the system's temporary directory)")
 	flags.IntVar(&o.scale, "scale", 10, "pgbench's scale factor; 10 makes 150 MB of data")
@@ -74,12 +77,15 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	if err := os.Chmod(o.dir, enter); err != nil {
 		return err
 	}
+	if o.release != "" {
+		return compareRelease(ctx, o, out, progress)
+	}
 	return compare(ctx, o, out, progress)
 }
 
 // compare makes all measurements with both clusters in turn, several times, and prints the medians.
 func compare(ctx context.Context, o options, out, progress io.Writer) error {
-	with, err := newCluster(o)
+	with, err := newCluster(o.binary, filepath.Join(o.dir, "ha"), nil)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,63 @@
+# The tests and measurements of the PostgreSQL engine.
+
+KILLS   ?= 200
+WRITERS ?= 4
+
+.PHONY: postgres-test
+postgres-test: ## kill, switch over and stop PostgreSQL primaries KILLS=200 times, beside WRITERS=4 clients
+	AIONDB_E2E_POSTGRES=$(KILLS) AIONDB_E2E_POSTGRES_WRITERS=$(WRITERS) \
+		$(GO) test -count=1 -timeout 5h -v -run '^TestPostgres$$' ./internal/lab/e2e $(TESTFLAGS)
+
+ADOPTIONS ?= 100
+
+.PHONY: postgres-adoptions
+postgres-adoptions: ## adopt a PostgreSQL server ADOPTIONS=100 times, with a kill or pause at a random moment
+	AIONDB_E2E_ADOPTIONS=$(ADOPTIONS) $(GO) test -count=1 -timeout 3h -v -run '^TestPostgresAdoption$$' ./internal/lab/e2e
+
+PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
+
+.PHONY: postgres-versions postgres-short
+postgres-versions: bin/testreport ## run the tests of the PostgreSQL engine with each directory of programs in PGBINS
+	@test -n "$(PGBINS)" || { echo "name the directories of PostgreSQL's programs with PGBINS=..." >&2; exit 1; }
+	@for bin in $(PGBINS); do $$bin/postgres --version && \
+		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres || exit 1; done
+
+postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|MajorUpgrade
+postgres-short: postgres-versions ## the same for the tests that depend most on the version
+
+PGMAJORS ?= 15 16 17 18
+# The user postgres must be able to enter it.
+PGPREFIX ?= $(if $(filter 0,$(shell id -u)),/opt/aiondb-ha-ci,$(CURDIR)/bin)
+pgbin     = $(or $(dir $(wildcard /usr/lib/postgresql/$(1)/bin/postgres)),$(PGPREFIX)/postgresql-$(1)/bin/)
+
+$(PGPREFIX)/postgresql-%/bin/postgres:
+	@command -v micromamba >/dev/null || \
+		{ echo "PostgreSQL $* is not installed: install Debian's package, or micromamba to fetch it" >&2; exit 1; }
+	micromamba create -q -y -p $(PGPREFIX)/postgresql-$* -c conda-forge postgresql=$*
+
+.PHONY: postgres-all
+postgres-all: $(foreach v,$(PGMAJORS),$(call pgbin,$v)postgres) ## run those tests on 15 to 18; fetches missing versions
+	@$(MAKE) --no-print-directory postgres-versions PGBINS="$(^D)"
+
+.PHONY: postgres-regress
+postgres-regress: ## run the regression suite in PGSOURCE with the guard and without; PGBIN=dir names other programs
+	@test -d "$(PGSOURCE)/src/test/regress" || \
+		{ echo "name the unpacked source code of the server's version with PGSOURCE=..." >&2; exit 1; }
+	AIONDB_TEST_PG_SOURCE="$(abspath $(PGSOURCE))" AIONDB_TEST_PG_BIN="$(PGBIN)" \
+		$(GO) test -count=1 -timeout 1h -v -run '^TestRegressionSuite$$' ./postgres
+
+GB ?= 5
+
+.PHONY: postgres-large
+postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint; needs eight times that on the disk
+	AIONDB_E2E_POSTGRES_GB=$(GB) $(GO) test -count=1 -timeout 1h -v -run '^TestPostgresLongRecovery$$' ./internal/lab/e2e
+
+.PHONY: bench-postgres
+bench-postgres: build ## measure with pgbench what a node costs the PostgreSQL server beside it
+	cd bench && GOWORK=off $(GO) run ./postgres
+
+.PHONY: bench-postgres-release
+bench-postgres-release: build ## compare failover, switchover and pgbench with the last release (OLD=commit)
+	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
+		CGO_ENABLED=0 $(GO) -C $$dir build ./cmd/aiondb-ha && \
+		GOWORK=off $(GO) -C bench run ./postgres -release $$dir/aiondb-ha -rounds 21 -length 1s
