@@ -182,8 +182,12 @@ func (r *run) readBack() error {
 	ctx, cancel := context.WithTimeout(context.Background(), readBackTimeout)
 	defer cancel()
 	start := r.load.Now()
-	data, primary, err := r.cluster.DumpPrimary(ctx, max(r.load.Epoch(), 1)-1)
-	if err != nil {
+	var data map[string]string
+	var primary localcluster.Status
+	if err := again(ctx, func() (err error) { // a server that restarts ends the connection
+		data, primary, err = r.cluster.DumpPrimary(ctx, max(r.load.Epoch(), 1)-1)
+		return err
+	}); err != nil {
 		return fmt.Errorf("read back: %w", err)
 	}
 	r.final.data = data

@@ -15,6 +15,8 @@ import (
 const (
 	// spareMachines is how many nodes the cluster grows by at most. It limits the number of processes.
 	spareMachines = 1
+	// changeTimeout limits a change of a member. A new one first gets the Raft log and a copy of all data.
+	changeTimeout = 3 * wholeTimeout
 	// duringFor is how long another fault lasts in the middle of a change of the voters.
 	duringFor = 700 * time.Millisecond
 )
@@ -82,7 +84,7 @@ func (j *injector) remove(ctx context.Context, s Step, id protocol.NodeID) error
 // not interrupt the change, because the data of all nodes is compared then.
 func (j *injector) change(ctx context.Context, s Step, id protocol.NodeID,
 	order func(context.Context, protocol.NodeID) error) error {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), wholeTimeout)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
 	defer cancel()
 	var changed error
 	var under sync.WaitGroup
