@@ -38,7 +38,6 @@ type monitor struct {
 	delayed atomic.Bool // recovery_min_apply_delay is set
 
 	// Owned by sample:
-	about     *primacy
 	flowed    time.Time // when commits or WAL last got through
 	answered  time.Time
 	confirmed protocol.LSN
@@ -50,6 +49,7 @@ type monitor struct {
 
 	mu         sync.Mutex
 	sampled    *primacy // in which vitals were taken
+	sampledAt  time.Time
 	vitals     vitals
 	warnings   []string
 	unarchived error
@@ -73,6 +73,9 @@ func (db *DB) Condition() failover.Condition {
 	v := m.vitals
 	if m.sampled != now.primacy { // the role has just changed
 		v = vitals{ready: now.primacy != nil && now.phase == serving}
+	}
+	if now.primacy != nil && m.sampled == now.primacy { // a sample may be late, or this node may have been suspended
+		v.still += min(time.Since(m.sampledAt), 2*sampleEvery)
 	}
 	v.ready = v.ready && db.server.running()
 	c := failover.Condition{Fault: diagnose(now, data, v), ReplayLag: v.replayLag, Warnings: m.warnings, Copy: data.copy}
@@ -116,6 +119,7 @@ func (m *monitor) sample(ctx context.Context) {
 	db, now := m.db, m.db.look()
 	p := db.server.current()
 	v := vitals{ready: db.server.status(p) == "ready", deaf: p != nil && p.missed.Load() > 0}
+	elected := now.primacy != nil
 	if now.phase == promoting {
 		now.primacy = nil
 	}
@@ -125,15 +129,15 @@ func (m *monitor) sample(ctx context.Context) {
 	if now.primacy != nil {
 		flows, err = m.sampleCommits(ctx, now.primacy.Quorum)
 	} else {
-		flows = !now.target.named()
+		flows = !now.target.named() && !elected
 		fed, err = m.sampleReplay(ctx, &v)
 	}
 	if err == nil {
 		_, err = db.quick.query(ctx, sampleEvery, tryLoginLocks)
 	}
 	at := time.Now()
-	if flows || !v.ready || m.about != now.primacy {
-		m.flowed, m.about = at, now.primacy
+	if flows || !v.ready { // a new role starts no new period of grace
+		m.flowed = at
 	} else if fed.After(m.flowed) {
 		m.flowed = fed
 	}
@@ -143,14 +147,14 @@ func (m *monitor) sample(ctx context.Context) {
 	v.still, v.mute = at.Sub(m.flowed), at.Sub(m.answered)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.vitals, m.sampled = v, now.primacy
+	m.vitals, m.sampled, m.sampledAt = v, now.primacy, at
 }
 
 // sampleCommits reports whether a quorum has all WAL, or more than last time. It writes nothing.
 func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum) (bool, error) {
 	flushed, err := askFlushed(ctx, m.db.quick, q)
 	if err != nil || q.Copies <= 1 {
-		return true, err
+		return !errors.Is(err, context.DeadlineExceeded), err // a refusal says nothing about commits
 	}
 	before := m.confirmed
 	m.confirmed = q.Durable(flushed.of)
