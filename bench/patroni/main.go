@@ -45,8 +45,8 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	flags.StringVar(&o.patroni, "patroni", "patroni", "the `program` patroni, version 4 or later")
 	flags.StringVar(&o.etcd, "etcd", "etcd", "the `program` etcd")
 	flags.StringVar(&o.balancer, "haproxy-config", "../deploy/haproxy/haproxy.cfg", "the example `file` for HAProxy")
-	flags.IntVar(&o.startTimeoutS, "primary-start-timeout", 300,
-		"Patroni's setting, in `seconds`; with 0 it fails over instead of restarting a killed server")
+	flags.IntVar(&o.startTimeoutS, "primary-start-timeout", 0,
+		"Patroni's setting, in `seconds`; with 0 it fails over at once, which is faster than a restart")
 	flags.IntVar(&o.scale, "scale", 10, "pgbench's scale factor; 10 makes 150 MB of data")
 	flags.IntVar(&o.rounds, "rounds", 3, "make each measurement this many times, and print the medians")
 	flags.DurationVar(&o.length, "length", 10*time.Second, "the length of a run of pgbench, in whole seconds")
