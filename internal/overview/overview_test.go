@@ -46,6 +46,7 @@ func TestVerdicts(t *testing.T) {
 		{"Pff", quiet, Bad, "writes may have stopped"},
 		{"rxx", quiet, Bad, "help recover"},
 		{"rrx", quiet, Bad, "No primary"},
+		{"rrr", answers{1: {"run `aiondb-ha timing reset 1s`"}}, Bad, "may not help: node 1: run `aiondb-ha timing reset"},
 		{"Frr", quiet, Bad, "switchover"},
 	} {
 		n := len(c.nodes)

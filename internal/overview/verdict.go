@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -28,7 +29,7 @@ type Verdict struct {
 // Judge returns the verdict of one node. warnings has those of every node that has answered.
 func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) Verdict {
 	v := Verdict{Tone: Bad, Reasons: reasons(nodes, warnings)}
-	if v.Title, v.Next = outage(s, nodes); v.Title != "" {
+	if v.Title, v.Next = outage(s, nodes, v.Reasons); v.Title != "" {
 		return v
 	}
 	v.Title = fmt.Sprintf("Node %s is primary", s.Primary)
@@ -57,8 +58,11 @@ func working(nodes []api.NodeInfo, answers map[protocol.NodeID][]string) (count 
 	return count
 }
 
+// remedy matches a warning that names a command which can bring a primary back.
+var remedy = regexp.MustCompile(`aiondb-ha (timing reset|failover|recover|help recover|resume)`)
+
 // outage returns why writes do not work and the next step, or "".
-func outage(s api.Status, nodes []api.NodeInfo) (title, next string) {
+func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next string) {
 	i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == s.Primary && n.Alive })
 	switch q := s.Quorum; {
 	case s.Halted != "":
@@ -71,6 +75,9 @@ func outage(s api.Status, nodes []api.NodeInfo) (title, next string) {
 			"Start the missing nodes, or repair the network. If they are lost for good, see `aiondb-ha help recover`."
 	case i < 0 && s.Rules.Pause != nil:
 		return "No primary, and failover is paused", "Run `aiondb-ha resume`, or choose a node with `aiondb-ha failover`."
+	case i < 0 && slices.ContainsFunc(reasons, remedy.MatchString):
+		return "No primary: writes are paused",
+			"Waiting may not help: " + reasons[slices.IndexFunc(reasons, remedy.MatchString)]
 	case i < 0:
 		return "No primary: writes are paused",
 			"Wait for the election. If this stays, `aiondb-ha events` shows what holds it up."
