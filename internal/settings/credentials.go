@@ -82,6 +82,8 @@ func (l *loader) tokens(field, name string) []protocol.Secret {
 		l.explain(field, errors.New("there is no token in it: make one with `aiondb-ha token -o FILE`"))
 	case ok && len(list) == 0:
 		l.warn("%s: it has only comments, so it gives nobody access", l.origins[field])
+	case slices.ContainsFunc(list, func(s protocol.Secret) bool { return placeholder.Match(s.Bytes()) }):
+		l.warn("%s: %v: put a token from `aiondb-ha token` there", l.origins[field], errPlaceholder)
 	}
 	return list
 }

@@ -138,6 +138,9 @@ func yamlMembers(text []byte) (members []member, err error) {
 	}
 }
 
+// tokenAsComment matches the name of a secret and a comment that is probably its value.
+var tokenAsComment = regexp.MustCompile(`(?i)token\S* #\S{16,}`)
+
 // yamlMember takes values as they are written, so that YAML's guesses of types do not change them.
 func yamlMember(name, value *yaml.Node) member {
 	m := member{name: name.Value, line: name.Line, ok: true}
@@ -151,6 +154,7 @@ func yamlMember(name, value *yaml.Node) member {
 		}
 		// Unquoted text that begins with ! or & is a tag or an anchor, and would be read as no value.
 		lost := !strings.HasPrefix(item.Tag, "!!") || item.Anchor != "" && item.Value == ""
+		lost = lost || item.Value == "" && tokenAsComment.MatchString(name.Value+" "+name.LineComment+item.LineComment)
 		m.ok = m.ok && item.Kind == yaml.ScalarNode && !lost
 		if item.Tag != "!!null" {
 			m.items = append(m.items, item.Value)

@@ -102,6 +102,8 @@ func TestAmbiguousSettingsNameFileLineAndCause(t *testing.T) {
 		"port: 1\nlease_file: \"C:\\new\"":            "control character",
 		"port: 1\nmax_failover_lag: 1MB":              "not an integer",
 		"port: 1\nauth_token_next: !" + secretB:       "may need quotes",
+		"port: 1\napi_token: #" + secretB:             "may need quotes",
+		"\napi_token: #" + secretB + "\nport: 1":      "may need quotes",
 		"port: 1\nauth_token_next: &" + secretB:       "may need quotes",
 		"{\n\"auth_token\": " + secretB:               "needs quotes",
 		"\nauth_token=" + secretB:                     "nor YAML",

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 
 	ha "github.com/aiondb/aiondb-ha"
@@ -13,6 +14,11 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
+
+// placeholder matches what a shell or a template should have replaced by a secret.
+var placeholder = regexp.MustCompile(`^(\$[{(][ -~]+[})]|\$[A-Z]+_[A-Z_0-9]+|\{\{[ -~]+\}\}|<[\w -]+>)$`)
+
+var errPlaceholder = errors.New("it is a placeholder that nothing has replaced, so others can guess it")
 
 // secret returns the readings of a cluster secret, the one to send first; none if it is not set.
 //
@@ -29,7 +35,16 @@ func (l *loader) secret(field, name string) []protocol.Secret {
 	if file == "" && raw[0] == '#' && !bytes.ContainsFunc(raw, textinput.IsBlank) {
 		meant = verbatim // a generated password, not a comment
 	}
-	switch _, optional := optionalSuffix[name]; {
+	_, optional := optionalSuffix[name]
+	if placeholder.Match(meant.Bytes()) {
+		// A cluster that runs on it must stay usable, also for commands, until it has rotated.
+		if dir, _ := l.setting("data-dir"); dir != "" && !optional && !l.hasRunWith(verbatim) && !l.hasRunWith(meant) {
+			l.reject(field, file, fmt.Errorf("%w: put a secret from `aiondb-ha token` there", errPlaceholder))
+			return nil
+		}
+		l.warn("%s: %v: rotate to a new secret (docs/rotation.md)", l.origins[field], errPlaceholder)
+	}
+	switch {
 	case meant.Equal(verbatim):
 		return []protocol.Secret{meant}
 	case l.hasRunWith(verbatim):

@@ -75,6 +75,10 @@ func TestVerbatimSecretsSurviveTheUpgrade(t *testing.T) {
 	for text, refusal := range map[string]string{
 		"\ufeff" + secretA: "", `"` + secretA + `"`: "", "# prod\r\n" + secretA: "",
 		"# paste the cluster secret here, on one line": "line 1: there is only a comment",
+		"${AIONDB_HA_CLUSTER_SECRET_PRODUCTION}":       "it is a placeholder",
+		"$AIONDB_HA_CLUSTER_SECRET_PRODUCTION":         "it is a placeholder",
+		"{{ vault_aiondb_ha_cluster_secret }}":         "it is a placeholder",
+		"<paste the secret of the cluster here>":       "it is a placeholder",
 		secretA + "\n" + secretB:                       "line 2: a second line",
 	} {
 		path := file(t, text+"\n")
