@@ -53,6 +53,7 @@ type Consensus struct {
 
 	proposals *proposals
 	keys      keyLocks
+	reads     readRounds
 }
 
 var _ failover.Consensus = (*Consensus)(nil)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"sync"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/hashicorp/raft"
@@ -14,13 +15,23 @@ import (
 // are queued when it ends, so their goroutines would wait forever. Its futures have an exported field for that, in a
 // type that is not exported. Only their method Error reads it.
 func endingWith(done chan struct{}, future raft.Future) raft.Future {
-	if v := reflect.Indirect(reflect.ValueOf(future)); v.Kind() == reflect.Struct {
-		if field := v.FieldByName("ShutdownCh"); field.CanSet() && field.Type() == reflect.TypeOf(done) {
-			field.Set(reflect.ValueOf(done))
-		}
+	v := reflect.Indirect(reflect.ValueOf(future))
+	if v.Kind() != reflect.Struct {
+		return future
+	}
+	index, known := shutdownFields.Load(v.Type())
+	if !known {
+		field, _ := v.Type().FieldByName("ShutdownCh")
+		index, _ = shutdownFields.LoadOrStore(v.Type(), field.Index)
+	}
+	if field := v.FieldByIndex(index.([]int)); field.CanSet() && field.Type() == reflect.TypeOf(done) {
+		field.Set(reflect.ValueOf(done))
 	}
 	return future
 }
+
+// shutdownFields has the index of that field by type, because a search by name is slow.
+var shutdownFields sync.Map
 
 // await waits for a future and translates its error. The goroutine behind it ends with the
 // future, which Raft answers at the latest when leadership ends.

@@ -22,6 +22,10 @@ import (
 // of non-voters, so a leader that was just resumed could read stale data. Here it only
 // makes Raft send heartbeats at once, and reports a lost leadership.
 func (c *Consensus) ReadIndex(ctx context.Context) (uint64, error) {
+	return c.reads.together(ctx, c.readIndex)
+}
+
+func (c *Consensus) readIndex(ctx context.Context) (uint64, error) {
 	began := c.transport.clock()
 	term, err := c.ownTerm(ctx)
 	if err != nil {
