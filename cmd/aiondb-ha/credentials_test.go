@@ -215,6 +215,7 @@ func TestTokensOfTheSecret(t *testing.T) {
 	}{
 		{nil, "token --api", 1, "no cluster secret: set AIONDB_HA_AUTH_TOKEN_FILE"},
 		{[]string{"AIONDB_HA_AUTH_TOKEN=short"}, "token --api", 1, "no cluster secret"},
+		{[]string{"AIONDB_HA_AUTH_TOKEN=# paste it here"}, "token --api", 1, "only a comment"},
 		{[]string{"AIONDB_HA_AUTH_TOKEN=" + testSecret}, "token --api --api-read", 2, "give only one of"},
 		{[]string{"AIONDB_HA_AUTH_TOKEN=" + testSecret}, "token --api-read --api-ca", 2, "give only one of"},
 		{[]string{"AIONDB_HA_AUTH_TOKEN_FILE=" + privateFile(t, testSecret+"\n")}, "token --api-ca", 0, "BEGIN CERTIFICATE"},

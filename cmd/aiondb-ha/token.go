@@ -85,6 +85,9 @@ func (a *app) deriveToken(admin, read, ca bool, out string) error {
 	}
 	secrets := settings.ClusterSecrets(a.environ)
 	if len(secrets) == 0 {
+		if _, _, cause := settings.Peers(a.environ); cause != nil {
+			return fmt.Errorf("no cluster secret: %w", cause)
+		}
 		return fmt.Errorf("no cluster secret: set %s to a file that you can read, but not every user",
 			authTokenEnv+fileSuffix)
 	}
