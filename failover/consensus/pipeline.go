@@ -7,6 +7,10 @@ import (
 	"github.com/hashicorp/raft"
 )
 
+// maxGather limits how long new entries wait for the answer to the previous ones. They gather meanwhile, so a
+// follower syncs once for many of them. With a longer round trip, several messages are in flight.
+const maxGather = 3 * time.Millisecond
+
 // openPipeline opens a pipeline that records its successes as AppendEntries does.
 func (r *replication) openPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
 	inner, err := r.wire().AppendEntriesPipeline(id, target)
@@ -14,7 +18,8 @@ func (r *replication) openPipeline(id raft.ServerID, target raft.ServerAddress) 
 		return nil, err
 	}
 	p := &pipeline{AppendPipeline: inner, r: r, id: id, sent: map[*raft.AppendEntriesRequest]time.Duration{},
-		answers: make(chan raft.AppendFuture), done: make(chan struct{}), ended: make(chan struct{})}
+		answers: make(chan raft.AppendFuture), done: make(chan struct{}), ended: make(chan struct{}),
+		drained: make(chan struct{}, 1)}
 	go p.relay()
 	return p, nil
 }
@@ -28,6 +33,7 @@ type pipeline struct {
 	answers chan raft.AppendFuture
 	done    chan struct{}
 	ended   chan struct{}
+	drained chan struct{} // has a value if sent has become empty since the last request; filled under mu
 	once    sync.Once
 	err     error
 
@@ -45,19 +51,40 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest,
 	p.r.fill(args)
 	p.mu.Lock()
 	p.sent[args] = p.r.clock()
+	select {
+	case <-p.drained:
+	default:
+	}
 	p.mu.Unlock()
 	future, err := p.AppendPipeline.AppendEntries(args, resp)
 	if err != nil {
 		p.take(args)
+	} else if len(args.Entries) > 0 {
+		p.gather()
 	}
 	return future, err
+}
+
+// gather delays Raft's next request until all are answered, for at most maxGather. Heartbeats do not use the pipeline.
+func (p *pipeline) gather() {
+	limit := time.NewTimer(maxGather)
+	defer limit.Stop()
+	select {
+	case <-p.drained:
+	case <-limit.C:
+	}
 }
 
 func (p *pipeline) take(args *raft.AppendEntriesRequest) (time.Duration, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	sent, there := p.sent[args]
-	delete(p.sent, args)
+	if delete(p.sent, args); len(p.sent) == 0 {
+		select {
+		case p.drained <- struct{}{}:
+		default:
+		}
+	}
 	return sent, there
 }
 
