@@ -69,8 +69,8 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	flags.StringVar(&o.etcd, "etcd", "etcd", "the `program` etcd")
 	flags.StringVar(&o.dir, "dir", "", "`directory` for the data of both, on the disk to measure "+
 		"(default: the system's temporary directory)")
-	flags.IntVar(&o.rounds, "rounds", 5, "make each measurement this many times, and print the medians")
-	flags.DurationVar(&o.length, "length", 2*time.Second, "the length of a measurement")
+	flags.IntVar(&o.rounds, "rounds", 7, "make each measurement this many times, and print the medians")
+	flags.DurationVar(&o.length, "length", 750*time.Millisecond, "the length of a measurement")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
