@@ -1,7 +1,8 @@
 // Command etcd compares the replicated state of aiondb-ha with etcd: writes and linearizable
-// reads of small keys in clusters of three nodes on this machine. One of them runs at a time, and they
-// take turns. Each is used through its own Go client, aiondb-ha by HTTP and etcd by gRPC, and through a
-// plain HTTP client. All clients are connected to the leader.
+// reads of small keys in clusters of three nodes on this machine. They take short turns at each measurement, so that
+// other work on the machine affects both alike, and one is idle while the other is measured. Each is used through its
+// own Go client, aiondb-ha by HTTP and etcd by gRPC, and through a plain HTTP client.
+// All clients are connected to the leader.
 package main
 
 import (
@@ -69,8 +70,8 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	flags.StringVar(&o.etcd, "etcd", "etcd", "the `program` etcd")
 	flags.StringVar(&o.dir, "dir", "", "`directory` for the data of both, on the disk to measure "+
 		"(default: the system's temporary directory)")
-	flags.IntVar(&o.rounds, "rounds", 7, "make each measurement this many times, and print the medians")
-	flags.DurationVar(&o.length, "length", 750*time.Millisecond, "the length of a measurement")
+	flags.IntVar(&o.rounds, "rounds", 15, "make each measurement this many times, and print the medians")
+	flags.DurationVar(&o.length, "length", 250*time.Millisecond, "the length of a measurement")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
@@ -108,13 +109,12 @@ func measurements() (all []measurement) {
 
 // compare makes all measurements with both stores in turn, several times, and prints the medians.
 func compare(ctx context.Context, o options, out, progress io.Writer) error {
-	contestants := []func(context.Context, options) (store, error){startOurs, startEtcd}
 	all := measurements()
-	results := make([][2][2][]result, len(all)) // by measurement, contestant, kind of client and round
-	err := turns.Take(o.rounds, [2]string{"aiondb-ha", "etcd"}, progress, func(who int) error {
+	var clients [2][2]client // by contestant and kind
+	for who, start := range []func(context.Context, options) (store, error){startOurs, startEtcd} {
 		starting, cancel := context.WithTimeout(ctx, startTimeout)
-		defer cancel()
-		s, err := contestants[who](starting, o)
+		s, err := start(starting, o)
+		cancel()
 		if err != nil {
 			return err
 		}
@@ -123,19 +123,19 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 		if r := run(ctx, s, all[1], startTimeout, keys); r.err != nil {
 			return r.err
 		}
-		for kind, c := range []client{goClient: s, plainClient: s.plain()} {
-			for i, m := range all {
+		clients[who] = [2]client{goClient: s, plainClient: s.plain()}
+	}
+	results := make([][2][2][]result, len(all)) // by measurement, contestant, kind of client and round
+	for i, m := range all {
+		if err := turns.Take(o.rounds, [2]string{"aiondb-ha", "etcd"}, progress, func(who int) (err error) {
+			for kind, c := range clients[who] {
 				r := run(ctx, c, m, o.length, math.MaxInt)
-				if r.err != nil {
-					return r.err
-				}
-				results[i][who][kind] = append(results[i][who][kind], r)
+				results[i][who][kind], err = append(results[i][who][kind], r), cmp.Or(err, r.err)
 			}
+			return err
+		}); err != nil {
+			return err
 		}
-		return nil
-	})
-	if err != nil {
-		return err
 	}
 	for _, table := range []struct {
 		title      string
@@ -146,7 +146,7 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 		{"aiondb-ha with plain HTTP, etcd with its gRPC client", plainClient, goClient},
 	} {
 		fmt.Fprintf(out, "\n%s\n%-6s %7s  %12s %12s %6s %12s  %10s %10s\n", table.title,
-			"", "clients", "aiondb-ha/s", "etcd/s", "ratio", "of rounds", "p99", "etcd's p99")
+			"", "clients", "aiondb-ha/s", "etcd/s", "ratio", "quartiles", "p99", "etcd's p99")
 		for i, m := range all {
 			printRow(out, m, results[i][0][table.ours], results[i][1][table.etcd])
 		}
@@ -154,15 +154,16 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 	return nil
 }
 
-// printRow prints the medians of a measurement, and the lowest and the highest ratio of a round.
+// printRow prints the medians of a measurement, and the quartiles of the ratios of the rounds.
 func printRow(out io.Writer, m measurement, ours, etcd []result) {
 	rate, p99 := func(r result) float64 { return r.rate }, func(r result) float64 { return r.p99.Seconds() * 1000 }
 	ratios := make([]float64, len(ours))
 	for round := range ours {
 		ratios[round] = ours[round].rate / etcd[round].rate
 	}
+	slices.Sort(ratios)
 	fmt.Fprintf(out, "%-6s %7d  %12.0f %12.0f %5.2f× %4.2f to %4.2f  %7.2f ms %7.2f ms\n", m.name, m.clients,
-		median(ours, rate), median(etcd, rate), turns.Median(ratios), slices.Min(ratios), slices.Max(ratios),
+		median(ours, rate), median(etcd, rate), turns.Median(ratios), ratios[len(ratios)/4], ratios[len(ratios)*3/4],
 		median(ours, p99), median(etcd, p99))
 }
 
