@@ -31,6 +31,14 @@ func TestFilesAndValuesOnARunningNode(t *testing.T) {
 		t.Fatalf("there is a file named -, or the output is %q", backup)
 	}
 
+	if err := os.Symlink("target", "link"); err != nil {
+		t.Fatal(err)
+	}
+	c.expect("", 1, "broken link", "snapshot", "save", "link")
+	c.expect("", 0, "", "token", "-o", "target")
+	c.expect("", 0, "1 settings", "snapshot", "save", "link")
+	c.expect("", 0, "1 settings", "snapshot", "inspect", "target")
+
 	c.expect("", 1, "ha/", "kv", "put", "ha/delete-setting", "color")
 	r := rand.New(rand.NewPCG(1, 0))
 	for range 20 {
@@ -59,6 +67,9 @@ func TestFilesAndValuesOnARunningNode(t *testing.T) {
 	c.expect("", 1, "secret_file in node.yml, line 4", "serve", "--check", "--config", "node.yml")
 	c.expect("", 0, "", "token", "-o", "secret")
 	c.expect("", 0, "are valid", "serve", "--check", "--config", "node.yml")
+	c.expect("", 1, "a file is in the way", "serve", "--check", "--config", "node.yml", "--data-dir", "secret")
+	c.expect("", 1, "HA address", "serve", "--check", "--config", "node.yml", "--api-addr", "127.0.0.1:7600")
+	c.expect("", 0, "does not exist", "serve", "--check", "--config", "node.yml", "--lease-file", "no/such")
 	c.expect("", 0, "color", "config", "list", "--config", "node.yml")
 	if _, err := os.Stat("other"); err == nil {
 		t.Error("serve --check has created the data directory")

@@ -1,8 +1,12 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/engines"
@@ -15,6 +19,9 @@ import (
 func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 	s, err := a.loadSettings(flags)
 	if err != nil {
+		return err
+	}
+	if err := checkPlaces(&s); err != nil {
 		return err
 	}
 	a.warn(s.Warnings)
@@ -41,6 +48,29 @@ func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 	}
 	tab.Row(a.style().Dim("verdict"), a.style().Green("the settings are valid"))
 	return tab.Write(a.stdout, a.style())
+}
+
+// checkPlaces rejects an address or a path that serve could not open. A missing directory only adds a warning,
+// because a service manager may create it.
+func checkPlaces(s *settings.Settings) error {
+	if s.APIAddr == s.Node.BindAddr {
+		return fmt.Errorf("api_addr: %s is the HA address of this node: choose another port", s.APIAddr)
+	}
+	state := s.Node.StateDir()
+	for _, place := range [][2]string{{"data_dir", state}, {"lease_file", filepath.Dir(s.Node.LeaseFile)},
+		{"fencing_token_path", filepath.Dir(s.Node.FencingTokenPath)}} {
+		name, dir := place[0], place[1]
+		if name == "lease_file" && !filepath.IsAbs(dir) {
+			dir = filepath.Join(state, dir)
+		}
+		switch _, err := os.Stat(dir + "/"); {
+		case errors.Is(err, syscall.ENOTDIR):
+			return fmt.Errorf("%s: a file is in the way of the directory %s: choose another path", name, dir)
+		case errors.Is(err, os.ErrNotExist) && !strings.HasPrefix(state+"/", dir+"/"): // serve creates those
+			s.Warnings = append(s.Warnings, fmt.Sprintf("%s: %s does not exist: create it before the start", name, dir))
+		}
+	}
+	return nil
 }
 
 func (a *app) warn(warnings []string) {

@@ -107,6 +107,11 @@ func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadO
 		dir = os.TempDir() // a pipe gets nothing before all is checked
 	} else if err == nil && !info.Mode().IsRegular() {
 		return misused("%s is not a regular file: name one, or - for standard output", term.Safe(path))
+	} else if _, err := os.Readlink(path); err == nil { // the rename would replace the link, and leave the old backup
+		if path, err = filepath.EvalSymlinks(path); err != nil {
+			return fmt.Errorf("%s is a broken link (%w): name the file itself", term.Safe(in.args[0]), err)
+		}
+		dir = filepath.Dir(path)
 	}
 	file, err := os.CreateTemp(dir, filepath.Base(path)+".part-*") // mode 0600
 	if err != nil {
