@@ -12,7 +12,7 @@ import (
 
 // parseWritten decodes a line written by AppendLine: the same order of fields, no
 // white space, and a valid checksum. For every other line, valid or not, ok is
-// false, and Rules.parse must decide. Both return the same result for the lines
+// false, and parseAny must decide. Both return the same result for the lines
 // that parseWritten accepts, except that parseWritten does not check the JSON in
 // the command, because the checksum covers it. See commandLen for the end of a text.
 // It does not allocate.
@@ -123,7 +123,7 @@ func simple(text []byte) bool {
 const maxSimple = 48
 
 // commandLen returns the length of the JSON value at the start of text, or 0 if
-// Rules.parse must find it. No field after "command" contains an array or
+// parseAny must find it. No field after "command" contains an array or
 // object, so the last bracket in text ends the command, and the payload need not be
 // parsed. For a long text, the result is right if decodeText accepts the command.
 func commandLen(text []byte) int {

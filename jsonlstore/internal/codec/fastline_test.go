@@ -14,7 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/logstore/storetest"
 )
 
-// agree checks that Rules.parse accepts every line that parseWritten accepts,
+// agree checks that parseAny accepts every line that parseWritten accepts,
 // with the same result.
 func agree(t *testing.T, text []byte) (taken bool) {
 	t.Helper()
@@ -24,11 +24,11 @@ func agree(t *testing.T, text []byte) (taken bool) {
 	}
 	var a, b raft.Log
 	if !p.entry(&a) {
-		return false // Rules.parse must decide
+		return false // parseAny must decide
 	}
 	q, err := Rules{}.parseAny(text)
 	if err != nil {
-		t.Fatalf("%q is accepted, but lineRules.parse returns %v", text, err)
+		t.Fatalf("%q is accepted, but parseAny returns %v", text, err)
 	}
 	same := p.Index == q.Index && p.Term == q.Term && bytes.Equal(p.command, q.command) && p.typ == q.typ &&
 		p.typed == q.typed && p.encoding == q.encoding &&
@@ -36,13 +36,13 @@ func agree(t *testing.T, text []byte) (taken bool) {
 		(p.ext == nil) == (q.ext == nil) &&
 		bytes.Equal(p.at, q.at) && p.Commit == q.Commit && p.Batch == q.Batch && p.Summed == q.Summed
 	if !same {
-		t.Fatalf("%q is %+v, but lineRules.parse returns %+v", text, p, q)
+		t.Fatalf("%q is %+v, but parseAny returns %+v", text, p, q)
 	}
 	if err := q.Fill(&b); err != nil {
 		t.Fatalf("%q is decoded, but fill returns %v", text, err)
 	}
 	if !storetest.Same(&a, &b) {
-		t.Fatalf("%q is %+v, but lineRules.parse returns %+v", text, a, b)
+		t.Fatalf("%q is %+v, but parseAny returns %+v", text, a, b)
 	}
 	return true
 }
