@@ -27,7 +27,7 @@ func (a *app) logCommand() *cobra.Command {
 			Example: "aiondb-ha log cat /var/lib/aiondb/ha/node-1 --from 100\naiondb-ha log cat --json DIR | jq -c .command",
 		}, inStateDir(setupLogCat)),
 		a.data(&cobra.Command{
-			Use: "verify DIR", Short: "check every byte of a state directory",
+			Use: "verify DIR", Short: "check every byte of the Raft log and its state file",
 			Long: "The command checks checksums, order and payloads, and compares the two files. The node may be\n" +
 				"running. On damage, the exit status is 1, and file, line and offset are printed. An incomplete end\n" +
 				"after a crash (a torn tail) is not damage: the node removes it when it starts. The command also\n" +

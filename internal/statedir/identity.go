@@ -32,7 +32,8 @@ func loadIdentity(dir string) (core.Identity, error) {
 		err = errors.New("it names no identity")
 	}
 	if err != nil {
-		return core.Identity{}, fmt.Errorf("read the identity of the state directory: %s: %w: restore the file", path, err)
+		return core.Identity{}, fmt.Errorf("read the identity of the state directory: %s: %w: restore the file, %s",
+			path, err, orReplace)
 	}
 	return identity, nil
 }

@@ -99,6 +99,9 @@ func (f *Files) openRest(ctx context.Context, c Config) (err error) {
 	if err != nil {
 		return fmt.Errorf("open the snapshots in %s: %w", c.Dir, err)
 	}
+	if err := f.checkLogStart(); err != nil {
+		return err
+	}
 	if c.LeasePath == "" {
 		return nil
 	}
