@@ -139,6 +139,7 @@ func TestFormerPrimary(t *testing.T) {
 	for i, db := range c.nodes {
 		check(t, db.server.account.writeFile(db.server.dataPath("server.key"), []byte{'1' + byte(i)}))
 	}
+	check(t, os.Chmod(c.nodes[0].server.dataPath("postgresql.conf"), 0o400))
 	c.must(1, "CHECKPOINT")
 	unarchived := []string{c.switchWAL(1), c.switchWAL(1)}
 	c.must(1, "INSERT INTO t VALUES (2)")
@@ -149,6 +150,9 @@ func TestFormerPrimary(t *testing.T) {
 	c.untilRows(1, "3")
 	if key := contentOf(c.nodes[0].server.dataPath("server.key")); key != "1" {
 		t.Errorf("node 1 has the key %q", key)
+	}
+	if !exists(c.nodes[0].server.path(originFile)) {
+		t.Error("node 1 has copied all data, which removes that file")
 	}
 	c.untilWarning(1, "the archive may lack")
 	archive := c.makeDir("archive")

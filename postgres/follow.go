@@ -133,6 +133,9 @@ func (f *follower) observe() (r round, err error) {
 	}
 	if r.open && r.onTimeline && r.flushed != 0 && r.fruitless == 0 && !f.following {
 		f.following = true
+		if err := f.server.save(followedFile, t.epoch()); err != nil {
+			f.log.Warn("cannot record the epoch of the primary", "error", err)
+		}
 		f.log.Info("follows the primary", "primary", t.Primary, "epoch", t.epoch(), "took", time.Since(t.since))
 	}
 	r.stalled, r.tried = time.Since(f.worked), f.tried

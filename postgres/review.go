@@ -41,6 +41,10 @@ var checks = []struct{ query, warning string }{
 	{`SELECT last_failed_wal FROM pg_stat_archiver WHERE NOT pg_is_in_recovery()
 		AND last_failed_time > greatest(last_archived_time, pg_postmaster_start_time())`,
 		"archiving fails for the WAL file %s: see the log of PostgreSQL"},
+	{`SELECT left(name, -6) FROM pg_ls_archive_statusdir(), pg_stat_archiver WHERE NOT pg_is_in_recovery()
+		AND current_setting('archive_mode') <> 'off' AND name LIKE '%.ready'
+		AND greatest(modification, last_archived_time, last_failed_time) < now() - interval '70 s' ORDER BY 1 LIMIT 1`,
+		"the WAL file %s has waited for the archive for over a minute: see whether archive_command hangs"},
 	{`SELECT name FROM pg_settings WHERE pending_restart AND source NOT IN ('command line', 'override')`,
 		"the new value of %s awaits a restart of PostgreSQL"},
 	{`SELECT current_setting('max_connections') FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'

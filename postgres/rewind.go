@@ -35,9 +35,11 @@ func (st *store) rewind(from *source, cut func() error) (err error) {
 	if err := rename(st.path(dataDir), dir); err != nil {
 		return err
 	}
-	for name := range own.Files { // pg_rewind fails on a key that it cannot write
+	for name := range own.Files { // pg_rewind fails on a file that it cannot write
 		if filepath.Ext(name) != ".conf" || own.Files[name].Link != "" {
 			_ = os.Remove(filepath.Join(dir, name))
+		} else if err := (belongings{Files: map[string]ownFile{name: own.Files[name]}}).restore(dir, st.account); err != nil {
+			return err
 		}
 	}
 	out, failed := st.command(from.target.current, "pg_rewind", "-D", dir, "--source-server="+from.conninfo,

@@ -64,10 +64,13 @@ func openStore(ctx context.Context, s *server) (*store, error) {
 	case exists(filepath.Join(s.cfg.Adopt, "PG_VERSION")):
 		s.cfg.Logger.Warn("this node has had data, so it leaves the directory to adopt as it is", "directory", s.cfg.Adopt)
 	}
-	if s.hasData() {
-		return st, s.checkVersion(s.path(dataDir))
+	if !s.hasData() {
+		return st, nil
 	}
-	return st, nil
+	if err := s.checkVersion(s.path(dataDir)); err != nil {
+		return nil, err
+	}
+	return st, st.noteChangesByHand(ctx)
 }
 
 func (st *store) look() holding {
@@ -111,6 +114,12 @@ func (st *store) startReplica(ctx context.Context, l launch, unwanted []protocol
 		return err
 	}
 	if st.look().rejoin == nil {
+		if err := st.noteChangesByHand(ctx); err != nil {
+			return err
+		}
+		if reason := st.look().origin.Foreign; reason != "" {
+			return errors.New(st.keeps(reason))
+		}
 		if err := st.tidyWAL(unwanted); err != nil {
 			return err
 		}

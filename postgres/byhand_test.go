@@ -1,0 +1,67 @@
+package postgres
+
+import (
+	"errors"
+	"os"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// writeAlone commits a row on the data of a node that is closed.
+func (c *cluster) writeAlone(id protocol.NodeID) {
+	c.t.Helper()
+	s := c.nodes[id-1].server
+	check(c.t, removeFile(s.dataPath(standbyFile)))
+	for _, args := range [][]string{
+		{"pg_ctl", "start", "-D", s.path(dataDir), "-l", s.path("alone.log"), "-o", "-h '' -p 1 -k " + s.cfg.Dir},
+		{"psql", "-h", s.cfg.Dir, "-p", "1", "-U", AdminRole, "-c", "INSERT INTO t VALUES (0)"},
+		{"pg_ctl", "stop", "-D", s.path(dataDir)},
+	} {
+		_, err := s.run(c.within(), args[0], args[1:]...)
+		check(c.t, err)
+	}
+}
+
+func TestReplicaWithOwnWALHasNoVote(t *testing.T) {
+	c := workingCluster(t, "")
+	for _, id := range others(1) {
+		check(t, c.nodes[id-1].Close())
+	}
+	s := c.nodes[1].server
+	_, err := s.run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
+	check(t, err)
+	c.writeAlone(3)
+	check(t, s.account.writeFile(c.nodes[2].server.dataPath(standbyFile), nil))
+	for id, want := range map[protocol.NodeID]string{2: "pg_resetwal", 3: "without its node"} {
+		if at, err := c.reopen(id).Position(c.within()); err == nil {
+			t.Fatalf("node %d votes with %v", id, at)
+		}
+		c.untilFault(id, want)
+	}
+}
+
+func TestFormerPrimaryKeepsWhatItWroteAlone(t *testing.T) {
+	c := workingCluster(t, "")
+	c.until("the record of the primacy", func() error { _, err := os.Stat(c.nodes[0].server.path(ledFile)); return err })
+	check(t, c.nodes[0].Close())
+	c.writeAlone(1)
+	c.reopen(1)
+	c.position(1) // it could still continue its timeline
+	c.demote(1, 3, c.elect(3, 2, 3))
+	c.untilFault(1, "the primary lacks")
+}
+
+// Single-user mode leaves no command line. The node runs meanwhile, as it does while its server fails to start.
+func TestReplicaInSingleUserMode(t *testing.T) {
+	c := workingCluster(t, "")
+	db := c.nodes[1]
+	c.until("the record of the primary", func() error { _, err := os.Stat(db.server.path(followedFile)); return err })
+	check(t, db.lock(c.within()))
+	db.server.stop(fastShutdown, stepTimeout)
+	err := errors.Join(removeFile(db.server.dataPath(standbyFile)),
+		db.server.alone(c.within(), db.server.path(dataDir), "DROP TABLE public.t\n"))
+	db.unlock()
+	check(t, err)
+	c.untilFault(2, "without its node")
+}
