@@ -39,6 +39,7 @@ func TestFilesAndValuesOnARunningNode(t *testing.T) {
 	c.expect("", 0, "1 settings", "snapshot", "save", "link")
 	c.expect("", 0, "1 settings", "snapshot", "inspect", "target")
 
+	c.expect("\x1f\x8b\x08", 1, "gunzip", "snapshot", "restore", "-")
 	c.expect("", 1, "ha/", "kv", "put", "ha/delete-setting", "color")
 	r := rand.New(rand.NewPCG(1, 0))
 	for range 20 {

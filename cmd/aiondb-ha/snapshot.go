@@ -188,6 +188,9 @@ func checkBeginning(file *bufio.Reader) error {
 	if err == nil && bytes.Equal(begin, []byte(want)) || err != nil && !errors.Is(err, io.EOF) {
 		return err
 	}
+	if bytes.HasPrefix(begin, []byte("\x1f\x8b")) {
+		return errors.New("it is compressed: run `gunzip -c FILE | aiondb-ha snapshot restore -`")
+	}
 	return fmt.Errorf("not a snapshot: it begins with %q: name a file from `aiondb-ha snapshot save`", begin)
 }
 
