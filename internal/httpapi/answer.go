@@ -114,7 +114,7 @@ func writeJSON(w http.ResponseWriter, status int, document any) error {
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	w.Header().Set("Content-Length", strconv.Itoa(len(text)))
 	w.WriteHeader(status)
-	_, _ = w.Write(text) // there is nobody to report an error to
+	_, _ = w.Write(text) //nolint:gosec // G705: JSON with nosniff. There is nobody to report an error to.
 	return nil
 }
 
