@@ -6,6 +6,8 @@ import (
 	"os"
 	"strings"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -14,6 +16,8 @@ const (
 	ledFile = "led"
 	// followedFile has the last epoch of which this node has received records. It never writes that timeline.
 	followedFile = "followed"
+	// signalFile has the change time of the standbyFile with which the node has last started a replica.
+	signalFile = "signal"
 )
 
 // noteChangesByHand finds out whether somebody has written WAL without the node. On a replica, such WAL
@@ -32,13 +36,18 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 		return foreign("its WAL has a gap, from pg_resetwal or from wal_level = minimal")
 	}
 	var led, followed protocol.Epoch
+	var signaled int64
 	control, err := readControlHead(st.path(dataDir))
-	if err := errors.Join(err, st.load(ledFile, &led), st.load(followedFile, &followed)); err != nil {
+	err = errors.Join(err, st.load(ledFile, &led), st.load(followedFile, &followed), st.load(signalFile, &signaled))
+	if err != nil {
 		return err
 	}
 	// A new copy has the control file of its primary, and adopted data was written without a node.
 	justAdopted := led+followed == 0 && (st.look().origin.From != "" || !exists(st.path(limitsFile)))
-	if control.state != shutDown && control.state != inProduction || exists(st.dataPath(labelFile)) || justAdopted {
+	// A later start as a replica hides the state, but the server has needed another signal file for that.
+	hidden := st.startedByHand() && signaled != 0 && signaled != st.signalTime()
+	wasPrimary := control.state == shutDown || control.state == inProduction || hidden
+	if !wasPrimary || exists(st.dataPath(labelFile)) || justAdopted {
 		return nil
 	}
 	end, err := st.wal.end()
@@ -56,4 +65,13 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 func (st *store) startedByHand() bool {
 	options, _ := os.ReadFile(st.dataPath("postmaster.opts")) // new data has none, and a crash may cut it short
 	return strings.HasSuffix(string(options), "\n") && !strings.Contains(string(options), `"primary_conninfo=`)
+}
+
+// signalTime returns when the standbyFile was created or renamed, or 0 if there is none.
+func (s *server) signalTime() int64 {
+	var file unix.Stat_t
+	if unix.Stat(s.dataPath(standbyFile), &file) != nil {
+		return 0
+	}
+	return file.Ctim.Nano()
 }

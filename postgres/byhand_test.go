@@ -11,11 +11,16 @@ import (
 // writeAlone commits a row on the data of a node that is closed.
 func (c *cluster) writeAlone(id protocol.NodeID) {
 	c.t.Helper()
+	check(c.t, removeFile(c.nodes[id-1].server.dataPath(standbyFile)))
+	c.runByHand(id, "INSERT INTO t VALUES (0)")
+}
+
+func (c *cluster) runByHand(id protocol.NodeID, statement string) {
+	c.t.Helper()
 	s := c.nodes[id-1].server
-	check(c.t, removeFile(s.dataPath(standbyFile)))
 	for _, args := range [][]string{
 		{"pg_ctl", "start", "-D", s.path(dataDir), "-l", s.path("alone.log"), "-o", "-h '' -p 1 -k " + s.cfg.Dir},
-		{"psql", "-h", s.cfg.Dir, "-p", "1", "-U", AdminRole, "-c", "INSERT INTO t VALUES (0)"},
+		{"psql", "-h", s.cfg.Dir, "-p", "1", "-U", AdminRole, "-c", statement},
 		{"pg_ctl", "stop", "-D", s.path(dataDir)},
 	} {
 		_, err := s.run(c.within(), args[0], args[1:]...)
@@ -38,6 +43,25 @@ func TestReplicaWithOwnWALHasNoVote(t *testing.T) {
 			t.Fatalf("node %d votes with %v", id, at)
 		}
 		c.untilFault(id, want)
+	}
+}
+
+func TestStartAsReplicaHidesNoFork(t *testing.T) {
+	c := workingCluster(t, "")
+	for _, id := range others(1) {
+		check(t, c.nodes[id-1].Close())
+	}
+	signal := c.nodes[2].server.dataPath(standbyFile)
+	check(t, os.Rename(signal, signal+".away"))
+	c.writeAlone(3)
+	check(t, os.Rename(signal+".away", signal))
+	for _, id := range others(1) {
+		c.runByHand(id, "SELECT 1")
+		c.reopen(id)
+	}
+	c.position(2) // it has only been a replica
+	if at, err := c.nodes[2].Position(c.within()); err == nil {
+		t.Fatalf("node 3 votes with %v", at)
 	}
 }
 

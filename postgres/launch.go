@@ -74,7 +74,8 @@ func (s *server) prepareReplica() error {
 			return err
 		}
 	}
-	return errors.Join(removeFile(s.dataPath("recovery.signal")), s.wal().dropReserved(), s.removeMemberSlots())
+	return errors.Join(removeFile(s.dataPath("recovery.signal")), s.wal().dropReserved(), s.removeMemberSlots(),
+		s.save(signalFile, s.signalTime()))
 }
 
 // chooseLimits raises the limits of a replica to those of its last primary. With less, PostgreSQL stops
