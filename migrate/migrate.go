@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -170,12 +171,5 @@ func (m *migration) finish() error {
 	if err := os.Remove(m.to.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := os.Rename(m.partial, m.to.Path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(m.to.Path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return durable.Rename(m.partial, m.to.Path)
 }

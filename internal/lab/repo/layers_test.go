@@ -48,7 +48,7 @@ var layers = map[string][]string{
 	"logstore":           {"github.com/hashicorp/raft"},
 	"logstore/storetest": {"logstore", "github.com/hashicorp/raft"},
 	"migrate/boltstore":  {"logstore", "github.com/hashicorp/raft", "github.com/hashicorp/go-msgpack", "go.etcd.io/bbolt"},
-	"migrate":            {"logstore", "migrate/boltstore", "migrate/walstore", "jsonlstore"},
+	"migrate":            {"logstore", "migrate/boltstore", "migrate/walstore", "jsonlstore", "internal/durable"},
 	"migrate/walstore":   {"logstore", "migrate/boltstore", "github.com/hashicorp/raft", "go.etcd.io/bbolt"},
 	"jsonlstore": {"logstore", "jsonlstore/vfs", "jsonlstore/internal/...",
 		"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog",
