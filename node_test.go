@@ -304,6 +304,8 @@ func TestTimingOfTheCluster(t *testing.T) {
 		{HealthCheckTimeoutMS: -1}, {HealthCheckTimeoutMS: 500, ElectionTimeoutMS: 400}} {
 		if err := c.nodes[2].SetTiming(c.context(), bad, ""); !errors.Is(err, fsm.ErrRefused) {
 			t.Errorf("%+v: %v", bad, err)
+		} else if text := err.Error(); strings.Contains(text, "\n") || strings.Contains(text, "Timeout:") {
+			t.Errorf("%+v: want one line in the operator's words: %q", bad, text)
 		}
 	}
 	c.stop(3)

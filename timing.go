@@ -2,8 +2,8 @@ package ha
 
 import (
 	"context"
-	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -80,12 +80,13 @@ func (n *Node) completeTiming(ctx context.Context, t Timing, reason string) (non
 		HealthCheckInterval: derived(t.HealthCheckIntervalMS, DefaultHealthCheckInterval),
 		ElectionTimeout:     derived(t.ElectionTimeoutMS, DefaultElectionTimeout),
 	}
-	var faults []error
+	var faults []string
+	names := strings.NewReplacer("HealthCheck", "health check ", "Election", "election ")
 	c.validateTimes(func(field, format string, args ...any) {
-		faults = append(faults, &FieldError{field, fmt.Errorf(format, args...)})
+		faults = append(faults, strings.ToLower(names.Replace(field))+": "+fmt.Sprintf(format, args...))
 	})
 	if len(faults) > 0 {
-		return none, &fsm.RefusedError{Reason: errors.Join(faults...).Error()}
+		return none, &fsm.RefusedError{Reason: strings.Join(faults, "; ")}
 	}
 	return fsm.Timing{CheckInterval: c.HealthCheckInterval, CheckTimeout: c.HealthCheckTimeout,
 		ElectionTimeout: c.ElectionTimeout, Mark: n.mark(ctx, reason)}, nil

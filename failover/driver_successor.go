@@ -119,7 +119,7 @@ func (d *Driver) target(ctx context.Context, to protocol.NodeID) (protocol.NodeI
 	}
 	asked.Wait()
 	if chosen == protocol.NoNode {
-		return 0, fmt.Errorf("no node to hand over to: %w%s", ErrNoQuorum, faults)
+		return 0, silentSuccessorsError(faults)
 	}
 	return chosen, nil
 }
@@ -138,3 +138,13 @@ func (d *Driver) positionOf(ctx context.Context, id protocol.NodeID) (protocol.P
 	}
 	return protocol.Position{Timeline: ack.Epoch, LSN: ack.WALLSN}, nil
 }
+
+// silentSuccessorsError lists the candidates that do not answer. It matches ErrNoQuorum, which callers test for,
+// although the primary may have its quorum.
+type silentSuccessorsError string
+
+func (e silentSuccessorsError) Error() string {
+	return "no node to hand over to, so nothing has changed" + string(e)
+}
+
+func (silentSuccessorsError) Is(target error) bool { return target == ErrNoQuorum }

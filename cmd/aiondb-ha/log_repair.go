@@ -140,7 +140,7 @@ func (r *repairTable) nothing() {
 	l := r.p.Log
 	r.row("log", "%s: %s", term.Safe(l.File), entriesOf(l.KeptEntries, l.KeptFirst, l.KeptLast))
 	if t := r.p.Torn; t != nil {
-		r.row("torn tail", "line %d, byte offset %d, %d bytes, never acknowledged; the next start removes it",
+		r.row("torn tail", "line %d, byte offset %d, %d bytes, an incomplete write; the next start removes it",
 			t.Line, t.Offset, t.Bytes)
 	}
 	r.row("verdict", "%s", r.style.Green("nothing to repair"))

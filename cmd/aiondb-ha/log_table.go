@@ -43,7 +43,7 @@ func (t logTable) entries(n int, first, last uint64, terms string, commit uint64
 
 func (t logTable) torn(tail *jsonlstore.TornTail) {
 	if tail != nil {
-		t.row("torn tail", "line %d, byte offset %d, %d bytes, never acknowledged; the next start removes it",
+		t.row("torn tail", "line %d, byte offset %d, %d bytes, an incomplete write; the next start removes it",
 			tail.Line, tail.Offset, tail.Bytes)
 	}
 }
