@@ -2,4 +2,4 @@ module github.com/aiondb/aiondb-ha/logstore/boltstore
 
 go 1.26
 
-require github.com/aiondb/aiondb-ha v0.0.0-20261225032917-e269f6346a95
+require github.com/aiondb/aiondb-ha v0.0.0-20261225085634-c28ca43c4f3a
