@@ -30,6 +30,7 @@ func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protoc
 // serveForward handles a request that another node forwards to this one as the leader.
 func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 	r protocol.ForwardRequest) protocol.ForwardReply {
+	//nolint:gosec // at most MaxRequestTimeout
 	timeout := time.Duration(min(r.TimeoutUS, uint64(MaxRequestTimeout/time.Microsecond))) * time.Microsecond
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
