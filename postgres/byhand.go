@@ -12,12 +12,18 @@ import (
 )
 
 const (
-	// ledFile has the last epoch in which this node was primary with a quorum. No other node writes that timeline.
-	ledFile = "led"
 	// followedFile has the last epoch of which this node has received records. It never writes that timeline.
 	followedFile = "followed"
 	// signalFile has the change time of the standbyFile with which the node has last started a replica.
 	signalFile = "signal"
+)
+
+// The reasons for which data is foreign after a change by hand.
+const (
+	resetByHand    = "its WAL has a gap, from pg_resetwal or from wal_level = minimal"
+	forkedByHand   = "somebody has run it as a primary without its node, and clients may have written to it"
+	restoredByHand = "somebody has run it without its node, and the node's last record is no longer in its WAL, " +
+		"as after a restore or pg_resetwal"
 )
 
 // noteChangesByHand finds out whether somebody has written WAL without the node. On a replica, such WAL
@@ -27,15 +33,12 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 	if st.look().origin.Foreign != "" {
 		return nil
 	}
-	foreign := func(reason string) error {
-		st.cfg.Logger.Error(st.keeps(reason))
-		return st.editOrigin(func(o *origin) { o.Foreign = reason })
-	}
 	// The start of the server reports a control file that cannot be read.
 	if fields, _ := st.control(ctx, st.path(dataDir)); fields["wal_level setting"] == "minimal" {
-		return foreign("its WAL has a gap, from pg_resetwal or from wal_level = minimal")
+		return st.markForeign(resetByHand)
 	}
-	var led, followed protocol.Epoch
+	var led walMark
+	var followed protocol.Epoch
 	var signaled int64
 	control, err := readControlHead(st.path(dataDir))
 	err = errors.Join(err, st.load(ledFile, &led), st.load(followedFile, &followed), st.load(signalFile, &signaled))
@@ -43,22 +46,43 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 		return err
 	}
 	// A new copy has the control file of its primary, and adopted data was written without a node.
-	justAdopted := led+followed == 0 && (st.look().origin.From != "" || !exists(st.path(limitsFile)))
+	justAdopted := led.Timeline+followed == 0 && (st.look().origin.From != "" || !exists(st.path(limitsFile)))
 	// A later start as a replica hides the state, but the server has needed another signal file for that.
 	hidden := st.startedByHand() && signaled != 0 && signaled != st.signalTime()
 	wasPrimary := control.state == shutDown || control.state == inProduction || hidden
 	if !wasPrimary || exists(st.dataPath(labelFile)) || justAdopted {
 		return nil
 	}
-	end, err := st.wal.end()
-	switch byHand := st.startedByHand(); {
-	case err == nil && end.Timeline == followed, byHand && end.Timeline != led:
-		return foreign("somebody has run it as a primary without its node, and clients may have written to it")
-	case byHand:
-		st.cfg.Logger.Warn("somebody has run PostgreSQL without its node; the node adopts that WAL, and never rewinds it")
-		return st.editOrigin(func(o *origin) { o.Adopted = end.Position })
+	switch end, err := st.wal.end(); {
+	case err == nil && end.Timeline == led.Timeline:
+		return st.noteContinuation(led, end)
+	case err == nil && end.Timeline == followed, st.startedByHand():
+		return st.markForeign(forkedByHand)
 	}
 	return nil // the follower reports WAL that cannot be read
+}
+
+// noteContinuation is noteChangesByHand for WAL that ends on this node's own timeline. Its position says what it
+// has only if it continues what the node wrote.
+func (st *store) noteContinuation(led walMark, end walEnd) error {
+	switch kept, reset, err := st.wal.since(led); {
+	case err != nil:
+		return err
+	case reset:
+		return st.markForeign(resetByHand)
+	case !st.startedByHand():
+		return nil
+	case !kept:
+		return st.markForeign(restoredByHand)
+	}
+	st.cfg.Logger.Warn("somebody has run PostgreSQL without its node; the node adopts that WAL, and never rewinds it")
+	return st.editOrigin(func(o *origin) { o.Adopted = end.Position })
+}
+
+// markForeign records for good that the data belongs to no timeline of the cluster.
+func (st *store) markForeign(reason string) error {
+	st.cfg.Logger.Error(st.keeps(reason))
+	return st.editOrigin(func(o *origin) { o.Foreign = reason })
 }
 
 // startedByHand reports whether the last postmaster had another command line than a node's.

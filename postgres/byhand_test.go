@@ -28,6 +28,45 @@ func (c *cluster) runByHand(id protocol.NodeID, statement string) {
 	}
 }
 
+// closePrimary closes node 1, which has marked its WAL by then.
+func (c *cluster) closePrimary() {
+	c.t.Helper()
+	c.until("the record of the primacy", func() error { _, err := os.Stat(c.nodes[0].server.path(ledFile)); return err })
+	c.position(1)
+	check(c.t, c.nodes[0].Close())
+}
+
+func (c *cluster) hasNoVote(id protocol.NodeID, reason string) {
+	c.t.Helper()
+	if at, err := c.reopen(id).Position(c.within()); err == nil {
+		c.t.Fatalf("node %d votes with %v", id, at)
+	}
+	c.untilFault(id, reason)
+}
+
+func TestResetPrimaryHasNoVote(t *testing.T) {
+	c := workingCluster(t, "")
+	c.closePrimary()
+	s := c.nodes[0].server
+	_, err := s.run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
+	check(t, err)
+	check(t, s.alone(c.within(), s.path(dataDir), "")) // removes the trace in pg_control
+	c.hasNoVote(1, "has a gap")
+}
+
+func TestRestoredPrimaryHasNoVote(t *testing.T) {
+	c := workingCluster(t, "")
+	s := c.nodes[0].server
+	_, err := s.run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", c.must(1, "SHOW port")[0][0], "-U", AdminRole,
+		"-D", s.path("backup"), "-c", "fast", "-N")
+	check(t, err)
+	c.must(1, "INSERT INTO t VALUES (-1)")
+	c.closePrimary()
+	check(t, errors.Join(os.RemoveAll(s.path(dataDir)), os.Rename(s.path("backup"), s.path(dataDir))))
+	c.runByHand(1, "CREATE TABLE ahead AS SELECT generate_series(1, 10000)")
+	c.hasNoVote(1, "after a restore")
+}
+
 func TestReplicaWithOwnWALHasNoVote(t *testing.T) {
 	c := workingCluster(t, "")
 	for _, id := range others(1) {
@@ -38,12 +77,8 @@ func TestReplicaWithOwnWALHasNoVote(t *testing.T) {
 	check(t, err)
 	c.writeAlone(3)
 	check(t, s.account.writeFile(c.nodes[2].server.dataPath(standbyFile), nil))
-	for id, want := range map[protocol.NodeID]string{2: "pg_resetwal", 3: "without its node"} {
-		if at, err := c.reopen(id).Position(c.within()); err == nil {
-			t.Fatalf("node %d votes with %v", id, at)
-		}
-		c.untilFault(id, want)
-	}
+	c.hasNoVote(2, "pg_resetwal")
+	c.hasNoVote(3, "without its node")
 }
 
 func TestStartAsReplicaHidesNoFork(t *testing.T) {
@@ -57,18 +92,15 @@ func TestStartAsReplicaHidesNoFork(t *testing.T) {
 	check(t, os.Rename(signal+".away", signal))
 	for _, id := range others(1) {
 		c.runByHand(id, "SELECT 1")
-		c.reopen(id)
 	}
+	c.reopen(2)
 	c.position(2) // it has only been a replica
-	if at, err := c.nodes[2].Position(c.within()); err == nil {
-		t.Fatalf("node 3 votes with %v", at)
-	}
+	c.hasNoVote(3, "without its node")
 }
 
 func TestFormerPrimaryKeepsWhatItWroteAlone(t *testing.T) {
 	c := workingCluster(t, "")
-	c.until("the record of the primacy", func() error { _, err := os.Stat(c.nodes[0].server.path(ledFile)); return err })
-	check(t, c.nodes[0].Close())
+	c.closePrimary()
 	c.writeAlone(1)
 	c.reopen(1)
 	c.position(1) // it could still continue its timeline

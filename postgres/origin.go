@@ -93,8 +93,7 @@ func (st *store) notePromotionByHand() {
 	}
 	// The node may begin a promotion meanwhile, so the process is asked again afterwards.
 	if st.inProduction() && !p.promoted.Load() && st.current() == p {
-		st.cfg.Logger.Error(st.keeps(reason))
-		if err := st.editOrigin(func(o *origin) { o.Foreign = reason }); err != nil {
+		if err := st.markForeign(reason); err != nil {
 			st.cfg.Logger.Error("cannot record that; do not restart this node with this data", "error", err)
 		}
 	}

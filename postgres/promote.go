@@ -268,9 +268,7 @@ func (db *DB) confirm(p *primacy, first protocol.LSN, unused []protocol.Epoch) {
 		p.Acknowledging()
 	}
 	if sleep(p.current, retryMin) == nil { // the first commits have the disk to themselves
-		if err := db.server.save(ledFile, p.Epoch); err != nil {
-			db.log.Warn("cannot record the epoch of this primary", "error", err)
-		}
+		db.running.Go(func() { db.keepMarking(p) })
 		_, _ = db.chores.query(p.current, forever, "CHECKPOINT") // after an error, that node orders one itself
 	}
 }

@@ -17,6 +17,7 @@ type walEnd struct {
 	protocol.Position
 	lineage protocol.Lineage // of Timeline
 	start   protocol.LSN     // of the record
+	check   uint32           // its checksum
 }
 
 // own returns the lineage of the records that exist.
@@ -140,7 +141,7 @@ func (t *walTracker) read(lineage protocol.Lineage, reached, limit protocol.LSN)
 	}
 	lineage = slices.DeleteFunc(slices.Clone(lineage), func(s protocol.Segment) bool { return s.Epoch > at.Timeline })
 	lineage[len(lineage)-1].End = protocol.MaxLSN
-	return walEnd{Position: at, lineage: lineage, start: last.start}, nil
+	return walEnd{Position: at, lineage: lineage, start: last.start, check: last.check}, nil
 }
 
 // End returns where the WAL of a server ends that does not run, also after a crash. dir is its

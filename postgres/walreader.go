@@ -48,7 +48,11 @@ type segment struct {
 }
 
 // record is the extent of a WAL record. The zero value is none.
-type record struct{ start, end protocol.LSN }
+type record struct {
+	start, end protocol.LSN
+	previous   protocol.LSN // 0: initdb or pg_resetwal has written it
+	check      uint32
+}
 
 func newWALReader(dir walDir, lineage protocol.Lineage, limit protocol.LSN) *walReader {
 	return &walReader{dir: dir, lineage: lineage, limit: limit, segments: map[protocol.LSN]segment{}}
@@ -178,12 +182,14 @@ func (r *walReader) read(at, previous protocol.LSN) record {
 	if header[recordManagerAt] == 0 && header[recordInfoAt]&0xF0 == switchInfo {
 		end = r.dir.segmentStart(end + protocol.LSN(r.dir.segmentSize) - 1)
 	}
-	intact := crc32.Update(sum, castagnoli, header[:recordCheckAt]) == binary.NativeEndian.Uint32(header[recordCheckAt:])
-	linked := previous == 0 || binary.NativeEndian.Uint64(header[recordPreviousAt:]) == uint64(previous)
+	found := record{start: start, end: end, check: binary.NativeEndian.Uint32(header[recordCheckAt:]),
+		previous: protocol.LSN(binary.NativeEndian.Uint64(header[recordPreviousAt:]))}
+	intact := crc32.Update(sum, castagnoli, header[:recordCheckAt]) == found.check
+	linked := previous == 0 || found.previous == previous
 	if !intact || !linked || end > min(r.limit, r.segmentAt(end-1).end) {
 		return record{}
 	}
-	return record{start, end}
+	return found
 }
 
 // last returns the last whole record. The WAL must have no hole before reached, where the search starts.
