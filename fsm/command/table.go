@@ -89,7 +89,8 @@ type laterKey struct {
 var laterKeys = []laterKey{
 	{"DeleteSetting", deleteSettingKey},
 	{RevisionOffsetKey, RevisionOffsetKey},
-	{"Custody", "ha/custody/"},
+	// Older nodes merely store the other keys of custody. A repair writes those while a member may be down.
+	{"Custody", "ha/custody/cluster"},
 }
 
 func row[C Command](since int, read func(*parser) (C, error), write func([]byte, C) []byte) kind {

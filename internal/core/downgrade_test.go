@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 )
 
@@ -26,5 +27,19 @@ func TestDowngradeAfterNewRevisionsIsShown(t *testing.T) {
 		expect(0)
 		r.third.says(older)
 		expect(1)
+	})
+}
+
+// A leader that has started after the death of a member has never heard what that one knows.
+func TestDiscardNeedsNoOtherMember(t *testing.T) {
+	inRig(t, func(r *rig) {
+		unknown := r.replica.Roster.introduction()
+		unknown.Commands = nil
+		r.replica.says(unknown)
+		r.primary.Roster.introduce(r.Context(), time.Second)
+		r.third.holds(foreignData, *r.end.Load())
+		if err := r.primary.Custodian.Discard(r.Context(), r.third.id, fsm.Mark{}); err != nil {
+			r.Fatal(err)
+		}
 	})
 }

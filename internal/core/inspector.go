@@ -159,8 +159,7 @@ func (c *Custodian) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *
 	if err != nil {
 		return err
 	}
-	// Not through the gate: it has been passed for the identity that this one replaces, and a node may be down.
-	if err := c.proposer.commitHere(ctx, write, entry{ungated: true}); err != nil {
+	if err := c.proposer.commitHere(ctx, write, entry{}); err != nil {
 		return fmt.Errorf("commit the identity of the database: %w", err)
 	}
 	return nil

@@ -95,9 +95,8 @@ func (p *proposer) submit(ctx context.Context, c command.Command, revision *uint
 
 // entry is a canonical command on its way into Raft's log.
 type entry struct {
-	data    []byte
-	holds   func(*fsm.State) error // must return nil for the state that the entry follows; nil: no condition
-	ungated bool                   // it is committed even if a member may not know the command
+	data  []byte
+	holds func(*fsm.State) error // must return nil for the state that the entry follows; nil: no condition
 }
 
 // hasRevision returns the condition that a key has a revision.
@@ -123,7 +122,7 @@ func (p *proposer) commitHere(ctx context.Context, write command.KvWrite, e entr
 
 // appendHere passes an entry to Raft, if this node leads. Every proposal of this package ends here.
 func (p *proposer) appendHere(ctx context.Context, e entry) outcome {
-	if name := command.Needs(e.data); name != "" && !e.ungated {
+	if name := command.Needs(e.data); name != "" {
 		if id := p.roster.lacksCommand(name); id != protocol.NoNode {
 			return settled(fsm.Result{Refused: fmt.Sprintf(
 				"node %s may not know the command: start it, and upgrade it if its version is older", id)}, nil)
