@@ -46,7 +46,7 @@ func (o origin) objectToFollowing(end walEnd, lineage protocol.Lineage) string {
 	}
 	switch common := lineage.CommonPrefix(own); {
 	case common < o.Adopted.LSN:
-		return fmt.Sprintf("it was adopted with WAL up to %s, of which the primary lacks all after %s",
+		return fmt.Sprintf("it was adopted, or run by hand, with WAL up to %s, of which the primary lacks all after %s",
 			formatLSN(o.Adopted.LSN), formatLSN(common))
 	case o.Separate && common > o.Adopted.LSN:
 		return "it was adopted from a primary, and the cluster continues another server"

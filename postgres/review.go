@@ -58,7 +58,8 @@ const delayWarning = "the replay of WAL is delayed by %s: the node ends that del
 const sharedSettings = `SELECT name, setting FROM pg_settings WHERE name IN ('wal_level', 'archive_mode',
 	'archive_command', 'archive_library', 'ssl', 'max_connections', 'max_worker_processes', 'max_wal_senders',
 	'max_prepared_transactions', 'max_locks_per_transaction', 'max_replication_slots', 'track_commit_timestamp',
-	'sync_replication_slots', 'wal_keep_size', 'password_encryption', 'TimeZone', 'DateStyle') ORDER BY 1`
+	'sync_replication_slots', 'wal_keep_size', 'password_encryption', 'TimeZone', 'DateStyle', 'data_checksums')
+	ORDER BY 1`
 
 // review looks after the log and the slots, and collects the warnings.
 func (m *monitor) review(ctx context.Context) {
