@@ -14,7 +14,11 @@ import (
 // Main runs a program until it ends or is interrupted. name stands before its errors.
 func Main(name string, execute func(ctx context.Context, args []string, out, progress io.Writer) error) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := execute(ctx, os.Args[1:], os.Stdout, os.Stderr)
+	progress := io.Discard // it has escape sequences
+	if file, err := os.Stderr.Stat(); err == nil && file.Mode()&os.ModeCharDevice != 0 {
+		progress = os.Stderr
+	}
+	err := execute(ctx, os.Args[1:], os.Stdout, progress)
 	stop()
 	if err != nil {
 		fmt.Fprintf(os.Stderr, "%s: %v\n", name, err)
