@@ -67,7 +67,7 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 		return err
 	}
 	if guard == "" {
-		fmt.Fprintln(progress, "aiondb_guard is not installed, so its cost is not measured: see docs/postgresql.md")
+		fmt.Fprintln(out, "aiondb_guard is not installed, so its cost is not measured: see docs/postgresql.md")
 	}
 	if o.dir, err = os.MkdirTemp(o.dir, "bench-pg-"); err != nil {
 		return err
