@@ -25,6 +25,8 @@ const (
 	// maxMissedPings is how many of them in a row a postmaster may leave unanswered: about ten seconds. They
 	// are counted, not timed, because a node that was suspended has not asked.
 	maxMissedPings = 5
+	// maxLockedOut is how many samples may find that commits wait while a lock holds up logins: about five seconds.
+	maxLockedOut = 20
 
 	// tryLoginLocks fails with lockNotAvailable if new sessions would wait. The planner locks the indexes too.
 	tryLoginLocks = "SET LOCAL lock_timeout = 1; SELECT FROM pg_authid LIMIT 0; SELECT FROM pg_database LIMIT 0; " +
@@ -41,6 +43,7 @@ type monitor struct {
 	flowed    time.Time // when commits or WAL last got through
 	answered  time.Time
 	confirmed protocol.LSN
+	lockedOut int // see maxLockedOut
 
 	// Owned by review:
 	reviews     int
@@ -135,6 +138,7 @@ func (m *monitor) sample(ctx context.Context) {
 	if err == nil {
 		_, err = db.quick.query(ctx, sampleEvery, tryLoginLocks)
 	}
+	m.breakLockout(now.primacy, flows, err)
 	at := time.Now()
 	if flows || !v.ready { // a new role starts no new period of grace
 		m.flowed = at
@@ -148,6 +152,20 @@ func (m *monitor) sample(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.vitals, m.sampled, m.sampledAt = v, now.primacy, at
+}
+
+// breakLockout ends a primacy whose replicas cannot log in because of a lock. A commit keeps its locks while it
+// waits for those replicas, and PostgreSQL does not see that deadlock. Cancelling the commit would show it to
+// clients without a quorum.
+func (m *monitor) breakLockout(p *primacy, flows bool, login error) {
+	switch {
+	case p == nil || flows || login == nil:
+		m.lockedOut = 0
+	case pgwire.Code(login) == lockNotAvailable:
+		if m.lockedOut++; m.lockedOut == maxLockedOut {
+			p.fail(errors.New("commits wait for replicas, and a lock on a system catalog keeps those from logging in"))
+		}
+	}
 }
 
 // sampleCommits reports whether a quorum has all WAL, or more than last time. It writes nothing.

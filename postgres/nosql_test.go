@@ -50,6 +50,31 @@ func TestFailoverWithoutSQL(t *testing.T) {
 	}
 }
 
+// A commit holds a lock that keeps out the replicas for which it waits.
+func TestLockedOutReplicasEndThePrimacy(t *testing.T) {
+	c := workingCluster(t, "")
+	c.until("the node's session", func() error {
+		_, err := c.nodes[0].quick.query(c.within(), forever, "SELECT 1")
+		return err
+	})
+	holder := c.hold(1, "BEGIN; LOCK pg_authid; INSERT INTO t VALUES (2); "+
+		"SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_get_wal_senders()")
+	committed := make(chan error, 1)
+	go func() { _, err := holder.Query(c.within(), "COMMIT"); committed <- err }()
+	select {
+	case err := <-c.failed:
+		if !strings.Contains(err.Error(), "logging in") {
+			t.Errorf("the primacy has ended for another reason: %v", err)
+		}
+	case err := <-committed:
+		t.Fatalf("the commit has ended first: %v", err)
+	}
+	c.must(c.elect(3, 1, 2, 3), "INSERT INTO t VALUES (3)")
+	if <-committed == nil {
+		t.Error("the commit was acknowledged without a quorum")
+	}
+}
+
 // After a checkpoint within a transaction with many subtransactions, no replica accepts connections.
 func TestPromotionBeforeHotStandby(t *testing.T) {
 	c := workingCluster(t, "")
