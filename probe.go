@@ -13,9 +13,11 @@ func (b backend) Probe(name string) api.Probe {
 	s := b.Status()
 	primary := nodeOrNone("the primary is", s.Primary)
 	fault := databaseFault(s.NodeID, s.Condition)
+	epoch, open := b.Guard().Epoch()
+	leased := open && b.Guard().Check(epoch) == nil
 	switch name {
 	case api.ProbePrimary:
-		if epoch, open := b.Guard().Epoch(); open && b.Guard().Check(epoch) == nil {
+		if leased {
 			return api.Probe{OK: fault == "", Reason: cmp.Or(fault, fmt.Sprintf("primary of epoch %d", epoch))}
 		}
 		return api.Probe{Reason: primary}
@@ -27,6 +29,9 @@ func (b backend) Probe(name string) api.Probe {
 	case api.ProbeReady:
 		if why := cmp.Or(s.Halted, b.core.Disk.Full(), b.logFault(), fault); why != "" {
 			return api.Probe{Reason: why}
+		}
+		if s.Primary == s.NodeID && !leased {
+			return api.Probe{Reason: "this primary has no valid lease, so it refuses clients"}
 		}
 		return api.Probe{OK: s.Leader != protocol.NoNode && s.Primary != protocol.NoNode, Reason: primary}
 	case api.ProbeHealth:
