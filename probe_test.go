@@ -1,7 +1,6 @@
 package ha
 
 import (
-	"errors"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -12,7 +11,12 @@ func TestPrimaryWithoutLeaseIsNotReady(t *testing.T) {
 	c := newTestCluster(t)
 	primary := backend{c.nodes[c.primary(protocol.NoNode)]}
 	await(t, "the primary is ready", func() bool { return primary.Probe(api.ProbeReady).OK })
-	primary.Guard().Close(errors.New("a test"))
+	for id := protocol.NodeID(1); id <= 3; id++ {
+		if id != primary.ID() {
+			c.stop(id)
+		}
+	}
+	await(t, "the lease lapses", func() bool { return !primary.Probe(api.ProbePrimary).OK })
 	if probe := primary.Probe(api.ProbeReady); probe.OK {
 		t.Errorf("it is still ready: %s", probe.Reason)
 	}
