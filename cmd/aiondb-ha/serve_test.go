@@ -286,3 +286,13 @@ func TestServeWithTheIDOfARunningNode(t *testing.T) {
 		t.Errorf("exit %d, want %q: %s", code, want, second.stderr)
 	}
 }
+
+func TestStopDuringTheStartIsClean(t *testing.T) {
+	dir := t.TempDir()
+	s := startNode(t, dir)
+	s.cancel()
+	if code := s.ended(); code != 0 {
+		t.Errorf("exit %d: %s", code, s.stderr)
+	}
+	startNode(t, dir).ready()
+}

@@ -91,7 +91,10 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 	for _, w := range s.Warnings {
 		srv.log.Warn(w)
 	}
-	if err := srv.open(ctx); err != nil {
+	if err := srv.open(ctx); ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))) {
+		srv.log.Info("stopped during the start", "at", err) // on request, so a supervisor must see no failure
+		return srv.abandon()
+	} else if err != nil {
 		return errors.Join(err, srv.abandon())
 	}
 	srv.told = roleCommand(s.RoleCommand).follow(srv.node, srv.log)
