@@ -141,7 +141,7 @@ func (s *Store) appendBytes(cur *snapshot, buf []byte) error {
 		return err
 	}
 	if end := cur.end + int64(len(buf)); end > s.size {
-		s.size = logfile.MakeRoom(cur.file, end, s.nextRoom())
+		s.size = logfile.MakeRoom(cur.file, end, roomAfter(len(buf), s.nextRoom()))
 	}
 	if err := cur.file.Sync(); err != nil {
 		return s.latch(err)
@@ -157,6 +157,22 @@ const firstRoomBytes = 64 << 10
 func (s *Store) nextRoom() int {
 	s.lastRoom = min(max(2*s.lastRoom, firstRoomBytes), s.room)
 	return s.lastRoom
+}
+
+const (
+	// largeBatchBytes is the size from which batches use up the whole room more than once in a hundred appends.
+	largeBatchBytes = 16 << 10
+	// largeBatchRoomBytes is the least room after such a batch.
+	largeBatchRoomBytes = 192 << 10
+)
+
+// roomAfter limits the room after a large batch, because writing it would set the 99th percentile. Two more such
+// batches still fit, so the median append needs no new room.
+func roomAfter(batch, room int) int {
+	if batch < largeBatchBytes {
+		return room
+	}
+	return min(room, max(largeBatchRoomBytes, 2*batch+batch/8))
 }
 
 // takeBack removes the remains of a failed write and syncs. Otherwise they could be

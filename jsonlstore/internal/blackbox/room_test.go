@@ -170,3 +170,17 @@ func TestRoomGrowsAfterADeletion(t *testing.T) {
 		}
 	}
 }
+
+func TestLargeBatchesGetLessRoom(t *testing.T) {
+	for payload, want := range map[int]int64{1 << 10: 1 << 20, 32 << 10: 192 << 10, 1 << 20: 1 << 20} {
+		fs := memfs.New()
+		s := mustOpen(t, memDir, onMem(fs), tune(func(o *config.Options) { o.Room = 1 << 20 }))
+		mustStore(t, s, []*raft.Log{{Index: 1, Data: make([]byte, payload)}})
+		if room := int64(len(fs.Files()[memLog])) - writtenLen(fs); room != want {
+			t.Errorf("after %d bytes: %d bytes of room, want %d", payload, room, want)
+		}
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
