@@ -185,6 +185,7 @@ func TestDirectoryInUse(t *testing.T) {
 	if err := c.Pause(3); err != nil {
 		t.Fatal(err)
 	}
+	await(t, "node 3 to stop", func() bool { return allThreadsStopped(c.PID(3)) })
 	dir := c.Node(3).DataDir
 	before := tree(t, dir)
 	env := append(other.Environ(3), "AIONDB_HA_DATA_DIR="+dir, "AIONDB_HA_AUTH_TOKEN_FILE="+c.SecretPath())
@@ -194,6 +195,17 @@ func TestDirectoryInUse(t *testing.T) {
 	}
 	t.Log(line)
 	sameTree(t, dir, before)
+}
+
+// allThreadsStopped reports whether SIGSTOP has taken effect. Each thread first completes its system call.
+func allThreadsStopped(pid int) bool {
+	threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", pid)) // only Linux has them
+	for _, thread := range threads {
+		if stat, _ := os.ReadFile(thread); !bytes.Contains(stat, []byte(") T ")) {
+			return false
+		}
+	}
+	return true
 }
 
 func overwrite(raw []byte) []byte {
