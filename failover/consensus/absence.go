@@ -70,7 +70,7 @@ func (r *replication) awaitReturn(id raft.ServerID, term uint64) {
 
 // replicatesTo reports whether this node leads in term, and id belongs to the cluster.
 func (r *replication) replicatesTo(id raft.ServerID, term uint64) bool {
-	if r.current().State() != raft.Leader || r.current().CurrentTerm() != term {
+	if r.mayLead(term) != nil {
 		return false
 	}
 	future := r.current().GetConfiguration()

@@ -30,7 +30,7 @@ func (e *elections) requestVote(id raft.ServerID, target raft.ServerAddress,
 		return err
 	}
 	e.candidacy.stood(args.Term, e.lastContact())
-	return e.wire().RequestVote(id, target, args, resp)
+	return exchange(e.outbox.Load(), Inner.RequestVote, id, target, args, resp)
 }
 
 // requestPreVote asks whether a vote would be granted, unless the disk hangs.
@@ -41,7 +41,7 @@ func (e *elections) requestPreVote(id raft.ServerID, target raft.ServerAddress,
 	}
 	e.candidacy.asked(args.Term, e.lastContact())
 	answered := e.campaigns.ask(id, args)
-	err := e.wire().RequestPreVote(id, target, args, resp)
+	err := exchange(e.outbox.Load(), Inner.RequestPreVote, id, target, args, resp)
 	answered(err == nil && resp.Granted)
 	return err
 }

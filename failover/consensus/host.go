@@ -19,6 +19,7 @@ type host struct {
 	clock   func() time.Duration
 	inner   *Inner                    // Transport.Inner, which callers may replace before Raft runs
 	raft    atomic.Pointer[raft.Raft] // set before running is closed; Restart replaces it
+	outbox  atomic.Pointer[outbox]    // of that Raft
 	running chan struct{}             // closed by Transport.serve
 	apart   atomic.Bool               // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
 
@@ -40,6 +41,7 @@ func newHost(inner *Inner, o Options) *host {
 		began := time.Now()
 		h.clock = func() time.Duration { return time.Since(began) }
 	}
+	h.outbox.Store(newOutbox(inner))
 	h.stallLimit.Store(int64(cmp.Or(o.StallLimit, MinStallLimit)))
 	return h
 }
@@ -83,6 +85,15 @@ func (h *host) maySend() error {
 		return errNotJoined
 	}
 	return cmp.Or(h.log.fails(), h.Stalled())
+}
+
+// mayLead returns an error if this node has stopped leading in term. Raft sends heartbeats to a node until the last
+// replication to it has returned, and that node refuses the pre-votes of all others meanwhile.
+func (h *host) mayLead(term uint64) error {
+	if r := h.current(); r != nil && (r.State() != raft.Leader || r.CurrentTerm() != term) {
+		return raft.ErrNotLeader
+	}
+	return nil
 }
 
 func (h *host) hand(rpc raft.RPC) bool {

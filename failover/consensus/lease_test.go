@@ -23,6 +23,7 @@ type valve struct {
 	closed    atomic.Bool
 	held      atomic.Pointer[chan struct{}]
 	answers   atomic.Int64 // let through
+	hole      atomic.Pointer[blackHole]
 	unpiped   bool
 	fastPaths atomic.Int64
 	cut       atomic.Value // the raft.ServerID that receives no more entries
@@ -31,7 +32,7 @@ type valve struct {
 
 func (v *valve) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) error {
-	if v.closed.Load() || v.cut.Load() == id {
+	if v.closed.Load() || v.cut.Load() == id || v.swallows(id, args) {
 		return errors.New("closed")
 	}
 	if err := v.InmemTransport.AppendEntries(id, target, args, resp); err != nil {
@@ -45,7 +46,7 @@ func (v *valve) AppendEntries(id raft.ServerID, target raft.ServerAddress, args 
 }
 
 func (v *valve) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	if v.unpiped {
+	if v.swallows(id, target) || v.unpiped {
 		return nil, raft.ErrPipelineReplicationNotSupported
 	}
 	return v.InmemTransport.AppendEntriesPipeline(id, target)

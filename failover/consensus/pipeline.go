@@ -13,13 +13,13 @@ const maxGather = 3 * time.Millisecond
 
 // openPipeline opens a pipeline that records its successes as AppendEntries does.
 func (r *replication) openPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {
-	inner, err := r.wire().AppendEntriesPipeline(id, target)
+	inner, forget, err := r.outbox.Load().pipeline(id, target)
 	if err != nil {
 		return nil, err
 	}
 	p := &pipeline{AppendPipeline: inner, r: r, id: id, sent: map[*raft.AppendEntriesRequest]time.Duration{},
 		answers: make(chan raft.AppendFuture), done: make(chan struct{}), ended: make(chan struct{}),
-		drained: make(chan struct{}, 1)}
+		drained: make(chan struct{}, 1), forget: forget}
 	go p.relay()
 	return p, nil
 }
@@ -34,6 +34,7 @@ type pipeline struct {
 	done    chan struct{}
 	ended   chan struct{}
 	drained chan struct{} // has a value if sent has become empty since the last request; filled under mu
+	forget  func() bool   // see outbox.pipeline
 	once    sync.Once
 	err     error
 
@@ -128,6 +129,7 @@ func (p *pipeline) Consumer() <-chan raft.AppendFuture { return p.answers }
 func (p *pipeline) Close() error {
 	p.once.Do(func() {
 		close(p.done)
+		p.forget()
 		p.err = p.AppendPipeline.Close()
 		<-p.ended
 	})

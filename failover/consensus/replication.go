@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -11,18 +12,17 @@ import (
 // replication sends and admits entries and heartbeats. It reports every confirmation to the lease.
 type replication struct {
 	*host
-	lease      *lease
-	absences   absences
-	replay     replay // only the inbox uses it
-	fresh      *freshness
-	applied    func() uint64 // see Options.Applied
-	proven     atomic.Uint64 // the latest term in which this node has committed an entry of its own
-	unanswered atomic.Int64  // requests outside pipelines; Raft does not end before they do
+	lease    *lease
+	absences absences
+	replay   replay // only the inbox uses it
+	fresh    *freshness
+	applied  func() uint64 // see Options.Applied
+	proven   atomic.Uint64 // the latest term in which this node has committed an entry of its own
 }
 
 func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if err := r.maySend(); err != nil {
+	if err := cmp.Or(r.maySend(), r.mayLead(args.Term)); err != nil {
 		return err
 	}
 	heartbeat := isHeartbeat(args)
@@ -31,10 +31,7 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	}
 	r.fill(args)
 	sent := r.clock()
-	r.unanswered.Add(1)
-	err := r.wire().AppendEntries(id, target, args, resp)
-	r.unanswered.Add(-1)
-	if err != nil {
+	if err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp); err != nil {
 		return err
 	}
 	if heartbeat {

@@ -27,9 +27,6 @@ var errRestarting = fmt.Errorf("%w: Raft is being restarted with other timeouts"
 func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 	limited, cancel := context.WithTimeout(context.Background(), quiesceTimeout)
 	defer cancel()
-	if err := c.transport.awaitAnswers(limited); err != nil {
-		return fmt.Errorf("restart Raft: %w", err)
-	}
 	release, err := c.proposals.hold(limited, c.done)
 	defer release()
 	if err != nil {
@@ -42,7 +39,9 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 		c.resume = c.transport.inbox.hold()
 	}
 	old := c.Raft()
-	if err := old.Shutdown().Error(); err != nil {
+	ended := old.Shutdown()
+	c.transport.outbox.Load().abandon()
+	if err := ended.Error(); err != nil {
 		return fmt.Errorf("restart Raft: end it: %w", err)
 	}
 	committed := &c.transport.snapshots.committed
@@ -55,6 +54,7 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 		return fmt.Errorf("restart Raft: list the snapshots: %w", err)
 	}
 	conf.NoSnapshotRestoreOnStart = len(snapshots) > 0 && snapshots[0].Index <= c.state.Applied()
+	c.transport.outbox.Store(newOutbox(c.transport.inner))
 	r, err := c.newRaft(conf)
 	if err != nil {
 		return fmt.Errorf("restart Raft: %w", err)
@@ -67,19 +67,6 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 	c.mu.Unlock()
 	c.resume()
 	c.resume = nil
-	return nil
-}
-
-// awaitAnswers waits until Raft can end without delay. A former leader may still wait for a
-// node that does not answer. The heartbeats of a leader never end, so they do not count.
-func (t *Transport) awaitAnswers(ctx context.Context) error {
-	for t.snapshots.unanswered.Load() > 0 || t.current().State() != raft.Leader && t.replication.unanswered.Load() > 0 {
-		select {
-		case <-time.After(transferPoll):
-		case <-ctx.Done():
-			return errors.New("another node has not answered yet")
-		}
-	}
 	return nil
 }
 

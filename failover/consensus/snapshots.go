@@ -22,7 +22,6 @@ type snapshots struct {
 	received           chan *reception           // complete snapshots
 	complete           atomic.Pointer[reception] // the one that Raft installs, nil: none
 	committed          atomic.Uint64             // index that was committed when Raft was last restarted
-	unanswered         atomic.Int64              // snapshots that are being sent; Raft does not end before they do
 }
 
 // receive receives the snapshot that follows rpc on its connection. The inbox calls it. The

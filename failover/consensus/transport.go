@@ -109,9 +109,10 @@ func (t *Transport) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAd
 // InstallSnapshot sends a snapshot. If that fails, it returns when the node answers again.
 func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	t.snapshots.unanswered.Add(1)
-	err := t.Inner.InstallSnapshot(id, target, args, resp, data)
-	t.snapshots.unanswered.Add(-1)
+	if err := t.mayLead(args.Term); err != nil {
+		return err
+	}
+	err := t.outbox.Load().installSnapshot(id, target, args, resp, data)
 	if err != nil {
 		t.replication.awaitReturn(id, args.Term)
 	}
