@@ -21,6 +21,23 @@ const absenceCheck = 25 * time.Millisecond
 type absences struct {
 	mu      sync.Mutex
 	waiting map[raft.ServerID]chan struct{} // closed by the next answer
+	failed  map[raft.ServerID]time.Time     // the last request without an answer
+}
+
+// missed records that a node has not answered.
+func (a *absences) missed(id raft.ServerID) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.failed == nil {
+		a.failed = map[raft.ServerID]time.Time{}
+	}
+	a.failed[id] = time.Now()
+}
+
+func (a *absences) missedSince(id raft.ServerID, since time.Time) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.failed[id].After(since)
 }
 
 // next returns a channel that is closed when a node answers.

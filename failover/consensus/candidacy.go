@@ -60,6 +60,7 @@ func (c *Consensus) OwnVote(term uint64) (candidate []byte, is bool) {
 		return nil, false
 	}
 	t.elections.campaigns.favor(t.local)
+	t.elections.prospects.stood.Store(term)
 	return t.EncodePeer(ServerID(t.local), t.LocalAddr()), true
 }
 

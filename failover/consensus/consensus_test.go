@@ -187,6 +187,7 @@ type member struct {
 	fsm   *fsm.FSM
 	snaps string // directory of the snapshots
 
+	slowest   atomic.Int64 // see Options.WriteTime, ns
 	storing   atomic.Int64 // how long the store takes for a write, ns
 	restoring atomic.Int64 // how long the FSM takes to read a snapshot, ns
 }
@@ -228,7 +229,8 @@ func inClusterOf(t *testing.T, n int, unpiped bool, f func(t *testing.T, all []*
 			clock := func() time.Duration { return time.Since(began) }
 			m.guard = fencing.NewGuard(clock)
 			m.trans = NewTransport(m.valve, Options{Local: protocol.NodeID(i + 1), Clock: clock, Guard: m.guard,
-				WriteInFlight: m.writeInFlight, Applied: m.fsm.Applied})
+				WriteInFlight: m.writeInFlight, Applied: m.fsm.Applied,
+				WriteTime: func() time.Duration { return time.Duration(m.slowest.Load()) }})
 			m.cons = New(m.trans)
 			all = append(all, m)
 			conf.Servers = append(conf.Servers, raft.Server{ID: ServerID(protocol.NodeID(i + 1)), Address: addr})

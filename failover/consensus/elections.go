@@ -18,6 +18,7 @@ type elections struct {
 	*host
 	campaigns   campaigns
 	candidacy   candidacy
+	prospects   prospects
 	knownCommit func() uint64        // see Options.Committed
 	writeTime   func() time.Duration // see Options.WriteTime
 	timeout     atomic.Int64         // Raft's configured election timeout, ns; see patience
@@ -36,6 +37,7 @@ func (e *elections) requestVote(id raft.ServerID, target raft.ServerAddress,
 // requestPreVote asks whether a vote would be granted, unless the disk hangs.
 func (e *elections) requestPreVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
+	defer e.prospects.poll(args.Term)()
 	if err := cmp.Or(e.mayAsk(), e.checkLog(args.LastLogIndex)); err != nil {
 		return err
 	}

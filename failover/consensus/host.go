@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"sync"
@@ -41,7 +42,7 @@ func newHost(inner *Inner, o Options) *host {
 		began := time.Now()
 		h.clock = func() time.Duration { return time.Since(began) }
 	}
-	h.outbox.Store(newOutbox(inner))
+	h.outbox.Store(newOutbox(context.Background(), inner))
 	h.stallLimit.Store(int64(cmp.Or(o.StallLimit, MinStallLimit)))
 	return h
 }

@@ -2,8 +2,6 @@ package consensus
 
 import (
 	"context"
-	"io"
-	"sync"
 
 	"github.com/hashicorp/raft"
 )
@@ -16,12 +14,12 @@ import (
 type outbox struct {
 	inner   *Inner
 	wanted  context.Context
-	abandon context.CancelFunc
+	abandon context.CancelCauseFunc
 }
 
-func newOutbox(inner *Inner) *outbox {
+func newOutbox(wanted context.Context, inner *Inner) *outbox {
 	o := &outbox{inner: inner}
-	o.wanted, o.abandon = context.WithCancel(context.Background())
+	o.wanted, o.abandon = context.WithCancelCause(wanted)
 	return o
 }
 
@@ -33,7 +31,7 @@ func (o *outbox) await(call func() error) error {
 	case err := <-result:
 		return err
 	case <-o.wanted.Done():
-		return raft.ErrRaftShutdown
+		return context.Cause(o.wanted)
 	}
 }
 
@@ -46,16 +44,6 @@ func exchange[Q, A any](o *outbox, send func(Inner, raft.ServerID, raft.ServerAd
 		*resp = *answer
 	}
 	return err
-}
-
-func (o *outbox) installSnapshot(id raft.ServerID, target raft.ServerAddress,
-	args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse, data io.Reader) error {
-	lent := &lentReader{from: data}
-	defer lent.takeBack()
-	return exchange(o, func(inner Inner, id raft.ServerID, target raft.ServerAddress,
-		args *raft.InstallSnapshotRequest, resp *raft.InstallSnapshotResponse) error {
-		return inner.InstallSnapshot(id, target, args, resp, lent)
-	}, id, target, args, resp)
 }
 
 // pipeline opens a pipeline that abandon closes. The caller calls forget when it closes the pipeline itself.
@@ -72,26 +60,4 @@ func (o *outbox) pipeline(id raft.ServerID, target raft.ServerAddress) (_ raft.A
 		return nil, nil, err
 	}
 	return opened, stop, nil
-}
-
-// lentReader keeps an abandoned call from reading a snapshot that Raft has closed.
-type lentReader struct {
-	mu   sync.Mutex
-	from io.Reader // nil: taken back
-}
-
-// Read implements io.Reader.
-func (l *lentReader) Read(buffer []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.from == nil {
-		return 0, io.ErrClosedPipe
-	}
-	return l.from.Read(buffer)
-}
-
-func (l *lentReader) takeBack() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.from = nil
 }

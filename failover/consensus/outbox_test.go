@@ -147,3 +147,24 @@ func restartBeside(t *testing.T, m *member, hole *blackHole) {
 		t.Errorf("the restart took %v", took)
 	}
 }
+
+func TestSnapshotThatStandsStill(t *testing.T) {
+	for _, away := range []bool{false, true} {
+		inClusterOf(t, 3, true, func(t *testing.T, all []*member) {
+			leader, follower := all[0], all[1]
+			hole := stickInSnapshot(t, leader, follower)
+			defer close(hole.over)
+			hole.await(t)
+			leader.valve.hole.Store(nil)
+			if away {
+				leader.valve.cut.Store(ServerID(follower.trans.local))
+				time.Sleep(100 * time.Millisecond)
+				leader.valve.cut.Store(raft.ServerID(""))
+			}
+			time.Sleep(receptionStall)
+			if again := follower.fsm.Applied() == leader.fsm.Applied(); again != away {
+				t.Errorf("the node was away: %v; the snapshot was sent again: %v", away, again)
+			}
+		})
+	}
+}

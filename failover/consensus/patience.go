@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -39,13 +40,46 @@ func (e *elections) exclusive() time.Duration {
 }
 
 // adjustPatience makes Raft wait for votes as long as patience says, from its next campaign on.
+// A campaign that is lost ends after the configured timeout.
 func (e *elections) adjustPatience(r *raft.Raft) {
 	if e.writeTime == nil {
 		return
 	}
-	is := r.ReloadableConfig()
-	if want := patience(time.Duration(e.timeout.Load()), e.writeTime()); want != is.ElectionTimeout {
+	is, configured := r.ReloadableConfig(), time.Duration(e.timeout.Load())
+	if is.ElectionTimeout > configured && e.prospects.newlyLost(r) {
+		is.ElectionTimeout = configured // the next call sets it back, before the next campaign
+		_ = r.ReloadConfig(is)
+		look(r) // a candidate sets its timer again
+	} else if want := patience(configured, e.writeTime()); want != is.ElectionTimeout {
 		is.ElectionTimeout = want
 		_ = r.ReloadConfig(is) // not shorter than the configured timeout, which Raft has accepted
 	}
+}
+
+// prospects tells whether a candidate can still win.
+type prospects struct {
+	open   atomic.Int64  // requests for pre-votes that wait for their answers
+	polled atomic.Uint64 // their term; 0 once newlyLost has reported them
+	stood  atomic.Uint64 // the last term in which this node voted for itself
+	beaten uint64        // the last term that newlyLost has reported as won by another node
+}
+
+// poll records a request for a pre-vote.
+func (p *prospects) poll(term uint64) (answered func()) {
+	p.open.Add(1)
+	p.polled.Store(term)
+	return func() { p.open.Add(-1) }
+}
+
+// newlyLost reports once for each campaign that its pre-vote has failed, or that another node leads.
+func (p *prospects) newlyLost(r *raft.Raft) bool {
+	term := r.CurrentTerm()
+	if r.State() != raft.Candidate {
+		return false
+	}
+	if _, leader := r.LeaderWithID(); leader != "" && p.beaten != term {
+		p.beaten = term
+		return true
+	}
+	return p.open.Load() == 0 && p.polled.Swap(0) > max(term, p.stood.Load())
 }

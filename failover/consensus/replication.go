@@ -32,6 +32,7 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	r.fill(args)
 	sent := r.clock()
 	if err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp); err != nil {
+		r.absences.missed(id)
 		return err
 	}
 	if heartbeat {

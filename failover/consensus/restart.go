@@ -40,7 +40,7 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 	}
 	old := c.Raft()
 	ended := old.Shutdown()
-	c.transport.outbox.Load().abandon()
+	c.transport.outbox.Load().abandon(raft.ErrRaftShutdown)
 	if err := ended.Error(); err != nil {
 		return fmt.Errorf("restart Raft: end it: %w", err)
 	}
@@ -54,7 +54,7 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 		return fmt.Errorf("restart Raft: list the snapshots: %w", err)
 	}
 	conf.NoSnapshotRestoreOnStart = len(snapshots) > 0 && snapshots[0].Index <= c.state.Applied()
-	c.transport.outbox.Store(newOutbox(c.transport.inner))
+	c.transport.outbox.Store(newOutbox(context.Background(), c.transport.inner))
 	r, err := c.newRaft(conf)
 	if err != nil {
 		return fmt.Errorf("restart Raft: %w", err)

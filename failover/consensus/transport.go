@@ -112,7 +112,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if err := t.mayLead(args.Term); err != nil {
 		return err
 	}
-	err := t.outbox.Load().installSnapshot(id, target, args, resp, data)
+	err := t.replication.sendSnapshot(id, target, args, resp, data)
 	if err != nil {
 		t.replication.awaitReturn(id, args.Term)
 	}
