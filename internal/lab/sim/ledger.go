@@ -362,7 +362,14 @@ func (l *ledger) look() {
 	gap := time.Since(later(l.lastAck, l.calmSince))
 	told := l.gapTold
 	l.mu.Unlock()
-	if gap < l.c.bound || told || !l.c.calm() || !l.c.quorumIsWell() {
+	if gap < settings.CheckTimeout || told {
+		return
+	}
+	if !l.c.calm() || !l.c.quorumIsWell() {
+		l.faultChanged() // the end of a fault can be seen before it is recorded
+		return
+	}
+	if gap < l.c.bound {
 		return
 	}
 	l.mu.Lock()

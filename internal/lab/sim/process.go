@@ -336,12 +336,12 @@ func (p *process) answer(ctx context.Context, from protocol.NodeID, m protocol.M
 	if request, is := m.(protocol.ForwardRequest); is && request.Kind == protocol.ForwardIntroduce {
 		reply = p.c.broken.introduction(reply)
 	}
+	if p.isDead() { // its answer is not sent, so it promises nothing
+		return nil, errDead
+	}
 	if a, is := reply.(protocol.BallotAnswer); is && (a.Refusal == protocol.BallotGranted ||
 		a.Refusal == protocol.BallotBetter) {
 		p.c.ledger.answered(p, a.Epoch)
-	}
-	if p.isDead() {
-		return nil, errDead
 	}
 	return recode(agesOut(p.c.broken.reply(reply), p.permille))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -154,7 +155,8 @@ func (c *cluster) end() {
 // follow one primary, have all writes, and clients are served (I3, I6).
 func (c *cluster) settle(s Script) {
 	began := time.Now()
-	for !c.calm() || len(c.awake()) < len(c.members()) || !c.net.whole() {
+	for !c.calm() || len(c.awake()) < len(c.members()) || !c.net.whole() ||
+		slices.ContainsFunc(c.all(), func(p *process) bool { return p.ending.Load() }) {
 		if time.Sleep(20 * time.Millisecond); time.Since(began) > longestFault {
 			c.describe()
 			c.ledger.violated("sim", "%d faults have not ended, %d nodes are running", c.faults.Load(), len(c.awake()))
