@@ -75,8 +75,8 @@ func (n *Node) PermitFailover(ctx context.Context, id protocol.NodeID, reason st
 
 // DiscardData orders a node to give up data that is not the cluster's, so that it can copy the primary's: another
 // database, a fork, or what a recovery has left out. It returns when a quorum has stored the order, which holds only
-// for the data that the node has now. The error is a *fsm.RefusedError if the node has no such data, or its database
-// is no failover.Discarder.
+// for the data that the node has now. The error is a *fsm.RefusedError if the node has no such data, if it may have
+// the last copy of confirmed writes and no permit accepts their loss, or if its database is no failover.Discarder.
 func (n *Node) DiscardData(ctx context.Context, id protocol.NodeID, reason string) error {
 	return n.core.Custodian.Discard(ctx, id, n.mark(ctx, reason))
 }

@@ -42,7 +42,7 @@ func (a *app) memberCommand() *cobra.Command {
 			Use: "discard ID", Short: "let a node give up data that is not the cluster's",
 			Long: "A node keeps another database, a fork, or writes that a recovery has left out, and follows no primary.\n" +
 				"aiondb-ha status says so. Save what you need of that data first. After this command the node copies\n" +
-				"the data of the primary. The command is refused for any other node.",
+				"the data of the primary. The command is refused for any other node, and for the last copy of a write.",
 			Example: "aiondb-ha node discard 2",
 		}, setupNodeDiscard),
 		a.remote(&cobra.Command{

@@ -46,6 +46,9 @@ func (c *Custodian) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Ma
 		return refuse("the database of node %s cannot discard its data: stop the node, move the files of the database "+
 			"away, and start it again", id)
 	}
+	if err := c.lastCopy(ctx, f, id, *held.Copy); err != nil {
+		return refuse("%s", err)
+	}
 	write, err := factCommand(numberedKey(discardPrefix, id),
 		discardOrder{held.Copy.Database, held.Copy.Position, time.Now().UTC().Add(PermitLifetime), mark})
 	return c.proposer.commitRule(ctx, write, err)
@@ -53,9 +56,21 @@ func (c *Custodian) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Ma
 
 // dispensable reports whether an order may discard the copy of a node.
 func (c *Custodian) dispensable(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) bool {
+	return f.Dispensable(id, held, c.copies(ctx))
+}
+
+// lastCopy returns an error if the copy of a node may be the last one of confirmed writes.
+func (c *Custodian) lastCopy(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) error {
+	known, _, _ := c.facts(allEpochs)
+	f.Confirmed = known.Confirmed
+	return f.LastCopy(id, held, c.copies(ctx))
+}
+
+// copies returns what this node and the voters that answer hold.
+func (c *Custodian) copies(ctx context.Context) map[protocol.NodeID]custody.Copy {
 	_, copies := c.census(ctx)
 	_, copies[c.cfg.Local], _ = c.facts(allEpochs)
-	return f.Dispensable(id, held, copies)
+	return copies
 }
 
 // discard carries out an order for this node, and removes it.

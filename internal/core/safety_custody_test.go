@@ -237,3 +237,13 @@ func TestDiscardTakesOnlyWhatWasOrdered(t *testing.T) {
 		after("cut off", discardOrder{Position: at, Expires: later}, 1)
 	})
 }
+
+func TestDiscardKeepsTheLastCopy(t *testing.T) {
+	inRig(t, func(r *rig) {
+		ahead := *r.end.Load()
+		ahead.LSN++
+		r.third.Custodian.confirm(ahead)
+		r.third.holds(failover.Contents{Foreign: "promoted by hand"}, ahead)
+		r.refused(r.primary.Custodian.Discard(r.Context(), r.third.id, fsm.Mark{}), "their last copy")
+	})
+}

@@ -2,6 +2,8 @@ package custody
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -82,4 +84,31 @@ func (f Facts) Dispensable(id protocol.NodeID, c Copy, all map[protocol.NodeID]C
 		}
 	}
 	return f.Excluded(id, c) != nil
+}
+
+// LastCopy returns an error if a dispensable copy may have confirmed writes that no other one in all has, and no
+// permit accepts their loss. That is the cluster's own database, which its engine refuses since it was changed by hand.
+func (f Facts) LastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy) error {
+	another := f.Database != nil && c.Database != "" && c.Database != f.Database.ID
+	if c.Refusal == "" || another || f.Permit != nil {
+		return nil
+	}
+	var best protocol.NodeID
+	var has protocol.Position
+	for _, other := range slices.Sorted(maps.Keys(all)) {
+		if f.Excluded(other, all[other]) == nil && all[other].Position.Compare(has) > 0 {
+			best, has = other, all[other].Position
+		}
+	}
+	owed := f.kept(f.Confirmed[id])
+	if has.Compare(owed) >= 0 {
+		return nil
+	}
+	otherwise := "No node that answers has data that the cluster can use"
+	if best != protocol.NoNode {
+		otherwise = fmt.Sprintf("To lose the writes after %v instead, run `aiondb-ha failover --to %s`, and then this "+
+			"command again", has, best)
+	}
+	return fmt.Errorf("nothing is discarded: node %s has confirmed writes up to %v, and may have their last copy. "+
+		"Start the other nodes, or stop all and let a new cluster adopt the data of node %s. %s", id, owed, id, otherwise)
 }

@@ -72,3 +72,16 @@ func TestUnnamedDatabase(t *testing.T) {
 	expect(t, "in its own cluster", f.Foreign(1, unnamed), "")
 	expect(t, "a new database in that cluster", f.Foreign(1, named), "another database")
 }
+
+func TestLastCopy(t *testing.T) {
+	f, reset := lived, Copy{Database: "a", Refusal: "reset", Position: at(1006, 900)}
+	f.Confirmed = map[protocol.NodeID]protocol.Position{1: at(1006, 220)}
+	beside := func(other Copy) error { return f.LastCopy(1, reset, map[protocol.NodeID]Copy{1: reset, 2: other}) }
+	expect(t, "a complete node", beside(Copy{Position: at(1006, 220)}), "")
+	expect(t, "a node that lags", beside(Copy{Position: at(1006, 219)}), "failover --to 2")
+	expect(t, "an empty node", beside(Copy{}), "No node that answers")
+	expect(t, "all are reset", beside(reset), "No node that answers")
+	expect(t, "another database", f.LastCopy(1, Copy{Database: "b", Refusal: "reset"}, nil), "")
+	f.Permit = &Permit{Position: at(1006, 219)}
+	expect(t, "the loss is accepted", beside(Copy{Position: at(1006, 219)}), "")
+}

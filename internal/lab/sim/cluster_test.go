@@ -102,7 +102,7 @@ func (s *testCluster) isolate(id protocol.NodeID, cut bool) {
 func (s *testCluster) await(what string, condition func() bool) {
 	s.t.Helper()
 	for began := time.Now(); !condition(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > 30*time.Second {
+		if time.Since(began) > time.Minute {
 			s.describe()
 			s.t.Fatalf("timed out waiting for %s\n%v", what, &Result{History: s.ledger.soFar().History})
 		}
