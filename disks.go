@@ -7,7 +7,7 @@ import (
 
 // diskFault returns why the database of this node does not serve with the disk that it has, "" if it does.
 func (n *Node) diskFault() string {
-	if n.core.Custodian.Trouble(n.config.NodeID) == "" {
+	if n.core.Custodian.Trouble(n.config.NodeID) == "" && !n.core.Custodian.HasAnotherDatabase() {
 		return ""
 	}
 	return "it does not have the data of the cluster"

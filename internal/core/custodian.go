@@ -230,6 +230,12 @@ func (c *Custodian) Trouble(id protocol.NodeID) string {
 	return ""
 }
 
+// HasAnotherDatabase reports at once what Trouble reports only after the next round of introductions.
+func (c *Custodian) HasAnotherDatabase() bool {
+	f, own, _ := c.facts(allEpochs)
+	return f.Another(own)
+}
+
 // Troubles returns the troubles of all members that run.
 func (c *Custodian) Troubles() (all []string) {
 	reachable := c.health.Reachable()

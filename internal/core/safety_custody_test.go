@@ -247,3 +247,17 @@ func TestDiscardKeepsTheLastCopy(t *testing.T) {
 		r.refused(r.primary.Custodian.Discard(r.Context(), r.third.id, fsm.Mark{}), "their last copy")
 	})
 }
+
+func TestAnotherDatabaseIsKnownAtOnce(t *testing.T) {
+	inRig(t, func(r *rig) {
+		at := *r.end.Load()
+		r.commit(factCommand(numberedKey(databasePrefix, at.Timeline),
+			storedDatabase{custody.Database{ID: "a"}, at.Timeline}))
+		for _, id := range []string{"a", "b"} {
+			r.third.holds(failover.Contents{ID: id}, at)
+			if got := r.third.Custodian.HasAnotherDatabase(); got != (id == "b") {
+				r.Errorf("database %s: %v", id, got)
+			}
+		}
+	})
+}

@@ -26,7 +26,7 @@ func (f Facts) foreign(c Copy) string {
 	_, ours := f.start(c.Position.Timeline)
 	tip := protocol.Position{Timeline: f.LastEpoch(), LSN: protocol.MaxLSN}
 	switch {
-	case c.Database != "" && committed.ID != "" && c.Database != committed.ID:
+	case f.Another(c):
 		return fmt.Sprintf("it has another database, %q, and the cluster has %q", c.Database, committed.ID)
 	case c.Database != "" && committed.Unnamed:
 		return fmt.Sprintf("it has another database, %q, and the cluster's is older than identities", c.Database)
@@ -48,6 +48,11 @@ func (f Facts) foreign(c Copy) string {
 			c.Position, f.common(c.Position, tip))
 	}
 	return ""
+}
+
+// Another reports whether a copy names another database than the cluster does.
+func (f Facts) Another(c Copy) bool {
+	return c.Database != "" && f.Database != nil && f.Database.ID != "" && c.Database != f.Database.ID
 }
 
 // Owns reports whether a copy is the cluster's, so that its position counts as confirmed.
@@ -89,8 +94,7 @@ func (f Facts) Dispensable(id protocol.NodeID, c Copy, all map[protocol.NodeID]C
 // LastCopy returns an error if a dispensable copy may have confirmed writes that no other one in all has, and no
 // permit accepts their loss. That is the cluster's own database, which its engine refuses since it was changed by hand.
 func (f Facts) LastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy) error {
-	another := f.Database != nil && c.Database != "" && c.Database != f.Database.ID
-	if c.Refusal == "" || another || f.Permit != nil {
+	if c.Refusal == "" || f.Another(c) || f.Permit != nil {
 		return nil
 	}
 	var best protocol.NodeID
