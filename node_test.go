@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -17,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -111,24 +111,7 @@ func newTestClusterWith(t *testing.T, witness protocol.NodeID) *testCluster {
 }
 
 // freeAddr finds a port that is free for TCP and UDP.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 100 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addr := l.Addr().String()
-		u, err := net.ListenPacket("udp", addr)
-		l.Close()
-		if err == nil {
-			u.Close()
-			return addr
-		}
-	}
-	t.Fatal("no port is free for both TCP and UDP")
-	return ""
-}
+func freeAddr(t *testing.T) string { return freeport.Addr(t) }
 
 func (c *testCluster) config(id protocol.NodeID) Config {
 	return Config{

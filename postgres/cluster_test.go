@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -85,12 +86,7 @@ func emptyCluster(t *testing.T) *cluster {
 		}
 	})
 	for range 3 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		c.addrs = append(c.addrs, l.Addr().String())
+		c.addrs = append(c.addrs, freeport.Addr(t))
 	}
 	return c
 }

@@ -13,6 +13,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 )
 
 // served is the only node of a cluster, in this process.
@@ -65,24 +67,7 @@ func startNode(t *testing.T, dir string, variables ...string) *served {
 }
 
 // freeAddr returns an address that was free a moment ago, for TCP and UDP.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	for range 20 {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		addr := l.Addr().String()
-		p, err := net.ListenPacket("udp", addr)
-		l.Close()
-		if err == nil {
-			p.Close()
-			return addr
-		}
-	}
-	t.Fatal("no free port")
-	return ""
-}
+func freeAddr(t *testing.T) string { return freeport.Addr(t) }
 
 // ready waits until the node is ready, and returns the URL of its API.
 func (s *served) ready() string {

@@ -3,13 +3,13 @@ package settings
 import (
 	"bytes"
 	"math/rand/v2"
-	"net"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/lab/resave"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -120,11 +120,4 @@ func TestVerbatimSecretsSurviveTheUpgrade(t *testing.T) {
 	}
 }
 
-func freeAddress(t *testing.T) string {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
-}
+func freeAddress(t *testing.T) string { return freeport.Addr(t) }

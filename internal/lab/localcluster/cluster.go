@@ -16,8 +16,11 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
+
+const loopback = "127.0.0.1"
 
 const (
 	// DefaultNodes is the size of a cluster when none is given: the smallest
@@ -151,7 +154,7 @@ type Cluster struct {
 
 	password string // of SQL clients
 
-	ports  *portSet
+	ports  *freeport.Set
 	fork   *forkThread
 	http   *http.Client // for dumps, which are not part of the API
 	roster atomic.Pointer[roster]
@@ -222,7 +225,7 @@ func prepareDir(dir string) (path string, temp bool, err error) {
 
 // prepare chooses the ports and writes the secret.
 func (c *Cluster) prepare() error {
-	ports, err := choosePorts((c.cfg.Nodes + c.cfg.Spares) * portsPerNode)
+	ports, err := freeport.Choose((c.cfg.Nodes + c.cfg.Spares) * portsPerNode)
 	if err != nil {
 		return err
 	}

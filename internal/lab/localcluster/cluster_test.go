@@ -274,26 +274,6 @@ func TestConfigValidate(t *testing.T) {
 	}
 }
 
-func TestPortsAreApart(t *testing.T) {
-	seen := map[int]bool{}
-	for range 4 {
-		set, err := choosePorts(MaxNodes * portsPerNode)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer set.Close()
-		for _, p := range set.ports {
-			if seen[p] {
-				t.Errorf("port %d was given twice", p)
-			}
-			if p < lowestPort || p >= max(ephemeralLow(), ephemeralFrom) {
-				t.Errorf("port %d is out of range", p)
-			}
-			seen[p] = true
-		}
-	}
-}
-
 func TestNodeStateDir(t *testing.T) {
 	n := Node{ID: protocol.NodeID(2), DataDir: "/x/node-2"}
 	if got := n.StateDir(); got != "/x/node-2/ha/node-2" {

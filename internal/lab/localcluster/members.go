@@ -30,7 +30,7 @@ func (c *Cluster) newNode(machine int) (Node, error) {
 		host = c.cfg.Host(machine)
 	}
 	addr := func(i int) string {
-		return net.JoinHostPort(host, strconv.Itoa(c.ports.ports[(machine-1)*portsPerNode+i]))
+		return net.JoinHostPort(host, strconv.Itoa(c.ports.Ports[(machine-1)*portsPerNode+i]))
 	}
 	n := Node{
 		ID:      id,

@@ -1,4 +1,5 @@
-package localcluster
+// Package freeport finds ports on the loopback address that stay free while their server is down.
+package freeport
 
 import (
 	"errors"
@@ -7,6 +8,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"os"
+	"runtime"
 	"strconv"
 	"strings"
 )
@@ -28,21 +30,21 @@ const (
 // errNoPorts means that there were not enough free ports.
 var errNoPorts = errors.New("no free ports on " + loopback)
 
-// portSet is a set of ports that were free for TCP and UDP. No other Cluster on this
+// Set is a set of ports that were free for TCP and UDP. No other Set on this
 // machine uses them until Close.
-type portSet struct {
-	ports    []int
+type Set struct {
+	Ports    []int
 	reserved []io.Closer
 }
 
-// choosePorts finds n free ports below the ephemeral range. It begins at a random port, so
+// Choose finds n free ports below the ephemeral range. It begins at a random port, so
 // that clusters that start at the same time rarely try the same ones.
-func choosePorts(n int) (*portSet, error) {
+func Choose(n int) (*Set, error) {
 	first, limit := lowestPort, ephemeralLow()
 	if limit-first < minPortRange {
 		limit = ephemeralFrom // the kernel may use all ports for outgoing connections
 	}
-	set := &portSet{}
+	set := &Set{}
 	var open []io.Closer // closed when all are found, so that none is found twice
 	defer func() {
 		for _, c := range open {
@@ -51,7 +53,7 @@ func choosePorts(n int) (*portSet, error) {
 	}()
 	at := first + rand.IntN(limit-first)
 	for range portTries {
-		if len(set.ports) == n {
+		if len(set.Ports) == n {
 			return set, nil
 		}
 		if at++; at >= limit {
@@ -67,7 +69,7 @@ func choosePorts(n int) (*portSet, error) {
 			continue
 		}
 		open = append(open, held...)
-		set.ports = append(set.ports, at)
+		set.Ports = append(set.Ports, at)
 		set.reserved = append(set.reserved, reservation)
 	}
 	_ = set.Close()
@@ -75,7 +77,7 @@ func choosePorts(n int) (*portSet, error) {
 }
 
 // Close ends the reservations. The ports may still be in use.
-func (s *portSet) Close() error {
+func (s *Set) Close() error {
 	for _, r := range s.reserved {
 		_ = r.Close()
 	}
@@ -113,4 +115,29 @@ func ephemeralLow() int {
 		return ephemeralFrom
 	}
 	return low
+}
+
+// reservePort keeps other sets from using a port. The reservation is an abstract socket, which the kernel removes
+// when this process ends. Only Linux has those.
+func reservePort(port int) (io.Closer, error) {
+	if runtime.GOOS != "linux" {
+		return io.NopCloser(nil), nil
+	}
+	return net.Listen("unix", fmt.Sprintf("@aiondb-ha-port-%d", port))
+}
+
+// Test is the part of testing.TB that Addr uses.
+type Test interface {
+	Fatal(args ...any)
+	Cleanup(f func())
+}
+
+// Addr returns an address that is reserved until the test ends.
+func Addr(t Test) string {
+	set, err := Choose(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = set.Close() })
+	return net.JoinHostPort(loopback, strconv.Itoa(set.Ports[0]))
 }
