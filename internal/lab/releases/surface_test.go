@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -94,6 +95,7 @@ func ask(t *testing.T, n localcluster.Node, method, path string) (status int, bo
 
 func TestRoutesOnlyGrow(t *testing.T) {
 	n := start(t, newCluster(t, localcluster.Config{Nodes: 1, Binary: binary(t, checkout)}))
+	placeholders := strings.NewReplacer("{id}", "x", "{key}", "k", "{name}", "k", "{$}", "")
 	each(t, releases, func(t *testing.T, release string) {
 		old := matches(`"([A-Z]+ /[^"]*)"(?:: +\{Scope|, id: )`, code(t, release, "internal/httpapi"))
 		for _, probe := range matches(`Probe\w+ += "([a-z-]+)"`, code(t, release, "api")+
@@ -104,7 +106,10 @@ func TestRoutesOnlyGrow(t *testing.T) {
 			"PUT /v1/data/k", "GET /v1/data/k", "DELETE /v1/data/k", "GET /v1/data") // outside the table of routes
 		var now []string
 		for _, route := range old {
-			method, path, _ := strings.Cut(strings.NewReplacer("{id}", "x", "{$}", "").Replace(route), " ")
+			method, path, _ := strings.Cut(placeholders.Replace(route), " ")
+			if method == http.MethodGet && strings.HasSuffix(path, "/k") { // a missing key is a 404 too
+				ask(t, n, http.MethodPut, path)
+			}
 			if status, _ := ask(t, n, method, path); status != http.StatusNotFound && status != http.StatusMethodNotAllowed {
 				now = append(now, route)
 			}
@@ -119,8 +124,9 @@ func TestMetricsOnlyGrow(t *testing.T) {
 	declared := func(version string) []string {
 		return matches(`(?:\b(?:gauge|count|counter|flag)\(|Sample\{Name: )"([a-z0-9_]*[a-z0-9])"`, code(t, version, "."))
 	}
-	// These nodes have no certificates, so the code stands in for those metrics.
-	now := slices.DeleteFunc(declared(checkout), func(name string) bool { return !strings.Contains(name, "certificate") })
+	// These nodes have no certificates, and their database reports no condition. The code stands in for those metrics.
+	absent := regexp.MustCompile(`certificate|^(serving|replay_lag_lsns|copy_(done|total)_bytes)$`)
+	now := slices.DeleteFunc(declared(checkout), func(name string) bool { return !absent.MatchString(name) })
 	each(t, releases, func(t *testing.T, release string) {
 		old := declared(release)
 		eventually(t, func() error { // some need a measurement first
