@@ -14,7 +14,7 @@ import (
 // Every test and mutant that the manual names exists.
 func TestNamesInTheManual(t *testing.T) {
 	var doc string
-	for _, page := range pages(t) {
+	for _, page := range documents(t) {
 		doc += strings.Join(strings.Fields(readFile(t, page)), " ") // a name may continue on the next line
 	}
 	var tests strings.Builder
@@ -58,7 +58,7 @@ var (
 
 // Every link in the documents leads to a file and a heading that exist.
 func TestLinks(t *testing.T) {
-	for _, document := range append(pages(t), "README.md", "SECURITY.md", "CONTRIBUTING.md") {
+	for _, document := range documents(t) {
 		for _, found := range link.FindAllStringSubmatch(readFile(t, document), -1) {
 			file, anchor, _ := strings.Cut(found[1], "#")
 			target := document

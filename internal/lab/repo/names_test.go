@@ -7,22 +7,19 @@ import (
 	"io/fs"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
 
-// Every package.Name and Type.member in the pages on the design is declared somewhere.
+// Every package.Name and Type.member in the documents is declared somewhere.
 func TestDesignPagesNameCodeThatExists(t *testing.T) {
 	declared := declarations(t)
-	decisions, _ := filepath.Glob("docs/adr/*.md")
-	designs, _ := filepath.Glob("*/DESIGN.md")
 	qualified := regexp.MustCompile("`(?:[a-z]+\\.)?([A-Za-z]+\\.[A-Za-z]+)`")
 	// Names without a capital letter are mostly those of files and JSON fields.
-	notOurs := regexp.MustCompile(`^(time|io|os|raft|context|errors)\.|^[a-z.]+$|\.(md|toml)$`)
+	notOurs := regexp.MustCompile(`^(time|io|os|raft|context|errors)\.|^[a-z.]+$|\.(md|toml|lock)$`)
 	checked := 0
-	for _, page := range slices.Concat(pages(t), decisions, designs) {
-		if page == "docs/upgrading.md" { // it lists the names of earlier releases
+	for _, page := range documents(t) {
+		if page == "docs/upgrading.md" || page == "CHANGELOG.md" { // they list the names of earlier releases
 			continue
 		}
 		for _, found := range qualified.FindAllStringSubmatch(readFile(t, page), -1) {
