@@ -155,7 +155,7 @@ func (a *app) report(c *cobra.Command, err error) int {
 	var usage *usageError
 	if !errors.As(err, &usage) {
 		for line := range strings.SplitSeq(strings.TrimSpace(explain(err).Error()), "\n") {
-			fmt.Fprintln(daemon.LogTo(a.stderr, a.getenv), "aiondb-ha: "+line)
+			fmt.Fprintln(daemon.LogTo(a.stderr, a.getenv), "aiondb-ha: "+term.SafeLines(line))
 		}
 		if daemon.Dismissed(err) {
 			return exitDismissed
@@ -171,7 +171,8 @@ func (a *app) report(c *cobra.Command, err error) int {
 		if name != "" {
 			prefix += strings.TrimSpace(name) + ": "
 		}
-		fmt.Fprintf(a.stderr, "%s%s (aiondb-ha help%s)\n", prefix, strings.ReplaceAll(usage.reason, "\n", "; "), name)
+		reason := term.Safe(strings.ReplaceAll(usage.reason, "\n", "; ")) // it may repeat an argument
+		fmt.Fprintf(a.stderr, "%s%s (aiondb-ha help%s)\n", prefix, reason, name)
 	}
 	return exitUsage
 }

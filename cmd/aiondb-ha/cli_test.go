@@ -574,6 +574,21 @@ func (w *lineWriter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
+// An error that repeats an argument shows its control characters as text.
+func TestErrorsEchoNoEscapes(t *testing.T) {
+	const clear = "\x1b[2J"
+	for _, args := range [][]string{
+		{"token", "--name", clear},
+		{"token", "-o", filepath.Join(t.TempDir(), clear, "secret")},
+		{"demo", "--profile", clear},
+	} {
+		code, _, stderr := (&cli{t, ""}).run("", args...)
+		if code == 0 || strings.Contains(stderr, clear) || !strings.Contains(stderr, `\x1b[2J`) {
+			t.Errorf("%q: exit %d: %q", args, code, stderr)
+		}
+	}
+}
+
 func TestToken(t *testing.T) {
 	c := &cli{t, ""}
 	seen := map[string]bool{}
