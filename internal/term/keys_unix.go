@@ -11,10 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ReadKeys calls press for each key of a terminal, without Enter and without echo, until ctx
-// ends. Then it restores the terminal. Ctrl-C still sends its signal. It returns at once if in
-// is no terminal, or the process runs in the background.
-func ReadKeys(ctx context.Context, in io.Reader, press func(key byte)) {
+// ReadKeys calls press with the bytes of each read from a terminal, without Enter and without
+// echo, until ctx ends. Then it restores the terminal. Ctrl-C still sends its signal. It returns
+// at once if in is no terminal, or the process runs in the background.
+func ReadKeys(ctx context.Context, in io.Reader, press func(read []byte)) {
 	f, is := in.(*os.File)
 	if !is {
 		return
@@ -34,8 +34,8 @@ func ReadKeys(ctx context.Context, in io.Reader, press func(key byte)) {
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return
 		}
-		if n == 1 { // more is an escape sequence, or pasted text
-			press(keys[0])
+		if n > 0 {
+			press(keys[:n])
 		}
 	}
 }

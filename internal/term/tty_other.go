@@ -8,7 +8,7 @@ import (
 )
 
 // ReadKeys reads nothing on this system.
-func ReadKeys(context.Context, io.Reader, func(byte)) {}
+func ReadKeys(context.Context, io.Reader, func([]byte)) {}
 
 // isTerminal always returns false, so there are no colours on this system.
 func isTerminal(uintptr) bool { return false }

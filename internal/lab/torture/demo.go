@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
@@ -197,7 +198,18 @@ func (d *demo) elect(ctx context.Context) error {
 	}
 	d.heading("elect", "node %s is primary in epoch %d, after %s",
 		d.Green(primary.NodeID.String()), primary.Epoch, d.Bold(term.Millis(time.Since(started))))
+	d.printTimeout(time.Duration(primary.Timing.HealthCheckTimeoutMS) * time.Millisecond)
 	return nil
+}
+
+// printTimeout names a health check timeout that is not the default, because it is most of each pause after a kill.
+func (d *demo) printTimeout(timeout time.Duration) {
+	_, usual, _, _ := ha.ProfileDefault.Times()
+	if timeout == usual || timeout == 0 {
+		return
+	}
+	d.detail("", "%s", d.Dim(fmt.Sprintf("the timeout is %s here; --profile default has %s",
+		term.Millis(timeout), term.Millis(usual))))
 }
 
 func (d *demo) write(ctx context.Context) (err error) {
@@ -341,14 +353,14 @@ func (d *demo) handOver(ctx context.Context) error {
 	if to == old.NodeID {
 		to = d.other(old.NodeID)
 	}
-	epoch := d.load.Epoch()
+	epoch := max(d.load.Epoch(), old.Epoch) // a new primary may not have acknowledged a write yet
 	d.fault(string(FaultSwitchover), "switchover", old.NodeID)
 	if !d.switchover(ctx, old.NodeID, to) {
 		// Another node or still the old one may be primary. In any case writes must continue.
 		if err := d.waitWrites(ctx, writesBetween); err != nil {
 			return fmt.Errorf("after a failed switchover: %w", err)
 		}
-		if d.load.Epoch() == epoch {
+		if d.load.Epoch() <= epoch {
 			d.faultOver()
 			return nil
 		}
@@ -358,8 +370,11 @@ func (d *demo) handOver(ctx context.Context) error {
 		return fmt.Errorf("after the switchover from node %d: %w", old.NodeID, err)
 	}
 	d.faultOver()
-	d.heading("switchover", "node %s hands over to node %s, epoch %d: a pause of %s",
-		old.NodeID, d.Green(first.Node.String()), first.Epoch, d.Bold(term.Millis(gap)))
+	outcome := fmt.Sprintf("node %s hands over to node %s", old.NodeID, d.Green(first.Node.String()))
+	if first.Node == old.NodeID {
+		outcome = fmt.Sprintf("node %s is elected again", d.Green(first.Node.String()))
+	}
+	d.heading("switchover", "%s, epoch %d: a pause of %s", outcome, first.Epoch, d.Bold(term.Millis(gap)))
 	return d.waitWrites(ctx, writesBetween)
 }
 

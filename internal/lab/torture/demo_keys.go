@@ -1,6 +1,7 @@
 package torture
 
 import (
+	"bytes"
 	"context"
 	"net"
 	"unicode"
@@ -25,10 +26,19 @@ func (d *demo) printControls(page net.Addr) {
 	d.Line("")
 }
 
+// typed returns the keys in one read from the terminal. Several keys arrive together if they are typed quickly or
+// cross a network. A read with anything but the demo's keys is an escape sequence or pasted text, and has none.
+func typed(read []byte) []byte {
+	if len(read) > 1 && len(bytes.Trim(bytes.ToLower(read), "123456789kfrcq \r\n")) > 0 {
+		return nil
+	}
+	return read
+}
+
 // keys returns what handles the keys of the terminal. A digit chooses the node for the next key.
-func (d *demo) keys(ctx context.Context, ground *playground.Playground, quit func()) func(byte) {
+func (d *demo) keys(ctx context.Context, ground *playground.Playground, quit func()) func([]byte) {
 	chosen := protocol.NoNode
-	return func(key byte) {
+	press := func(key byte) {
 		node := chosen
 		chosen = protocol.NoNode
 		switch letter := unicode.ToLower(rune(key)); {
@@ -44,6 +54,11 @@ func (d *demo) keys(ctx context.Context, ground *playground.Playground, quit fun
 			if err := ground.Act(ctx, keyActions[letter], node); err != nil {
 				d.news("%v", err)
 			}
+		}
+	}
+	return func(read []byte) {
+		for _, key := range typed(read) {
+			press(key)
 		}
 	}
 }

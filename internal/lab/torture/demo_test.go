@@ -62,7 +62,8 @@ func TestDemo(t *testing.T) {
 	if v.Failovers[1].NewPrimary != v.Failovers[0].OldPrimary {
 		t.Errorf("the switchover did not return the primacy: %+v", v.Failovers)
 	}
-	for _, word := range []string{"elect", "kill -9", "promoted", "rejoin", "switchover", "proof", "0 lost"} {
+	for _, word := range []string{"elect", "kill -9", "promoted", "rejoin", "switchover", "proof", "0 lost",
+		"the timeout is 500 ms here; --profile default has 250 ms"} {
 		if !strings.Contains(out.String(), word) {
 			t.Errorf("the output does not contain %q:\n%s", word, out.String())
 		}
@@ -101,6 +102,18 @@ func TestDemoGoesOnWithoutSwitchover(t *testing.T) {
 	}
 	if len(v.Notes) != 1 || !strings.Contains(v.Notes[0], "not today") || !strings.Contains(out.String(), "not today") {
 		t.Errorf("notes %q\n%s", v.Notes, out.String())
+	}
+}
+
+// A switchover can end with the old primary in a new epoch.
+func TestDemoHandsOverToNobody(t *testing.T) {
+	temporaries(t)
+	var out bytes.Buffer
+	if _, err := Demo(deadline(t, 60*time.Second), fakeDemo("clinging", &out)); err != nil {
+		t.Fatalf("%v\n%s", err, out.String())
+	}
+	if text := out.String(); strings.Contains(text, "hands over") || !strings.Contains(text, "is elected again") {
+		t.Errorf("the demo does not say that the primary has stayed:\n%s", text)
 	}
 }
 

@@ -23,6 +23,8 @@ const (
 	fakeEnv = "TORTURE_TEST_FAKE"
 	// fakeLease is how long the answers of a fake primary are valid. The next primary waits for that time.
 	fakeLease = 50 * time.Millisecond
+	// fakeTimeoutMS is the health check timeout that a fake node reports.
+	fakeTimeoutMS = 500
 )
 
 // TestMain runs the tests, or a fake node in a process that a test has started.
@@ -68,6 +70,8 @@ type fakeMember struct {
 	lossy bool   // a new primary loses some acknowledged writes of the old one
 	// stubborn members refuse to hand over
 	stubborn bool
+	// clinging members give up their epoch for a switchover, and win the next one
+	clinging bool
 
 	mu    sync.Mutex
 	lock  *os.File // while this node holds the lock, it is primary
@@ -97,6 +101,9 @@ func (m *fakeMember) contend() {
 		m.mu.Lock()
 		want := m.number("want")
 		switch {
+		case m.lock != nil && m.clinging && m.number("again") == m.epoch:
+			m.epoch++
+			m.setNumber("epoch", m.epoch)
 		case m.lock != nil && want != 0 && want != m.id:
 			_, _ = m.data.Close(), m.lock.Close()
 			m.lock = nil
@@ -172,6 +179,7 @@ func (m *fakeMember) handler() http.Handler {
 		_ = json.NewEncoder(w).Encode(map[string]any{
 			"node_id": m.id, "role": role, "epoch": epoch, "primary": m.number("primary"),
 			"position": map[string]int{"timeline": epoch, "lsn": 1},
+			"timing":   map[string]int{"health_check_timeout_ms": fakeTimeoutMS},
 		})
 	})
 	mux.HandleFunc("POST /v1/switchover", func(w http.ResponseWriter, r *http.Request) {
@@ -183,6 +191,12 @@ func (m *fakeMember) handler() http.Handler {
 		if m.stubborn {
 			w.WriteHeader(http.StatusConflict)
 			fmt.Fprint(w, `{"error":"not today","code":"refused"}`)
+			return
+		}
+		if m.clinging {
+			m.setNumber("again", m.number("epoch"))
+			w.WriteHeader(http.StatusConflict)
+			fmt.Fprint(w, `{"error":"no node took over","code":"refused"}`)
 			return
 		}
 		m.setNumber("want", body.To)
@@ -197,6 +211,7 @@ func (m *fakeMember) handler() http.Handler {
 func newFakeMember(id int, how string) *fakeMember {
 	m := &fakeMember{
 		id: id, dir: filepath.Dir(os.Getenv("AIONDB_HA_DATA_DIR")), lossy: how == "lossy", stubborn: how == "stubborn",
+		clinging: how == "clinging",
 	}
 	go m.contend()
 	return m
