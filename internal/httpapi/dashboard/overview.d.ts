@@ -9,6 +9,12 @@ interface Overview {
   demo?: Demo;
 }
 
+interface NodeAddresses {
+  node_id: number;
+  address: string;
+  api_address: string;
+}
+
 interface Mark {
   at_ms: number;
   state: string;

@@ -9,16 +9,7 @@
   const view = { allowed: false, admin: false, status: null, nodes: [], lastAnswer: 0, busy: false };
 
   // ---- helpers ----
-  // link returns the URL of a node's API, which is given as HOST:PORT or as a URL. It
-  // returns null for other schemes, such as javascript:.
-  function link(address) {
-    try {
-      const url = new URL(/^https?:\/\//.test(address) ? address : `http://${address}`);
-      return address && /^https?:$/.test(url.protocol) ? `${url.origin}/` : null;
-    } catch {
-      return null;
-    }
-  }
+  const ownNode = () => view.nodes.find((n) => n.node_id === view.status.node_id);
 
   const reason = (e) => (e.name === "AbortError" ? "the node did not answer in time" : e.message);
 
@@ -164,10 +155,7 @@
     $("details").replaceChildren();
     const since = `${clock(view.lastAnswer)} (${duration(age)})`;
     warning.replaceChildren(`No answer from this node since ${since}. The page shows the last known state.`);
-    for (const n of view.nodes) {
-      const url = n.node_id === view.status.node_id ? null : link(n.api_address);
-      if (url) warning.append(el("a", { href: url }, `open node ${n.node_id}`));
-    }
+    warning.append(...waysToOthers(view.nodes, ownNode()));
   }
 
   async function actInDemo(action, node) {
@@ -272,7 +260,7 @@
       setText(card.rtt, self ? "–" : rttText(n));
       setText(card.seen, self ? "–" : seenText(n));
       setText(card.address, n.api_address || n.address);
-      setAttr(card.address, "href", self ? null : link(n.api_address));
+      setAttr(card.address, "href", dashboardOf(n, ownNode()));
       setAttr(card.address, "title", `database ${n.database_address || "unknown"}, HA port ${n.address}`);
       card.button.hidden = !view.admin || n.primary || !n.voter || n.witness;
       card.button.disabled = view.busy || !n.alive || !view.status.primary;

@@ -102,6 +102,30 @@ async function inspect(page, name) {
   await still.close();
 }
 
+/**
+ * checkLinks gives the nodes other addresses, and checks where the page of node 1 links to, also after that node has
+ * stopped answering.
+ * @param {Page} page
+ */
+async function checkLinks(page) {
+  const links = (/** @type {string} */ within) =>
+    page.locator(`${within} a[href]`).evaluateAll((all) => all.map((a) => a.getAttribute("href")));
+  assert.equal((await links("#cards")).length, 2, "nodes of one machine link to each other");
+
+  const overview = await (await fetch(`${page.url()}v1/overview`)).json();
+  const apis = ["127.0.0.1:7700", "127.0.0.1:7700", "https://10.0.0.3:7700"];
+  for (const [i, api] of apis.entries()) {
+    Object.assign(overview.nodes[i], { address: `10.0.0.${i + 1}:7600`, api_address: api });
+  }
+  await page.route("**/v1/overview", (route) => route.fulfill({ json: overview }));
+  await page.locator("#cards a", { hasText: apis[2] }).waitFor();
+  assert.deepEqual(await links("#cards"), [`${apis[2]}/`]);
+
+  await page.route("**/v1/overview", (route) => route.abort());
+  await page.locator("#stale", { hasText: "Node 2 answers only on its own machine, 10.0.0.2, at 127.0.0.1" }).waitFor();
+  assert.deepEqual(await links("#stale"), [`${apis[2]}/`]);
+}
+
 test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
   const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
@@ -161,6 +185,7 @@ test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   assert.ok(await page.isHidden("#demo"));
   assert.equal((await fetch(`${node}demo/kill/1`, { method: "POST" })).status, 404);
   assert.deepEqual(errors, []);
+  await checkLinks(page);
 
   await page.close();
   assert.deepEqual(await demo.stop(), [0, null], demo.output);
