@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -92,13 +93,15 @@ func isolated(t *testing.T, script string) (output string) {
 func TestTrial(t *testing.T) {
 	var script string
 	for line := range strings.Lines(section(t, "A trial on one machine", "aiondb-ha status", "status",
-		"kill -9 %1", "kill -9 %1; who=23")) {
+		"rm pid$primary", "rm pid$primary; who=$(echo 123 | tr -d $primary)")) {
 		if command, is := strings.CutPrefix(line, "    "); is {
 			script += command
 		}
 	}
-	if out := isolated(t, script+"wait\n"); strings.Count(out, "primary ") != 2 {
-		t.Errorf("the trial does not show two primaries:\n%s", out)
+	out := isolated(t, script+"wait\n")
+	epochs := regexp.MustCompile(`(?m)^primary .* epoch (\d+)$`).FindAllStringSubmatch(out, -1)
+	if len(epochs) != 2 || epochs[0][1] == epochs[1][1] {
+		t.Errorf("the trial does not show a failover:\n%s", out)
 	}
 }
 
