@@ -17,7 +17,7 @@ func (b backend) Probe(name string) api.Probe {
 	leased := open && b.Guard().Check(epoch) == nil
 	switch name {
 	case api.ProbePrimary:
-		if leased {
+		if leased && s.Role == protocol.RolePrimary { // the guard opens before the database is promoted
 			return api.Probe{OK: fault == "", Reason: cmp.Or(fault, fmt.Sprintf("primary of epoch %d", epoch))}
 		}
 		return api.Probe{Reason: primary}

@@ -24,14 +24,23 @@ const (
 	maintenanceInterval = 100 * time.Millisecond
 	// inspectInterval is the time between two checks for changes from outside.
 	inspectInterval = time.Second
-	// checkpointRetry is the first pause after a failure. It doubles up to maxCheckpointRetry.
-	checkpointRetry    = time.Second
-	maxCheckpointRetry = time.Minute
-
-	// quietHold is how long new transactions wait for the open ones, and quietRetry the time until the next attempt.
-	quietHold  = 250 * time.Millisecond
-	quietRetry = 10 * time.Second
+	// firstRetry is the first pause after a server has failed. It doubles up to lastRetry.
+	firstRetry = time.Second
+	lastRetry  = time.Minute
 )
+
+// backoff spaces the attempts at something that fails.
+type backoff struct {
+	pause time.Duration
+	next  time.Time
+}
+
+func (b *backoff) due() bool { return time.Now().After(b.next) }
+
+func (b *backoff) failed() {
+	b.pause = min(max(2*b.pause, firstRetry), lastRetry)
+	b.next = time.Now().Add(b.pause)
+}
 
 func (db *DB) checkpointBytes(s mirror.Summary) int64 {
 	usual := max(minCheckpointBytes, s.SnapshotBytes+s.LogBytes[format.Catalog]) // every start reads that much
@@ -41,27 +50,28 @@ func (db *DB) checkpointBytes(s mirror.Summary) int64 {
 // makeCheckpoints shortens the mirror's log whenever the primary has marked a quiet record in it. Every node does
 // that for itself, so clients never wait for a snapshot, and none crosses the network.
 func (db *DB) makeCheckpoints(ctx context.Context) {
-	var pause time.Duration
-	var next time.Time
+	var retry backoff
 	every(ctx, maintenanceInterval, func() {
 		if s := db.mirror.Summary(); s.LogBytes[format.Rows] == s.UnquietBytes {
 			db.checkpointFailure.Store("")
 			return
-		} else if time.Now().Before(next) {
+		} else if !retry.due() || !db.aside.TryLock() {
 			return
 		}
+		defer db.aside.Unlock()
 		dir, began := filepath.Join(db.cfg.Dir, checkpointName), time.Now()
 		err := db.mirror.Checkpoint(dir, func() error { return db.snapshot(ctx, dir) },
 			func() error { return db.runAside(ctx, dir, "") })
 		if err == nil {
-			pause = 0
-			db.startFailure.Store("") // a server has started
+			retry = backoff{}
 			db.checkpointFailure.Store("")
 			db.logger.Info("made a checkpoint", "bytes", db.mirror.Summary().SnapshotBytes,
 				"took", time.Since(began).Round(time.Millisecond))
 		} else if ctx.Err() == nil {
-			pause = min(max(2*pause, checkpointRetry), maxCheckpointRetry)
-			next = time.Now().Add(pause)
+			retry.failed()
+			if db.checkpointFailure.Load() == "" {
+				db.unproven.Store(true)
+			}
 			db.checkpointFailure.Store(err.Error())
 			db.logger.Warn("cannot make a checkpoint", "error", err)
 		}
@@ -79,7 +89,7 @@ func (db *DB) snapshot(ctx context.Context, dir string) error {
 func (db *DB) runAside(ctx context.Context, dir, statement string) error {
 	login, env := newLogin(), db.env.without("AIONDB_SECURITY_AUTH_") // the audit log is the first server's
 	env["AIONDB_LIMITS_STATEMENT_TIMEOUT_MS"] = strconv.FormatInt(time.Hour.Milliseconds(), 10)
-	p, err := spawn(db.cfg.Bin, env, dir, login, hclog.NewNullLogger())
+	p, err := spawn(db.cfg.Bin, env, dir, dir, login, hclog.NewNullLogger())
 	if err != nil {
 		return err
 	}
@@ -98,30 +108,32 @@ func (db *DB) runAside(ctx context.Context, dir, statement string) error {
 	return err
 }
 
-// overdue reports whether open transactions have kept the log without a quiet record for some times the usual size.
-func (db *DB) overdue(times float64) bool {
-	s := db.mirror.Summary()
-	return float64(s.UnquietBytes) > times*float64(db.checkpointBytes(s))
-}
-
-// makeQuiet holds new transactions briefly if they overlap all the time.
-func (t *tenure) makeQuiet() {
-	const late = 1.25
-	var next time.Time
-	every(t.ctx, maintenanceInterval, func() {
-		if !t.db.overdue(late) || time.Now().Before(next) {
+// makeTrialStarts lets a standby find out whether a server starts from its mirror, whenever that is in doubt.
+func (db *DB) makeTrialStarts(ctx context.Context) {
+	var retry backoff
+	every(ctx, maintenanceInterval, func() {
+		inDoubt := db.startFailure.Load() != "" || db.unproven.Load() && !db.mirror.Summary().Empty()
+		if !inDoubt || !db.isStandby() || !retry.due() || !db.aside.TryLock() {
 			return
 		}
-		defer t.gate.Hold()()
-		// A transaction that was rolled back to a savepoint may end without a record. Only the record of a
-		// checkpoint proves then that it is over.
-		if t.gate.AwaitIdle(t.ctx, quietHold) && t.rounds.await() == nil && t.db.overdue(late) {
-			if _, err := t.server.control.query(t.ctx, "CHECKPOINT"); err == nil {
-				_ = t.rounds.await() // an error ends the tenure
-			}
+		defer db.aside.Unlock()
+		dir := filepath.Join(db.cfg.Dir, checkpointName)
+		defer db.removeWorkingFiles(dir)
+		_, err := db.mirror.Stage(dir)
+		if err == nil {
+			err = db.runAside(ctx, dir, "")
 		}
-		if t.db.overdue(late) {
-			next = time.Now().Add(quietRetry)
+		switch {
+		case err == nil:
+			retry = backoff{}
+			db.startFailure.Store("")
+		case ctx.Err() != nil:
+			return
+		default:
+			retry.failed()
+			db.startFailure.Store(err.Error())
+			db.logger.Error("no server starts from the mirror", "error", err)
 		}
+		db.unproven.Store(false)
 	})
 }

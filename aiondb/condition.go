@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -78,12 +79,12 @@ func (db *DB) inspect() {
 	s, stopsAt := db.mirror.Summary(), db.cfg.maxLogBytes/8*7>>20
 	switch {
 	case db.roomFor(s.LogBytes[format.Catalog]) != ample:
-		size = fmt.Sprintf("AionDB's catalog log has %d MiB and never shrinks; writes stop at %d MiB: dump the "+
-			"database, and restore it into a new cluster", s.LogBytes[format.Catalog]>>20, stopsAt)
-	case db.overdue(alarming), db.roomFor(s.LogBytes[format.Rows]/2) != ample,
+		size = fmt.Sprintf("AionDB's catalog log has %d MiB and only grows; writes stop at %d MiB: shorten it with "+
+			"`aiondb-ha release`, and adopt the result into a new cluster", s.LogBytes[format.Catalog]>>20, stopsAt)
+	case db.roomFor(s.LogBytes[format.Rows]/2) != ample,
 		s.LogBytes[format.Rows] > alarming*db.checkpointBytes(s)+backlogBytes:
 		size = fmt.Sprintf("AionDB's log has grown to %d MiB without a checkpoint, so a failover takes longer; writes "+
-			"stop at %d MiB: end long and prepared transactions", s.LogBytes[format.Rows]>>20, stopsAt)
+			"stop at %d MiB: see why checkpoints fail or fall behind", s.LogBytes[format.Rows]>>20, stopsAt)
 	}
 	db.changed.Store(changed)
 	db.sizeWarning.Store(size)
@@ -91,32 +92,62 @@ func (db *DB) inspect() {
 
 // Condition implements failover.ConditionReporter. A standby works if it could take over: it answers no queries.
 func (db *DB) Condition() failover.Condition {
-	c := db.log.Condition()
-	if db.fullSince.Load() != nil {
-		c.Fault = "the disk of " + db.cfg.Dir + " is full: free space on it"
-	}
-	c.Fault = cmp.Or(db.changed.Load(), c.Fault)
+	c, t := db.log.Condition(), db.tenure.Load()
 	warn := func(prefix, text string) {
 		if text != "" {
 			c.Warnings = append(c.Warnings, prefix+text)
 		}
 	}
-	warn("the last start of its AionDB server has failed: ", db.startFailure.Load())
+	if db.fullSince.Load() != nil {
+		c.Fault = "the disk of " + db.cfg.Dir + " is full: free space on it"
+	}
+	c.Fault = cmp.Or(db.changed.Load(), c.Fault)
 	warn("it cannot make a checkpoint: ", db.checkpointFailure.Load())
 	warn("", db.sizeWarning.Load())
-	t := db.tenure.Load()
 	if t == nil {
+		warn("a failover to it includes the whole start of a server, because its standby server has failed: ",
+			db.standby.failure.Load())
+		c.Fault = cmp.Or(c.Fault, db.standbyFault())
 		return c
 	}
-	c.Fault = cmp.Or(c.Fault, t.fault())
-	if t.serving.Load() {
-		warn("", t.server.warning)
+	warn(startFailed, db.startFailure.Load())
+	if c.Fault = cmp.Or(c.Fault, t.fault()); !t.serving.Load() {
+		return c
 	}
-	if t.gate.PartialRollbacks() > 0 {
-		warn("", "clients use ROLLBACK TO SAVEPOINT, which AionDB does not log: changes that it has undone in a "+
-			"committed transaction return at the next start of a server")
+	warn("", t.server.warning)
+	if t.busy.Load() && t.waited() > probeFault {
+		warn("", "all workers of its AionDB server are busy, so new statements wait")
 	}
+	var forgotten []string
+	for what := range t.server.forgets.Range {
+		forgotten = append(forgotten, fmt.Sprint(what))
+	}
+	slices.Sort(forgotten)
+	warn("the next failover or restart loses what clients have created, and AionDB keeps only in memory: ",
+		strings.Join(forgotten, ", "))
 	return c
+}
+
+const startFailed = "the last start of its AionDB server has failed: "
+
+// isStandby reports whether this node is not primary, and has no server from the time when it was.
+func (db *DB) isStandby() bool { return db.tenure.Load() == nil && !db.hasServer.Load() }
+
+// standbyFault returns why a switchover to this node might leave clients without a server, or "".
+func (db *DB) standbyFault() string {
+	switch failure := db.startFailure.Load(); {
+	case failure != "":
+		return startFailed + failure
+	case db.hasServer.Load() || db.mirror.Summary().Empty():
+		return ""
+	case db.standby.loaded.Load():
+		return db.standby.lag.Load()
+	case db.unproven.Load():
+		return "it is trying whether a server starts from its data"
+	case db.cfg.ColdStandby || db.standby.failure.Load() != "":
+		return ""
+	}
+	return "its standby server is loading the database"
 }
 
 // fault returns why clients cannot write, or "".
@@ -128,7 +159,7 @@ func (t *tenure) fault() string {
 		return "its AionDB server is starting"
 	case t.readOnly.Load():
 		return "sessions are read-only, because no server could start from a much longer log"
-	case t.waited() > probeFault:
+	case t.waited() > probeFault && !t.busy.Load():
 		return "commits do not complete: its AionDB server is overloaded or hangs, or no write quorum answers"
 	}
 	return ""

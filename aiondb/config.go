@@ -1,12 +1,12 @@
 // Package aiondb makes an unmodified AionDB server highly available. DB implements ha.Database.
 //
-//	client ──► gate ──► server (on the primary only)
+//	client ──► gate ──► server of the primary
 //	             ▲         │ appends to its two logs
 //	      guard ─┤         ▼
 //	             └─ committed ◄── replicated log ──► the mirror on every node
 //
-// The gate holds each answer until a write quorum has everything that the server had written by then. After a
-// failover, a new server starts from the mirror. docs/aiondb.md is the manual.
+// The gate holds each answer until a write quorum has everything that the server had written by then. On a
+// standby, a server follows the mirror without ending its recovery until a failover. docs/aiondb.md is the manual.
 package aiondb
 
 import (
@@ -43,7 +43,11 @@ type Config struct {
 	// CheckpointBytes is the growth of the server's log between two snapshots. Default: the size of the
 	// database, and at least 8 MiB.
 	CheckpointBytes int64
-	// Host runs the server in this process. Default: the server is a child process.
+	// ColdStandby saves the memory of a standby server, so a promotion includes the whole start of a server. Default:
+	// a standby keeps a child process that has loaded the database and follows the mirror.
+	ColdStandby bool
+	// Host runs a server in this process whenever no standby server is there to promote. Default: every server is a
+	// child process.
 	Host Host
 
 	// Listener accepts the other nodes, and DialNode connects to one; see ha.Prepared. Once Open has succeeded,

@@ -1,19 +1,23 @@
 package aiondb
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/aiondb/aiondb-ha/aiondb/internal/gate"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -29,7 +33,8 @@ const (
 
 // newLogin returns a role that does not exist yet, with a password that every policy accepts.
 func newLogin() mirror.Login {
-	return mirror.Login{User: rolePrefix + strings.ToLower(rand.Text()[:8]), Password: "a0-" + rand.Text() + rand.Text()}
+	return mirror.Login{User: rolePrefix + strings.ToLower(rand.Text()[:8]),
+		Password: "a0-" + rand.Text() + rand.Text() + rand.Text() + rand.Text()}
 }
 
 // control is the node's own session with a server. It is safe for concurrent use.
@@ -37,10 +42,9 @@ type control struct {
 	addr  string
 	login mirror.Login
 
-	// slots keeps clients from taking the server's last connection while the session is renewed.
-	slots sync.RWMutex
-
-	mu    sync.Mutex
+	// mu is held during a statement, and shared while a client connects. The server may end the session at any
+	// statement, and a client must not take its place then.
+	mu    sync.RWMutex
 	conn  *pgconn.PgConn
 	first net.Conn // for the first session: the server logs an error for a connection that is not used
 }
@@ -50,8 +54,6 @@ func (c *control) connect(ctx context.Context) error {
 	if c.conn != nil && !c.conn.IsClosed() {
 		return nil
 	}
-	c.slots.Lock()
-	defer c.slots.Unlock()
 	cfg, err := pgconn.ParseConfig("postgres://node:none@" + c.addr + "/default?sslmode=disable&target_session_attrs=any" +
 		"&channel_binding=disable&connect_timeout=0&sslnegotiation=postgres")
 	if err != nil {
@@ -59,19 +61,44 @@ func (c *control) connect(ctx context.Context) error {
 	}
 	cfg.User, cfg.Password = c.login.User, c.login.Password
 	cfg.RuntimeParams = map[string]string{"application_name": "aiondb-ha"}
-	if first := c.first; first != nil {
-		c.first, cfg.DialFunc = nil, func(context.Context, string, string) (net.Conn, error) { return first, nil }
+	conn := c.first
+	if c.first = nil; conn == nil { // logins that a busy server has let time out must not lock the role
+		if conn, err = c.dial(ctx, []byte(rand.Text())); err != nil {
+			return err
+		}
 	}
-	c.conn, err = pgconn.ConnectConfig(ctx, cfg)
+	// pgconn dials again to cancel a broken session. The server would keep that connection, and a slot, for good.
+	once := make(chan net.Conn, 1)
+	once <- conn
+	close(once)
+	cfg.DialFunc = func(context.Context, string, string) (net.Conn, error) {
+		if conn, ok := <-once; ok {
+			return conn, nil
+		}
+		return nil, net.ErrClosed
+	}
+	if c.conn, err = pgconn.ConnectConfig(ctx, cfg); err != nil {
+		conn.Close()
+	}
 	return err
 }
 
 // query runs statements that may be repeated, and returns all their rows. NULL is "".
-func (c *control) query(ctx context.Context, sql string) (rows [][]string, err error) {
+func (c *control) query(ctx context.Context, sql string) ([][]string, error) {
+	return c.repeat(ctx, sql, controlAttempts)
+}
+
+// insist is query for as long as the server is overloaded. Only tenure.watch decides that a server hangs.
+func (c *control) insist(ctx context.Context, sql string) ([][]string, error) {
+	return c.repeat(ctx, sql, math.MaxInt)
+}
+
+func (c *control) repeat(ctx context.Context, sql string, attempts int) (rows [][]string, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for range controlAttempts {
-		if rows, err = c.attempt(ctx, sql); err == nil || !transient(err) {
+	for range attempts {
+		old := c.conn != nil && !c.conn.IsClosed() // the server may have forgotten such a session, and says 28000
+		if rows, err = c.attempt(ctx, sql); err == nil || !transient(err) && !old {
 			break
 		}
 		select {
@@ -88,7 +115,7 @@ func (c *control) attempt(ctx context.Context, sql string) (rows [][]string, err
 		return nil, err
 	}
 	results, err := c.conn.Exec(ctx, sql).ReadAll()
-	if err != nil && (transient(err) || c.conn.TxStatus() != 'I') {
+	if err != nil {
 		_ = c.conn.Close(ctx) // the next statement gets a clean session
 	}
 	for _, result := range results {
@@ -120,8 +147,26 @@ func transient(err error) bool {
 // awaitCommits returns after the commit that is between its two logs, if there is one. The commit of a transaction
 // with this isolation level takes the same lock.
 func (c *control) awaitCommits(ctx context.Context) error {
-	_, err := c.query(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; COMMIT")
+	_, err := c.insist(ctx, "BEGIN ISOLATION LEVEL REPEATABLE READ; COMMIT")
 	return err
+}
+
+// mark implements gate.Config.Mark.
+func (c *control) mark(ctx context.Context) (uint64, error) {
+	rows, err := c.insist(ctx, "BEGIN; "+gate.TransactionQuery+"; ROLLBACK")
+	if err != nil || len(rows) != 1 || len(rows[0]) != 1 {
+		return 0, cmp.Or(err, errors.New("the server does not tell the ID of a transaction"))
+	}
+	return strconv.ParseUint(rows[0][0], 10, 64)
+}
+
+// overloads implements mirror.Shipping.Overloads.
+func (c *control) overloads(ctx context.Context, name string) (all []mirror.Overload, err error) {
+	rows, err := c.query(ctx, "SELECT proargtypes, prosrc FROM pg_catalog.pg_proc WHERE proname = "+literal(name))
+	for _, row := range rows {
+		all = append(all, mirror.Overload{ArgumentTypes: strings.Fields(row[0]), Body: row[1]})
+	}
+	return all, err
 }
 
 func (c *control) close() {
@@ -138,14 +183,21 @@ func (c *control) close() {
 // dialFor connects to the server for a client. Each client address has a source address of its own, because the
 // server counts wrong passwords and connections by address. It counts a login that the end of an epoch has cut
 // short as a wrong password, so each epoch has other addresses.
-func (c *control) dialFor(ctx context.Context, client net.Addr, epoch protocol.Epoch) (net.Conn, error) {
+func (c *control) dialFor(ctx context.Context, client net.Addr, epoch protocol.Epoch, cancels bool) (net.Conn, error) {
+	if !cancels { // which must get through while the server is too busy for the node's statement
+		c.mu.RLock()
+		defer c.mu.RUnlock()
+	}
+	host, _, _ := net.SplitHostPort(client.String()) // of TCP
+	return c.dial(ctx, fmt.Appendln(nil, host, epoch))
+}
+
+// dial connects to the server from an address that follows from a key.
+func (c *control) dial(ctx context.Context, key []byte) (net.Conn, error) {
 	var dialer net.Dialer
-	if tcp, ok := client.(*net.TCPAddr); ok && manyLoopbacks {
-		sum := sha256.Sum256(fmt.Appendln(nil, tcp.IP, epoch))
+	if sum := sha256.Sum256(key); manyLoopbacks {
 		dialer.LocalAddr = &net.TCPAddr{IP: net.IPv4(127, 1+sum[0]%254, sum[1], sum[2])}
 	}
-	c.slots.RLock()
-	defer c.slots.RUnlock()
 	return dialer.DialContext(ctx, "tcp", c.addr)
 }
 
@@ -154,24 +206,26 @@ func literal(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + 
 func identifier(s string) string { return `"` + strings.ReplaceAll(s, `"`, `""`) + `"` }
 
 // createUser creates the operator's superuser unless it exists, as a lone server does at each start. It returns a
-// warning if that fails, or if no client can log in.
+// warning if that fails, or if no client can log in. The error is that of the node's own session.
 func (c *control) createUser(ctx context.Context, env environment) (warning string, err error) {
-	roles, err := c.query(ctx, "SELECT rolname FROM pg_roles WHERE rolcanlogin")
-	if err != nil {
+	if err := c.awaitCommits(ctx); err != nil {
 		return "", err
 	}
-	roles = slices.DeleteFunc(roles, func(role []string) bool { return strings.HasPrefix(role[0], rolePrefix) })
 	user := env[bootstrapUser]
-	if user == "" && len(roles) == 0 {
+	wanted := "lower(rolname) = " + literal(strings.ToLower(user))
+	if user == "" {
+		wanted = "rolcanlogin AND rolname NOT LIKE " + literal(rolePrefix+"%")
+	}
+	roles, err := c.query(ctx, "SELECT rolname FROM pg_catalog.pg_roles WHERE "+wanted+" LIMIT 1")
+	switch {
+	case err != nil || len(roles) > 0:
+	case user == "":
 		return fmt.Sprintf("the database has no role that can log in: set %s and %s on all nodes, and restart them",
 			bootstrapUser, bootstrapPassword), nil
+	default:
+		_, err = c.query(ctx, "CREATE ROLE "+identifier(user)+" SUPERUSER LOGIN PASSWORD "+literal(env[bootstrapPassword]))
 	}
-	if user == "" || slices.ContainsFunc(roles, func(role []string) bool { return strings.EqualFold(role[0], user) }) {
-		return "", nil
-	}
-	const exists = "23505"
-	_, err = c.query(ctx, "CREATE ROLE "+identifier(user)+" SUPERUSER LOGIN PASSWORD "+literal(env[bootstrapPassword]))
-	if err != nil && stateOf(err) != exists {
+	if exists := "23505"; err != nil && stateOf(err) != exists {
 		return fmt.Sprintf("cannot create the role of %s: %v", bootstrapUser, err), ctx.Err()
 	}
 	return "", nil

@@ -6,7 +6,9 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
+	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -29,7 +31,7 @@ const (
 	// drainTimeout is how long a switchover waits for open transactions. Those that remain are rolled back.
 	drainTimeout = time.Second
 	// restartDelay lets a former primary answer the request for a switchover before its Host restarts.
-	// restartLimit is how long it waits for its successor, which may need it for a quorum.
+	// restartLimit is how long one that has failed waits for its successor, which may need it for a quorum.
 	restartDelay = 200 * time.Millisecond
 	restartLimit = 5 * time.Second
 )
@@ -52,11 +54,16 @@ type DB struct {
 	logger     hclog.Logger
 	log        *replog.DB
 	mirror     *mirror.Mirror
+	standby    *standby
 
 	tenure atomic.Pointer[tenure] // nil on a standby
 	resume atomic.Pointer[func()] // undoes StopWrites at the gate
 
 	fullSince atomic.Pointer[time.Time] // nil while the disk has space
+
+	hasServer atomic.Bool // server is set, or one runs in this process
+	unproven  atomic.Bool // only a trial start can show that a server starts from the mirror
+	aside     sync.Mutex  // held while a second server runs, so that there is no third
 
 	changed, startFailure, checkpointFailure, sizeWarning note
 
@@ -68,7 +75,7 @@ type DB struct {
 	stopMaintenance func()
 }
 
-// Open opens the database in cfg.Dir as a standby. It starts no server.
+// Open opens the database in cfg.Dir as a standby. It does not wait for a server.
 func Open(cfg Config) (_ *DB, err error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
@@ -96,9 +103,12 @@ func Open(cfg Config) (_ *DB, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := mirror.Unstage(filepath.Join(cfg.Dir, serverName)); err != nil {
-		db.logger.Warn("cannot remove the working files of the last server", "error", err)
+	left, _ := fs.Glob(os.DirFS(cfg.Dir), standbyPrefix+"*") // the pattern is valid
+	for _, name := range append(left, serverName) {
+		db.removeWorkingFiles(filepath.Join(cfg.Dir, name))
 	}
+	db.standby = &standby{db: db}
+	db.unproven.Store(cfg.ColdStandby)
 	db.startMaintenance()
 	return db, nil
 }
@@ -117,6 +127,9 @@ func (db *DB) startMaintenance() {
 	var tasks sync.WaitGroup
 	tasks.Go(func() { db.makeCheckpoints(ctx) })
 	tasks.Go(func() { every(ctx, inspectInterval, db.inspect) })
+	tasks.Go(func() { db.makeTrialStarts(ctx) })
+	tasks.Go(func() { db.standby.run(ctx) })
+	tasks.Go(func() { every(ctx, maintenanceInterval, db.retire) })
 	tasks.Go(func() { db.scrub(ctx) })
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.watchSpace) })
 	db.stopMaintenance = func() { cancel(); tasks.Wait() }
@@ -163,15 +176,11 @@ func (db *DB) Promote(ctx context.Context, p failover.Promotion) error {
 		return nil
 	}
 	db.endTenure()
-	at, err := db.Position(ctx)
-	if err != nil {
+	if _, err := db.Position(ctx); err != nil {
 		return err
 	}
-	if s := db.server; s != nil && (s.epoch != at.Timeline || s.alive.Err() != nil) {
-		db.dropServer()
-	}
-	if db.restartHost(0) {
-		return errors.New("the process restarts, because its server has old data")
+	if db.dropOldServer(); db.restartHost(0) {
+		return errHostHasOldData
 	}
 	l, err := new(net.ListenConfig).Listen(ctx, "tcp", db.cfg.Addr)
 	if err != nil {
@@ -181,31 +190,39 @@ func (db *DB) Promote(ctx context.Context, p failover.Promotion) error {
 		return errors.Join(err, l.Close())
 	}
 	notePrimary(db.cfg.Dir, p.Epoch)
-	if db.server != nil {
-		db.server.epoch = p.Epoch
-	}
 	t := db.newTenure(p)
 	db.tenure.Store(t)
 	go t.run(l)
 	return nil
 }
 
-// Demote implements failover.Database. It closes the gate, and ends the server once another node is primary.
+// Demote implements failover.Database. It closes the gate. The server runs until that of another node has started.
 func (db *DB) Demote(ctx context.Context, d failover.Demotion) error {
 	db.roles.Lock()
 	defer db.roles.Unlock()
 	db.endTenure()
 	d.Address = d.Primary.String()
 	err := db.log.Demote(ctx, d)
-	if d.Primary != protocol.NoNode && d.Primary != db.cfg.NodeID {
-		db.dropServer()
-	}
 	if d.Established {
 		db.restartHost(restartDelay)
 	} else {
 		db.restartHost(restartLimit)
 	}
 	return err
+}
+
+// retire ends the server of a former primary when it has old data.
+func (db *DB) retire() {
+	if !db.hasServer.Load() || !db.roles.TryLock() {
+		return
+	}
+	defer db.roles.Unlock()
+	if db.tenure.Load() != nil || db.server == nil {
+		return
+	}
+	if db.dropOldServer(); db.server == nil {
+		db.restartHost(restartDelay)
+	}
 }
 
 // endTenure closes the gate and waits for the tenure. The caller holds roles.

@@ -1,11 +1,15 @@
 package aiondb
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
+	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
@@ -28,10 +32,13 @@ func (e environment) on(name string) bool {
 	return strings.EqualFold(e[name], "true") || e[name] == "1"
 }
 
-// Variables that the engine reads in the server's place.
+// Variables of the server that the engine reads.
 const (
 	bootstrapUser     = "AIONDB_BOOTSTRAP_USER"
 	bootstrapPassword = "AIONDB_BOOTSTRAP_PASSWORD" //nolint:gosec // the name of a variable
+	maxConnections    = "AIONDB_PGWIRE_MAX_CONNECTIONS"
+	lockoutsPath      = "AIONDB_SECURITY_AUTH_LOCKOUT_STATE_PATH"
+	auditPath         = "AIONDB_SECURITY_AUTH_AUDIT_LOG_PATH"
 	tlsPrefix         = "AIONDB_PGWIRE_TLS_"
 )
 
@@ -52,7 +59,7 @@ func restrictions() []restriction {
 		{"AIONDB_SHARDING_ENABLED", off, bypass},
 		{"AIONDB_IN_MEMORY", off, "the server would write no log"},
 		{"AIONDB_STORAGE_BACKEND", []string{"durable"}, unread},
-		{"AIONDB_STORAGE_DURABLE_WAL_COMMIT_POLICY", []string{"always"}, "the server would answer before it writes"},
+		{"AIONDB_STORAGE_DURABLE_WAL_COMMIT_POLICY", []string{"always"}, "a write quorum syncs every commit in any case"},
 		{"AIONDB_REPLICATION_WAL_COMPRESSION", []string{"none", "off"}, unread},
 		{"AIONDB_WAL_LOCAL_HMAC_KEY", nil, unread},
 		{"AIONDB_WAL_ARCHIVE_DIR", nil, "every primary would overwrite the segments of the one before it"},
@@ -102,6 +109,20 @@ func (e environment) without(prefixes ...string) environment {
 	return rest
 }
 
+// statementTimeout returns how long the server lets a statement run; 0 if there is no limit.
+func (e environment) statementTimeout() time.Duration {
+	ms, _ := strconv.ParseInt(cmp.Or(e["AIONDB_LIMITS_STATEMENT_TIMEOUT_MS"], "30000"), 10, 32) // or no server starts
+	return time.Duration(ms) * time.Millisecond
+}
+
+// keptIn returns the variables of a server whose lockouts and audit log are in home, whatever its data directory.
+func (e environment) keptIn(home string) environment {
+	env := maps.Clone(e)
+	env[lockoutsPath] = cmp.Or(e[lockoutsPath], filepath.Join(home, lockoutsName))
+	env[auditPath] = cmp.Or(e[auditPath], filepath.Join(home, auditName))
+	return env
+}
+
 // forServer returns the environment of a server that only the node connects to.
 func (e environment) forServer(dir, addr string, login mirror.Login) []string {
 	env := environment{
@@ -113,10 +134,14 @@ func (e environment) forServer(dir, addr string, login mirror.Login) []string {
 	for _, r := range restrictions() {
 		delete(env, r.name)
 	}
+	// The node's own session takes no client's connection.
+	if limit, err := strconv.ParseUint(cmp.Or(e[maxConnections], "128"), 10, 31); err == nil {
+		env[maxConnections] = strconv.FormatUint(limit+1, 10)
+	}
 	maps.Copy(env, environment{
 		"AIONDB_STORAGE_DATA_DIR":                  dir,
 		"AIONDB_PGWIRE_LISTEN_ADDR":                addr,
-		"AIONDB_STORAGE_DURABLE_WAL_COMMIT_POLICY": "always",
+		"AIONDB_STORAGE_DURABLE_WAL_COMMIT_POLICY": "never",      // it writes, and the replicated log syncs
 		"AIONDB_REPLICATION_WAL_KEEP_SEGMENTS":     "1000000000", // a client's CHECKPOINT removes nothing
 		"AIONDB_STORAGE_MAX_SNAPSHOT_BYTES":        "1099511627776",
 		bootstrapUser:                              login.User,

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// pidName is the file, in the data directory of a child process, with its process ID.
+	// pidName is the file, in the directory of a child process, with its process ID.
 	pidName = "aiondb.pid"
 	// maxLineBytes limits a line of the server's output in the log. Longer ones are divided.
 	maxLineBytes = 4 << 10
@@ -52,15 +52,16 @@ func privateAddr() (string, error) {
 	return l.Addr().String(), l.Close()
 }
 
-// spawn starts a server as a child process, without its HTTP API, which would write around the gate.
-func spawn(bin string, env environment, dir string, login mirror.Login, log hclog.Logger) (*process, error) {
+// spawn starts a server as a child process, without its HTTP API, which would write around the gate. It has
+// its data in dir, and home as its working directory.
+func spawn(bin string, env environment, home, dir string, login mirror.Login, log hclog.Logger) (*process, error) {
 	addr, err := privateAddr()
 	if err != nil {
 		return nil, err
 	}
 	out := &output{log: log}
 	cmd := exec.Command(bin, "--no-observability")
-	cmd.Dir, cmd.Env, cmd.SysProcAttr = dir, env.forServer(dir, addr, login), childAttributes()
+	cmd.Dir, cmd.Env, cmd.SysProcAttr = home, env.forServer(dir, addr, login), childAttributes()
 	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, time.Second
 	alive, ended := context.WithCancelCause(context.Background())
 	started := make(chan error)
@@ -78,13 +79,17 @@ func spawn(bin string, env environment, dir string, login mirror.Login, log hclo
 		return nil, fmt.Errorf("start the server: %w", err)
 	}
 	pid := cmd.Process.Pid
-	_ = os.WriteFile(filepath.Join(dir, pidName), fmt.Appendln(nil, pid), 0o600) // only people and tools read it
 	return &process{addr: addr, pid: pid, alive: alive, stop: func() {
 		if alive.Err() == nil {
 			_ = syscall.Kill(-pid, syscall.SIGKILL) // the whole group, in case the program is a script
 		}
 		<-alive.Done()
 	}}, nil
+}
+
+// notePID writes the process ID to a directory. Only people and tools read it.
+func (p *process) notePID(dir string) {
+	_ = os.WriteFile(filepath.Join(dir, pidName), fmt.Appendln(nil, p.pid), 0o600)
 }
 
 // await returns a connection when the server listens, which it does after its recovery.

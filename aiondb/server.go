@@ -1,12 +1,12 @@
 package aiondb
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"io/fs"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -16,31 +16,82 @@ import (
 
 // Names in Config.Dir.
 const (
-	serverName     = "server"      // the data directory of the primary's server
-	checkpointName = ".checkpoint" // that of a server which makes a snapshot
+	serverName     = "server"      // the working directory of the primary's server, and the data directory of a cold one
+	checkpointName = ".checkpoint" // the data directory of a server that makes a snapshot or a trial start
+	standbyPrefix  = "standby-"    // begins that of a standby server, which it keeps as a primary
 	// startingName exists while a server starts inside the node's process.
 	startingName = ".starting"
 )
 
-// lockoutsName is the file with the wrong passwords in the data directory of a server.
-const lockoutsName = "security/auth_lockout_state.tsv"
+// The files with the wrong passwords and with the logins, in serverName.
+const (
+	lockoutsName = "security/auth_lockout_state.tsv"
+	auditName    = "security/auth_audit.log"
+)
 
-// server is the server of a primary. It outlives its epoch until another node is primary, because the same node
-// often wins the next one: when the voters change, for example.
+// errHostHasOldData is the failure of a linked server, which ends only with its process.
+var errHostHasOldData = errors.New("the process restarts, because its server has old data")
+
+// server is the server of a primary. It outlives its epoch until another node's server has started. The same node
+// often wins the next epoch, and if a successor cannot start, this may be the only server that works.
 type server struct {
 	*process
+	dir     string
 	control *control
 	tail    *mirror.Tail
 	epoch   protocol.Epoch // the last one in which it has served
+	forgets sync.Map       // has a key for each kind of object that clients have created and a start forgets
 
 	attached bool
 	prepared bool
 	warning  string
 }
 
+func (db *DB) home() string { return filepath.Join(db.cfg.Dir, serverName) }
+
+// startServer returns when db.server has all committed rounds and has finished its recovery. If ctx ends, a later
+// call continues.
+func (db *DB) startServer(ctx context.Context, epoch protocol.Epoch) error {
+	if db.dropOldServer(); db.server == nil && db.hosted {
+		return errHostHasOldData
+	}
+	if db.server == nil {
+		// A server that was killed during a login leaves this lock, and the next one would refuse every login.
+		if err := os.Remove(db.env.keptIn(db.home())[lockoutsPath] + ".lock"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if err := db.standby.promote(ctx, db.keepServer); err != nil {
+			return err
+		}
+	}
+	if s := db.server; s != nil {
+		s.epoch = epoch
+		err := s.attach(ctx)
+		if err == nil || ctx.Err() != nil || s.dir == db.home() {
+			return err
+		}
+		db.standby.fail(err)
+		db.dropServer()
+	}
+	s, err := db.launch(ctx)
+	if err != nil {
+		return err
+	}
+	db.keepServer(s)
+	s.epoch = epoch
+	return s.attach(ctx)
+}
+
+func (db *DB) keepServer(s *server) {
+	if db.server = s; s.pid != 0 {
+		s.notePID(db.home())
+	}
+	db.hasServer.Store(true)
+}
+
 // launch starts a server on the committed files. It does not wait for the server's recovery.
 func (db *DB) launch(ctx context.Context) (*server, error) {
-	login, dir := db.mirror.Summary().Login, filepath.Join(db.cfg.Dir, serverName)
+	login, dir := db.mirror.Summary().Login, db.home()
 	if db.cfg.Host != nil {
 		if err := db.rehearse(ctx, dir, login); err != nil {
 			return nil, err
@@ -50,21 +101,16 @@ func (db *DB) launch(ctx context.Context) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A server that was killed during a login leaves this lock, and the next one would refuse every login.
-	lockouts := cmp.Or(db.env["AIONDB_SECURITY_AUTH_LOCKOUT_STATE_PATH"], filepath.Join(dir, lockoutsName))
-	if err := os.Remove(lockouts + ".lock"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
 	var p *process
 	if db.cfg.Host != nil {
 		p, err = db.host(dir, login)
 	} else {
-		p, err = spawn(db.cfg.Bin, db.env, dir, login, db.logger.Named("server"))
+		p, err = spawn(db.cfg.Bin, db.env, dir, dir, login, db.logger.Named("server"))
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &server{process: p, tail: tail, control: &control{addr: p.addr, login: login}}, nil
+	return &server{process: p, dir: dir, tail: tail, control: &control{addr: p.addr, login: login}}, nil
 }
 
 // rehearse starts the server in a child process first if its last start has ended the node's process. So a server
@@ -76,7 +122,7 @@ func (db *DB) rehearse(ctx context.Context, dir string, login mirror.Login) erro
 	if _, err := db.mirror.Stage(dir); err != nil {
 		return err
 	}
-	p, err := spawn(db.cfg.Bin, db.env, dir, login, hclog.NewNullLogger())
+	p, err := spawn(db.cfg.Bin, db.env, dir, dir, login, hclog.NewNullLogger())
 	if err != nil {
 		return err
 	}
@@ -102,30 +148,37 @@ func (db *DB) host(dir string, login mirror.Login) (*process, error) {
 	return &process{addr: addr, alive: context.Background(), stop: func() {}}, nil
 }
 
-// prepare waits for the server's recovery, and does what must precede the first client. If ctx ends, a later call
-// continues.
-func (db *DB) prepare(ctx context.Context, s *server) (err error) {
-	if !s.attached {
-		if s.control.first, err = s.await(ctx); err != nil {
-			return err
-		}
-		_ = os.Remove(filepath.Join(db.cfg.Dir, startingName)) // if it stays, the next start is rehearsed
-		if err := s.tail.Attach(); err != nil {
-			return err
-		}
-		s.attached = true
-	}
-	if s.prepared {
+// attach waits for the server's recovery.
+func (s *server) attach(ctx context.Context) (err error) {
+	if s.attached {
 		return nil
 	}
-	if s.warning, err = s.control.createUser(ctx, db.env); err != nil {
+	if filepath.Base(s.dir) != serverName { // a cold start can take its place
+		defer s.endIfStalled()()
+	}
+	if s.control.first, err = s.await(ctx); err != nil {
 		return err
 	}
-	if db.room() != full {
-		err = s.control.advanceSequences(ctx, db.logger)
-	}
-	s.prepared = err == nil
+	_ = os.Remove(filepath.Join(filepath.Dir(s.dir), startingName)) // if it stays, the next start is rehearsed
+	err = s.tail.Attach()
+	s.attached = err == nil
 	return err
+}
+
+// prepare does what must precede the first client. If ctx ends, a later call continues.
+func (s *server) prepare(ctx context.Context, env environment) (err error) {
+	if !s.prepared {
+		s.warning, err = s.control.createUser(ctx, env)
+		s.prepared = err == nil
+	}
+	return err
+}
+
+// dropOldServer ends a server that has died, or that lacks rounds of another primary. No tenure uses it.
+func (db *DB) dropOldServer() {
+	if s := db.server; s != nil && (db.mirror.WrittenAfter(s.epoch) || s.alive.Err() != nil) {
+		db.dropServer()
+	}
 }
 
 // dropServer ends the server, if there is one. No tenure uses it any more.
@@ -140,8 +193,18 @@ func (db *DB) dropServer() {
 	if db.hosted {
 		return // it runs until the process is replaced
 	}
-	if err := mirror.Unstage(filepath.Join(db.cfg.Dir, serverName)); err != nil {
-		db.logger.Warn("cannot remove the working files of the server", "error", err)
+	db.removeWorkingFiles(s.dir)
+	db.hasServer.Store(false)
+}
+
+// removeWorkingFiles removes the database from the data directory of a server that has ended.
+func (db *DB) removeWorkingFiles(dir string) {
+	remove := os.RemoveAll
+	if dir == db.home() {
+		remove = mirror.Unstage
+	}
+	if err := remove(dir); err != nil {
+		db.logger.Warn("cannot remove the working files of a server", "error", err)
 	}
 }
 

@@ -32,6 +32,7 @@ type tenure struct {
 
 	serving  atomic.Bool // the gate is open; server is set
 	readOnly atomic.Bool
+	busy     atomic.Bool               // the probe waits for the work of clients
 	asked    atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
 }
 
@@ -40,13 +41,17 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 	t.ctx, t.end = context.WithCancelCause(context.Background())
 	t.gate = gate.New(gate.Config{
 		Epoch: p.Epoch, TLS: db.tls, RequireTLS: db.requireTLS, ReservedUser: rolePrefix, Confirm: t.confirm,
-		Dial: func(ctx context.Context, client net.Addr) (net.Conn, error) {
-			return t.server.control.dialFor(ctx, client, t.Epoch)
+		Dial: func(ctx context.Context, client net.Addr, cancels bool) (net.Conn, error) {
+			return t.server.control.dialFor(ctx, client, t.Epoch, cancels)
 		},
-		Logger: db.logger,
+		Mark:    func() (uint64, error) { return t.server.control.mark(t.ctx) },
+		Undo:    func(transaction, from, to uint64) { t.server.tail.Undo(transaction, from, to) },
+		Forgets: func(what string) { t.server.forgets.Store(what, nil) },
+		Logger:  db.logger,
 	})
 	shipping := mirror.Shipping{Append: t.append, QuietBytes: db.checkpointBytes, MaxLogBytes: db.cfg.maxLogBytes,
-		AwaitCommits: func() error { return t.server.control.awaitCommits(t.ctx) }}
+		AwaitCommits: func() error { return t.server.control.awaitCommits(t.ctx) },
+		Overloads:    func(name string) ([]mirror.Overload, error) { return t.server.control.overloads(t.ctx, name) }}
 	t.rounds.run = func() error {
 		err := t.server.tail.Ship(shipping)
 		if err != nil {
@@ -73,7 +78,6 @@ func (t *tenure) run(l net.Listener) {
 		t.serving.Store(true)
 		watchers.Go(t.probe)
 		watchers.Go(t.watch)
-		watchers.Go(t.makeQuiet)
 		t.gate.Serve(t.ctx, l)
 	}
 	cause := context.Cause(t.ctx)
@@ -116,12 +120,8 @@ func (t *tenure) start(watchers *sync.WaitGroup) error {
 			return err
 		}
 	}
-	if db.server == nil {
-		s, err := db.launch(t.ctx)
-		if err != nil {
-			return err
-		}
-		db.server, s.epoch = s, t.Epoch
+	if err := db.startServer(t.ctx, t.Epoch); err != nil {
+		return err
 	}
 	t.server = db.server
 	watchers.Go(func() {
@@ -131,7 +131,7 @@ func (t *tenure) start(watchers *sync.WaitGroup) error {
 		case <-t.ctx.Done():
 		}
 	})
-	err := db.prepare(t.ctx, t.server)
+	err := t.server.prepare(t.ctx, db.env)
 	if strings.HasPrefix(stateOf(err), "28") { // somebody has altered the node's role: the next server creates another
 		return errors.Join(err, mirror.SetLogin(newLogin(), t.append))
 	}

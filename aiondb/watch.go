@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -17,7 +19,7 @@ const (
 	watchInterval = 250 * time.Millisecond
 	// silentLooks end a server that reacts to no connection: about 2 s.
 	silentLooks = 8
-	// stuckLooks end a server that accepts connections and runs no statement: 2 minutes.
+	// stuckLooks end a server that accepts connections and answers nobody: 2 minutes after its statements time out.
 	stuckLooks = 480
 )
 
@@ -56,19 +58,32 @@ func (t *tenure) waited() time.Duration {
 	return 0
 }
 
-// watch ends the tenure of a server that hangs.
+// watch tells a busy server from one that hangs, and ends the tenure of the latter. The probe needs one of the
+// server's few workers, so it also waits while clients' statements have them all.
 func (t *tenure) watch() {
 	var silent, stuck int
+	var answered uint64
+	var committed protocol.LSN
+	allowed := int(t.db.env.statementTimeout() / watchInterval)
 	every(t.ctx, watchInterval, func() {
+		answers, clients := t.gate.Activity()
+		log, busy := t.db.log.Status(), false
 		switch {
 		case t.waited() < watchInterval:
 			silent, stuck = 0, 0
+		case log.CommitLSN != committed: // a large round
+			silent, stuck, busy = 0, 0, true
 		case t.server.silent(watchInterval):
 			silent++
-		case t.db.log.Status().CommitLSN == t.db.log.Status().Position.LSN: // otherwise the probe waits for a quorum
+		case log.CommitLSN != log.Position.LSN: // the probe waits for a quorum
+		case answers != answered, clients && allowed == 0:
+			silent, stuck, busy = 0, 0, true
+		default:
 			silent, stuck = 0, stuck+1
+			busy = clients && stuck <= allowed
 		}
-		if silent >= silentLooks || stuck >= stuckLooks {
+		answered, committed = answers, log.CommitLSN
+		if t.busy.Store(busy); silent >= silentLooks || stuck >= allowed+stuckLooks {
 			t.fail(fmt.Errorf("the server has not answered for %v", t.waited().Round(watchInterval)))
 		}
 	})

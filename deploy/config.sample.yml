@@ -101,6 +101,10 @@ data_dir: /var/lib/aiondb-ha
 # database, at least 8 MiB)
 #aiondb_checkpoint_bytes: BYTES
 
+# keep no loaded server on a standby: saves its memory, and a failover includes a whole start
+# (default: false)
+#aiondb_cold_standby: BOOL
+
 # directory of PostgreSQL's programs, for the engine postgres (default: what pg_config names, or the
 # newest installed version)
 #pg_bin: DIR

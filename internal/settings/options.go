@@ -129,6 +129,8 @@ func Options() []Option {
 		{Name: "aiondb-checkpoint-bytes", Value: "BYTES", Default: "size of the database, at least 8 MiB",
 			Field: "AionDBCheckpointBytes", Engine: EngineAionDB, Min: 4 << 10, Max: 1 << 30,
 			Help: "growth of AionDB's log between two checkpoints; less makes a failover faster"},
+		{Name: "aiondb-cold-standby", Value: "BOOL", Default: "false", Field: "AionDBColdStandby", Engine: EngineAionDB,
+			Help: "keep no loaded server on a standby: saves its memory, and a failover includes a whole start"},
 		{Name: "pg-bin", Value: "DIR", Default: "what pg_config names, or the newest installed version",
 			Field: "PGBin", Engine: EnginePostgres,
 			Help: "directory of PostgreSQL's programs, for the engine postgres"},

@@ -33,6 +33,7 @@ type Settings struct {
 	AionDBBin             string
 	AionDBAdopt           string
 	AionDBCheckpointBytes int64
+	AionDBColdStandby     bool
 	// APIAddr and DataAddr are where to listen.
 	APIAddr  string
 	DataAddr string

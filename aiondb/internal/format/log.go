@@ -78,6 +78,7 @@ const (
 	logMagic    = "AIONWAL1"
 	logVersion  = 3
 	frameMarker = 0xff
+	modeBytes   = 2 // LSNs count bytes, not records
 )
 
 var (
@@ -119,53 +120,20 @@ func (r Record) LSN() uint64 { return binary.LittleEndian.Uint64(r[lengthBytes:]
 // Checksum returns the last bytes of the record.
 func (r Record) Checksum() [ChecksumBytes]byte { return [ChecksumBytes]byte(r[len(r)-ChecksumBytes:]) }
 
-// Effect is what a record means for a cut through the log.
-type Effect int
-
-// The effects.
-const (
-	Unknown    Effect = iota // compressed, or of a later version
-	Other                    // none of the following
-	Write                    // a change of rows or tables that waits for the commit of its transaction
-	Commit                   // of a transaction
-	Abort                    // of a transaction
-	Checkpoint               // the server had no open transaction
-	Adjacency                // a part of the index of graph edges
-)
-
-// effectOf classifies the kinds of records.
-func effectOf(kind byte) Effect {
-	const lastKind = 85
-	switch {
-	case kind == 1:
-		return Commit
-	case kind == 2:
-		return Abort
-	case kind >= 3 && kind <= 10, kind == 45:
-		return Write
-	case kind == 11:
-		return Checkpoint
-	case kind >= 30 && kind <= 32:
-		return Adjacency
-	case kind <= lastKind:
-		return Other
-	}
-	return Unknown
-}
-
-// Effect returns what the record does, and the transaction of a Write, a Commit or an Abort.
-func (r Record) Effect() (effect Effect, transaction uint64) {
-	p := r[payloadOffset : len(r)-ChecksumBytes]
+// Payload returns what the record says, in its memory. It is nil for a compressed record, and for one of a later
+// version.
+func (r Record) Payload() Payload {
+	p := Payload(r[payloadOffset : len(r)-ChecksumBytes])
 	if p[0] == frameMarker {
 		if len(p) <= frameBytes || p[1] != logVersion || p[2] != 0 {
-			return Unknown, 0
+			return nil
 		}
 		p = p[frameBytes:]
 	}
-	if len(p) < 1+8 {
-		return Unknown, 0
+	if len(p) < 1+8 || p.Kind() > lastKind {
+		return nil
 	}
-	return effectOf(p[0]), binary.LittleEndian.Uint64(p[1:])
+	return p
 }
 
 // Chain checks that records follow each other. A server ends its log at the first one that does not.
@@ -178,6 +146,26 @@ func (c *Chain) Add(r Record) error {
 	}
 	c.lsn, c.size = r.LSN(), uint64(len(r))
 	return nil
+}
+
+// ChainAt returns a Chain whose next record has an LSN.
+func ChainAt(lsn uint64) Chain { return Chain{lsn: lsn - 1, size: 1} }
+
+// LSN returns the LSN of the last record.
+func (c *Chain) LSN() uint64 { return c.lsn }
+
+// Encode appends the next record of the chain to b. The mode is that of the segment's header.
+func (c *Chain) Encode(b []byte, mode byte, p Payload) []byte {
+	if mode == modeBytes {
+		c.lsn += max(c.size, 1)
+	} else {
+		c.lsn++
+	}
+	start := len(b)
+	c.size = uint64(payloadOffset + len(p) + ChecksumBytes)
+	b = binary.LittleEndian.AppendUint32(b, uint32(c.size-lengthBytes)) //nolint:gosec // at most MaxRecordBytes
+	b = append(binary.LittleEndian.AppendUint64(b, c.lsn), p...)
+	return binary.LittleEndian.AppendUint32(b, crc32.Checksum(b[start+lengthBytes:], castagnoli))
 }
 
 // Scanner reads records from a part of a file. The zero value needs a Reset.

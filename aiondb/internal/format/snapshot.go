@@ -71,21 +71,39 @@ func checkSnapshot(from io.ReaderAt, size int64) ([]byte, error) {
 
 // bytesBeforeAdjacency returns the size of the records before the index of graph edges, which comes last.
 func bytesBeforeAdjacency(from io.ReaderAt, size int64) (kept int64, err error) {
-	var records Scanner
-	records.Reset(from, int64(snapshotHeader), size-ChecksumBytes)
-	for index := false; records.Left() > 0; {
-		r, err := records.Next()
-		if r == nil {
-			return 0, cmp.Or(err, fmt.Errorf("%w: the snapshot ends inside a record", ErrDamaged))
-		}
-		switch effect, _ := r.Effect(); {
-		case effect == Adjacency:
+	index := false
+	err = ReadSnapshot(from, size, func(r Record) error {
+		switch p := r.Payload(); {
+		case p != nil && p.Kind().isAdjacency():
 			index = true
-		case effect == Unknown || index:
-			return 0, fmt.Errorf("%w: record %d of the snapshot is unexpected", ErrVersion, r.LSN())
+		case p == nil || index:
+			return fmt.Errorf("%w: record %d of the snapshot is unexpected", ErrVersion, r.LSN())
 		default:
 			kept += int64(len(r))
 		}
+		return nil
+	})
+	return kept, err
+}
+
+// SnapshotLSN returns the LSN of the last record of the log that a snapshot covers.
+func SnapshotLSN(from io.ReaderAt) (uint64, error) {
+	var lsn [8]byte
+	_, err := from.ReadAt(lsn[:], int64(len(snapshotMagic)))
+	return binary.LittleEndian.Uint64(lsn[:]), err
+}
+
+// ReadSnapshot calls visit for each record of a snapshot. The record is valid during that call.
+func ReadSnapshot(from io.ReaderAt, size int64, visit func(Record) error) error {
+	var records Scanner
+	for records.Reset(from, int64(snapshotHeader), size-ChecksumBytes); records.Left() > 0; {
+		r, err := records.Next()
+		if r == nil {
+			return cmp.Or(err, fmt.Errorf("%w: the snapshot ends inside a record", ErrDamaged))
+		}
+		if err := visit(r); err != nil {
+			return err
+		}
 	}
-	return kept, nil
+	return nil
 }

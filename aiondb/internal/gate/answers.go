@@ -1,21 +1,101 @@
 package gate
 
-import "encoding/binary"
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"sync"
 
-// headerBytes is the size of the type and the length of a message.
-const headerBytes = 5
+	"github.com/jackc/pgx/v5/pgproto3"
+)
 
-// rollbackTag is the CommandComplete message of every kind of ROLLBACK.
-const rollbackTag = "C\x00\x00\x00\x0dROLLBACK\x00"
+const (
+	// headerBytes is the size of the type and the length of a message.
+	headerBytes = 5
+	// keptBytes is how much of an answer the gate looks at.
+	keptBytes = 64
+)
 
-// answers follows the messages of a server, however they are divided, and keeps only their first bytes.
+// request is a message to the server that awaits its answers.
+type request struct {
+	kind byte // the type of the message
+	effects
+	hidden    bool // it is the gate's own, and the client gets none of its answers
+	continued bool // another part of the same script follows unless this one fails
+
+	// Under answers.mu.
+	done, failed       bool
+	copying, copyEnded bool
+	lastTag            string // if it is about a savepoint
+	value              string // the first of a hidden request's last row
+}
+
+func (r *request) executes() bool { return r.kind == 'Q' || r.kind == 'E' }
+
+// answers follows the messages of a server, however they are divided, and matches them with the requests. It keeps
+// only their first bytes. One goroutine may add requests and wait for them, while another calls filter.
 type answers struct {
-	// idle means that the stream ends with a ReadyForQuery outside a transaction.
-	idle bool
+	forgets func(what string)
 
-	head       [len(rollbackTag)]byte
-	seen       int64 // bytes of the present message
-	rolledBack bool  // by the last command
+	mu       sync.Mutex
+	open     []*request
+	changed  chan struct{} // closed when a request is done; nil if nobody waits
+	skipping bool          // the server ignores all messages up to the next Sync
+	status   byte          // of the last ReadyForQuery; 0 if the transaction may have changed since
+	aborted  bool          // the server refuses all but the end of the transaction
+	erred    bool          // a statement of the transaction has failed
+
+	head   [keptBytes]byte
+	seen   int64 // bytes of the present message
+	hiding bool  // the present message
+}
+
+// expect adds a request before it is sent.
+func (a *answers) expect(r *request) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.skipping = a.skipping && r.kind != 'S'; a.skipping {
+		r.done, r.failed = true, true
+		return
+	}
+	a.open, a.status = append(a.open, r), 0
+}
+
+// endCopy records that the client has ended its data for COPY.
+func (a *answers) endCopy() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if n := len(a.open); n > 0 {
+		a.open[n-1].copyEnded = true
+	}
+}
+
+// await waits until a condition holds, which it checks with mu held.
+func (a *answers) await(ctx context.Context, condition func() bool) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for !condition() {
+		changed := make(chan struct{})
+		a.changed = changed
+		a.mu.Unlock()
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+		if a.mu.Lock(); ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// idle reports whether all requests are answered, and no transaction is open.
+func (a *answers) idle() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.seen == 0 && len(a.open) == 0 && a.status == 'I'
 }
 
 // size returns the size of the present message, as far as it is known.
@@ -26,24 +106,137 @@ func (a *answers) size() int64 {
 	return max(headerBytes, 1+int64(binary.BigEndian.Uint32(a.head[1:])))
 }
 
-// scan takes the next bytes. It returns the number of rollbacks that have left a transaction open.
-func (a *answers) scan(b []byte) (partialRollbacks int64) {
+// filter takes the next bytes of the server, and appends those for the client to out.
+func (a *answers) filter(out, b []byte) ([]byte, error) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	for len(b) > 0 {
+		if a.seen == 0 {
+			out = a.begin(out, b[0])
+		}
 		n := min(int64(len(b)), a.size()-a.seen)
-		copy(a.head[min(a.seen, int64(len(a.head))):], b[:n])
-		a.seen, a.idle, b = a.seen+n, false, b[n:]
-		if a.seen < a.size() {
+		copy(a.head[min(a.seen, keptBytes):], b[:n])
+		if !a.hiding {
+			out = append(out, b[:n]...)
+		}
+		if a.seen, b = a.seen+n, b[n:]; a.seen < a.size() {
 			continue
 		}
-		switch a.seen = 0; a.head[0] {
-		case 'C':
-			a.rolledBack = string(a.head[:]) == rollbackTag
-		case 'Z':
-			if a.rolledBack && a.head[headerBytes] == 'T' {
-				partialRollbacks++
-			}
-			a.idle, a.rolledBack = a.head[headerBytes] == 'I', false
+		body := a.head[headerBytes:min(a.seen, keptBytes)]
+		if a.seen = 0; len(a.open) == 0 {
+			a.open = append(a.open, &request{}) // of no kind: it ends with this message
+		}
+		if err := a.end(a.open[0], a.head[0], body); err != nil {
+			return nil, err
 		}
 	}
-	return partialRollbacks
+	return out, nil
+}
+
+// begin decides whether the client gets a message, and adds what the gate has to say before it.
+func (a *answers) begin(out []byte, kind byte) []byte {
+	if a.hiding = false; len(a.open) == 0 || kind == 'A' || kind == 'N' || kind == 'S' { // those come at any time
+		return out
+	}
+	switch r := a.open[0]; {
+	case r.hidden, kind == 'Z' && r.continued && !r.failed:
+		a.hiding = true
+	case kind == 'E' && r.refusal != "":
+		a.hiding = true
+		out, _ = report("ERROR", stateUnsupported, r.refusal).Encode(out) // cannot fail
+	case kind == 'C' && r.forgotten != "":
+		a.forgets(r.forgotten)
+		out, _ = (*pgproto3.NoticeResponse)(report("WARNING", stateWarning, "AionDB keeps "+r.forgotten+
+			" only in memory: this change is lost at the next failover or restart")).Encode(out) // cannot fail
+		r.forgotten = ""
+	}
+	return out
+}
+
+// lastAnswers has the types of the messages that end a request of the extended protocol, by its type.
+var lastAnswers = map[byte]string{'P': "1", 'B': "2", 'C': "3", 'D': "Tn", 'E': "CIs"}
+
+// end takes the first bytes of a whole message, which belongs to the oldest open request.
+func (a *answers) end(r *request, kind byte, body []byte) error {
+	last, extended := lastAnswers[r.kind]
+	switch kind {
+	case 'C':
+		if err := a.complete(r, bytes.TrimSuffix(body, []byte{0})); err != nil {
+			return err
+		}
+	case 'D':
+		if r.hidden {
+			r.value = string(body[min(2+4, len(body)):])
+		}
+	case 'G':
+		r.copying = true
+	case 'E':
+		a.fail(r, extended, bytes.Contains(body, []byte("\x00C"+stateAborted)))
+		return nil
+	case 'Z':
+		a.status = a.head[headerBytes]
+		a.aborted = a.status == 'E'
+		a.erred = a.erred && a.aborted
+	}
+	if r.kind == 0 || kind == 'Z' && !extended || bytes.IndexByte([]byte(last), kind) >= 0 {
+		a.finish(1)
+	}
+	return nil
+}
+
+// complete takes the tag of a statement. It fails for a savepoint that the gate has not seen coming.
+func (a *answers) complete(r *request, tag []byte) error {
+	switch r.lastTag = ""; string(tag) {
+	case tagRollback:
+		if a.aborted, a.erred = false, false; r.ends && r.tag != tagRollback {
+			return nil
+		}
+	case tagSavepoint, tagRelease:
+	case "COMMIT":
+		a.aborted, a.erred = false, false
+		return nil
+	default:
+		return nil
+	}
+	if r.lastTag = string(tag); r.lastTag != r.tag {
+		return fmt.Errorf("%w: the server has completed an unexpected %s", errUntracked, tag)
+	}
+	return nil
+}
+
+// fail takes an error.
+func (a *answers) fail(r *request, extended, aborted bool) {
+	r.failed, a.erred = true, a.erred || r.executes()
+	if r.copying && !r.copyEnded && len(a.open) > 1 { // the server has taken the next request for data
+		a.open[1].done, a.open[1].failed = true, true
+		a.open = slices.Delete(a.open, 1, 2)
+	}
+	switch {
+	case r.kind == 0:
+		a.finish(1)
+	case !extended:
+	case aborted && a.aborted: // AionDB then sends ReadyForQuery at once, and skips nothing
+		a.finish(1)
+		a.open = slices.Insert(a.open, 0, &request{kind: 'S'})
+	default:
+		n := slices.IndexFunc(a.open, func(r *request) bool { return r.kind == 'S' })
+		if a.skipping = n < 0; a.skipping {
+			n = len(a.open)
+		}
+		for _, skipped := range a.open[:n] {
+			skipped.failed = true
+		}
+		a.finish(n)
+	}
+}
+
+// finish ends the oldest requests.
+func (a *answers) finish(n int) {
+	for i, r := range a.open[:n] {
+		r.done, a.open[i] = true, nil
+	}
+	if a.open = a.open[n:]; a.changed != nil {
+		close(a.changed)
+		a.changed = nil
+	}
 }

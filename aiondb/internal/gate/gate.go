@@ -1,5 +1,6 @@
 // Package gate is the proxy between SQL clients and the server of a primary. It holds each answer until the
-// cluster may give it. It reads the start of a session and the message boundaries of answers, and never SQL.
+// cluster may give it. It reads as much SQL as it needs to see what the server's log will not replay: rollbacks to
+// savepoints, which it reports, and objects that a start forgets, of which it warns.
 package gate
 
 import (
@@ -33,17 +34,23 @@ type Config struct {
 	RequireTLS bool
 	// ReservedUser is the prefix of the roles that clients may not use.
 	ReservedUser string
-	// Dial connects to the server on behalf of a client.
-	Dial func(ctx context.Context, client net.Addr) (net.Conn, error)
+	// Dial connects to the server on behalf of a client, for a session or for a cancel request.
+	Dial func(ctx context.Context, client net.Addr, cancels bool) (net.Conn, error)
 	// Confirm returns nil when everything that the server has answered so far may reach clients.
 	Confirm func() error
+	// Mark makes the server log the start of a transaction, and returns its ID.
+	Mark func() (uint64, error)
+	// Undo receives a rollback to a savepoint: the transaction has undone what it logged between two marks.
+	Undo func(transaction, savepointMark, rollbackMark uint64)
+	// Forgets receives the name of something that a client has created, and that a start of the server forgets.
+	Forgets func(what string)
 	Logger  hclog.Logger
 }
 
 // Gate serves the clients of one epoch.
 type Gate struct {
-	cfg              Config
-	partialRollbacks atomic.Int64
+	cfg      Config
+	answered atomic.Uint64
 
 	mu       sync.Mutex
 	sessions map[*session]struct{}
@@ -88,13 +95,14 @@ func (g *Gate) admit(ctx context.Context, conn net.Conn) *session {
 		return nil
 	}
 	s := &session{gate: g, client: conn, readOnly: g.readOnly}
-	s.ctx, s.cancel = context.WithCancel(ctx)
+	s.ctx, s.cancel = context.WithCancelCause(ctx)
+	s.answers.forgets, s.answers.status = g.cfg.Forgets, 'I'
 	g.sessions[s] = struct{}{}
 	return s
 }
 
 func (g *Gate) forget(s *session) {
-	g.rest(s)
+	g.rest(s, func() bool { return true })
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.sessions, s)
@@ -107,13 +115,18 @@ func (g *Gate) SetReadOnly(on bool) {
 	g.readOnly = on
 	for s := range g.sessions {
 		if s.readOnly != on {
-			s.cancel()
+			s.cancel(nil)
 		}
 	}
 }
 
-// PartialRollbacks returns how often a client has rolled back to a savepoint.
-func (g *Gate) PartialRollbacks() int64 { return g.partialRollbacks.Load() }
+// Activity returns a number that grows with every answer of the server, and whether a session is in a statement or
+// a transaction.
+func (g *Gate) Activity() (answers uint64, busy bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.answered.Load(), g.busy > 0
+}
 
 // Hold delays new transactions until release is called. Open ones continue.
 func (g *Gate) Hold() (release func()) {
@@ -172,17 +185,16 @@ func (g *Gate) work(s *session) bool {
 	return s.busy
 }
 
-// rest records that a session is between transactions, and reports whether it was busy.
-func (g *Gate) rest(s *session) bool {
+// rest records that a session is between transactions, if idle says so.
+func (g *Gate) rest(s *session, idle func() bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !s.busy {
-		return false
+	if !s.busy || !idle() {
+		return
 	}
 	s.busy = false
 	if g.busy--; g.busy == 0 && g.idle != nil {
 		close(g.idle)
 		g.idle = nil
 	}
-	return true
 }

@@ -2,6 +2,8 @@ package gate
 
 import (
 	"context"
+	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"sync"
@@ -19,13 +21,17 @@ const (
 	answerBytes  = 64 << 10
 )
 
+// errLimit ends the session of a client that sends too much.
+var errLimit = errors.New("a limit is exceeded")
+
 // session is the connection of one client.
 type session struct {
 	gate           *Gate
 	client, server net.Conn
 	readOnly       bool
 	ctx            context.Context
-	cancel         context.CancelFunc
+	cancel         context.CancelCauseFunc
+	answers        answers
 
 	busy bool // under Gate.mu
 }
@@ -34,19 +40,22 @@ func (s *session) serve() {
 	raw := s.client // to close TLS would wait for the client
 	defer s.gate.forget(s)
 	defer raw.Close()
-	defer s.cancel()
+	defer s.cancel(nil)
 	context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now().Add(farewellTimeout)) })
-	late := time.AfterFunc(startupTimeout, s.cancel)
+	late := time.AfterFunc(startupTimeout, func() { s.cancel(nil) })
 	relays, err := s.start()
 	late.Stop()
 	if err != nil || !relays {
+		if encrypted, ok := s.client.(*tls.Conn); ok {
+			_ = encrypted.CloseWrite() // or libpq reports that its cancel request has failed
+		}
 		s.gate.cfg.Logger.Debug("a client has left before its first query", "client", raw.RemoteAddr(), "error", err)
 		return
 	}
 	var requests sync.WaitGroup
-	requests.Go(s.passRequests)
+	requests.Go(func() { s.cancel(newRequests(s).run()) })
 	s.passAnswers()
-	s.cancel()
+	s.cancel(nil)
 	raw.Close()
 	requests.Wait()
 }
@@ -61,7 +70,7 @@ func (s *session) start() (relays bool, err error) {
 	if !cancels && hungUp(s.client) {
 		return false, io.EOF
 	}
-	server, err := s.gate.cfg.Dial(s.ctx, s.client.RemoteAddr())
+	server, err := s.gate.cfg.Dial(s.ctx, s.client.RemoteAddr(), cancels)
 	if err != nil {
 		return false, err
 	}
@@ -73,44 +82,43 @@ func (s *session) start() (relays bool, err error) {
 	return true, s.logIn()
 }
 
-func (s *session) passRequests() {
-	defer s.cancel()
-	buf := make([]byte, requestBytes)
-	for {
-		n, err := s.client.Read(buf)
-		if n == 0 && err != nil || !s.gate.work(s) {
+// passAnswers passes on no byte that was not confirmed after it arrived. Without a confirmation the connection
+// just closes, because the outcome is unknown.
+func (s *session) passAnswers() {
+	var out []byte
+	for buf := make([]byte, answerBytes); ; {
+		n, err := s.server.Read(buf)
+		if err != nil {
+			s.farewell()
 			return
 		}
-		if _, err := s.server.Write(buf[:n]); err != nil {
-			<-s.ctx.Done() // the server may have sent the reason
+		s.gate.answered.Add(1)
+		whole := s.answers.seen == 0
+		if out, err = s.answers.filter(out[:0], buf[:n]); err != nil {
+			if s.cancel(err); whole {
+				_ = s.refuse(stateRolledBack, err.Error())
+			}
+			return
+		}
+		if len(out) > 0 && s.gate.cfg.Confirm() != nil {
+			return
+		}
+		s.gate.rest(s, s.answers.idle)
+		if _, err := s.client.Write(out); err != nil {
 			return
 		}
 	}
 }
 
-// passAnswers passes on no byte that was not confirmed after it arrived. Without a confirmation the connection
-// just closes, because the outcome is unknown.
-func (s *session) passAnswers() {
-	buf, stream := make([]byte, answerBytes), answers{idle: true}
-	for {
-		n, err := s.server.Read(buf)
-		if err != nil {
-			if s.ctx.Err() != nil && !s.gate.rest(s) && stream.idle {
-				_ = s.refuse(stateShutdown, "the cluster has ended this session: connect again")
-			}
-			return
-		}
-		if s.gate.cfg.Confirm() != nil {
-			return
-		}
-		if rollbacks := stream.scan(buf[:n]); rollbacks > 0 {
-			s.gate.partialRollbacks.Add(rollbacks)
-		}
-		if stream.idle {
-			s.gate.rest(s)
-		}
-		if _, err := s.client.Write(buf[:n]); err != nil {
-			return
-		}
+// farewell tells the client why the gate ends its session, unless a statement has an unknown outcome.
+func (s *session) farewell() {
+	switch cause := context.Cause(s.ctx); {
+	case cause == nil || s.answers.seen > 0:
+	case errors.Is(cause, errUntracked):
+		_ = s.refuse(stateRolledBack, cause.Error())
+	case errors.Is(cause, errLimit):
+		_ = s.refuse(stateLimit, cause.Error())
+	case s.answers.idle():
+		_ = s.refuse(stateShutdown, "the cluster has ended this session: connect again")
 	}
 }

@@ -22,9 +22,17 @@ const (
 	codeCancel = 80877102
 	codeTLS    = 80877103
 	codeGSS    = 80877104
+)
 
-	stateRefused  = "28000" // SQLSTATE
-	stateShutdown = "57P01"
+// SQLSTATEs.
+const (
+	stateWarning     = "01000"
+	stateUnsupported = "0A000"
+	stateAborted     = "25P02"
+	stateRefused     = "28000"
+	stateRolledBack  = "40000"
+	stateLimit       = "54000"
+	stateShutdown    = "57P01"
 )
 
 // readMessage reads exactly one small message, whose length follows a prefix of some bytes. It reads nothing beyond
@@ -53,8 +61,11 @@ func send(to io.Writer, message pgproto3.Message) error {
 
 // refuse sends the error that ends a session, and returns it.
 func (s *session) refuse(state, reason string) error {
-	return errors.Join(errors.New(reason), send(s.client,
-		&pgproto3.ErrorResponse{Severity: "FATAL", SeverityUnlocalized: "FATAL", Code: state, Message: reason}))
+	return errors.Join(errors.New(reason), send(s.client, report("FATAL", state, reason)))
+}
+
+func report(severity, state, text string) *pgproto3.ErrorResponse {
+	return &pgproto3.ErrorResponse{Severity: severity, SeverityUnlocalized: severity, Code: state, Message: text}
 }
 
 // negotiate settles the encryption, and returns the first message for the server.

@@ -39,7 +39,7 @@ func (m *Mirror) Checkpoint(scratch string, snapshot, start func() error) (err e
 	if c.snapshot, _, err = copySnapshot(made, filepath.Join(scratch, format.Snapshot), c.lsn); err != nil {
 		return err
 	}
-	if err := m.stageTrial(directory(scratch), c, made); err != nil {
+	if err := stageTrial(directory(scratch), c, made); err != nil {
 		return err
 	}
 	if err := start(); err != nil {
@@ -49,15 +49,12 @@ func (m *Mirror) Checkpoint(scratch string, snapshot, start func() error) (err e
 }
 
 // stageTrial replaces the rows in d by what the mirror would have after a checkpoint.
-func (m *Mirror) stageTrial(d directory, c checkpoint, snapshot string) error {
+func stageTrial(d directory, c checkpoint, snapshot string) error {
 	if err := os.Rename(d.path(format.Rows.Dir()), d.path("before")); err != nil {
 		return err
 	}
-	name := format.Rows.Segment(c.segment)
-	if err := m.copyStart(name, d.path(name), c.size); err != nil {
-		return err
-	}
-	return os.Link(snapshot, d.path(format.Snapshot))
+	return errors.Join(d.create(), os.WriteFile(d.path(format.Rows.Segment(c.segment)), c.first, 0o600),
+		os.Link(snapshot, d.path(format.Snapshot)))
 }
 
 // checkpoint is a snapshot in the making.
@@ -65,32 +62,30 @@ type checkpoint struct {
 	generation int
 	segment    uint64 // that begins with the quiet record
 	lsn        uint64 // of that record
-	size       int64  // of the segment up to its end
+	first      []byte // the segment up to the end of that record
 	snapshot   content
 }
 
-func (m *Mirror) stageCheckpoint(d directory) (checkpoint, error) {
-	m.mu.Lock()
-	s, generation := m.state.draft(), m.generation
-	s.Logs[format.Rows] = s.Logs[format.Rows][:min(s.lastQuiet()+1, len(s.Logs[format.Rows]))]
-	err := m.link(d, s)
-	m.mu.Unlock()
+// stageCheckpoint makes d the data directory of a server whose rows end at the last quiet record.
+func (m *Mirror) stageCheckpoint(d directory) (c checkpoint, err error) {
+	staged, err := m.stage(d, func(s *state) error {
+		rows := s.Logs[format.Rows][:min(s.lastQuiet()+1, len(s.Logs[format.Rows]))]
+		s.Logs[format.Rows] = rows
+		quiet := s.last(format.Rows)
+		first, err := firstRecord(m.files.path(format.Rows.Segment(quiet.Number)), quiet.Size)
+		if err != nil {
+			return err
+		}
+		c = checkpoint{generation: m.generation, segment: quiet.Number, lsn: first.LSN(), first: slices.Clone(first)}
+		rows[len(rows)-1].Size = int64(format.HeaderBytes + len(first))
+		return nil
+	})
 	if err != nil {
-		return checkpoint{}, err
+		return c, err
 	}
-	quiet, catalog := s.last(format.Rows), s.last(format.Catalog)
-	name := format.Rows.Segment(quiet.Number)
-	first, err := firstRecord(d.path(name), quiet.Size)
-	if err != nil {
-		return checkpoint{}, err
-	}
-	// The server appends to its last segments, so they cannot be links.
-	size := int64(format.HeaderBytes + len(first))
-	err = m.copyStart(name, d.path(name), size)
-	if name = format.Catalog.Segment(catalog.Number); err == nil && catalog.Size > 0 {
-		err = m.copyStart(name, d.path(name), catalog.Size)
-	}
-	return checkpoint{generation: generation, segment: quiet.Number, lsn: first.LSN(), size: size}, err
+	c.first = append(format.Header(staged.rows.mode), c.first...)
+	_, err = staged.seal()
+	return c, err
 }
 
 func firstRecord(path string, size int64) (format.Record, error) {

@@ -110,7 +110,7 @@ func (m *Mirror) install(s state) error {
 	if err := durable.Rename(filepath.Join(m.dir, copyName), string(m.files)); err != nil {
 		return err
 	}
-	m.state, m.saved = s.clone(), s
+	m.state, m.saved, m.writer = s.clone(), s, replog.Last(s.Lineage).Timeline
 	m.generation++
 	return m.settleCopy()
 }

@@ -2,11 +2,11 @@
 //
 //	server ──► its own segments ──► Tail ──► rounds ──► replicated log ──► Mirror ──► files/
 //	   ▲                                                                                │
-//	   └───────────────────────────── Stage: hard links ◄───────────────────────────────┘
+//	   └──────────────────────── Stage (at once) or Feed (bit by bit) ◄─────────────────┘
 //
 // A Mirror holds only committed rounds, and no server ever writes to its files. They have the server's format,
-// but the mirror decides where segments begin. Appends are not synced: the replicated log keeps every round
-// until the manifest covers it.
+// but the Tail decides what they say: whole transactions whose replay gives what the live server had.
+// Appends are not synced: the replicated log keeps every round until the manifest covers it.
 package mirror
 
 import (
@@ -49,6 +49,8 @@ type Mirror struct {
 	log        replog.Reader
 	damaged    error // what the last Scrub has found
 	generation int   // counts the replacements of all files
+	// writer is at least the epoch of the last round that was applied or copied since New.
+	writer protocol.Epoch
 }
 
 // New returns the mirror in the directory of a replicated log, which loads it.
@@ -116,14 +118,26 @@ func (m *Mirror) Apply(records []replog.Record) error {
 		if r.Position().LSN <= replog.Last(m.state.Lineage).LSN {
 			continue // applied before the disk was full
 		}
+		rounds := m.state.Rounds
 		if err := m.state.apply(r, m.log, m.files.append); err != nil {
 			if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
 				return cmp.Or(m.files.trim(m.state), err)
 			}
 			return err
 		}
+		if m.state.Rounds != rounds {
+			m.writer = r.Position().Timeline
+		}
 	}
 	return nil
+}
+
+// WrittenAfter reports whether the primary of a later epoch has added a round. A server that has served until that
+// epoch has old data then.
+func (m *Mirror) WrittenAfter(epoch protocol.Epoch) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.writer > epoch
 }
 
 // Save implements replog.Machine.
@@ -177,7 +191,7 @@ func (m *Mirror) Scrub(ctx context.Context) {
 type Summary struct {
 	Login         Login
 	SnapshotBytes int64
-	// LogBytes is how much of each log a server reads at its start.
+	// LogBytes is the size of each log.
 	LogBytes [format.Logs]int64
 	// UnquietBytes is how much of the rows follows the last place at which a snapshot is possible.
 	UnquietBytes int64
@@ -186,6 +200,9 @@ type Summary struct {
 	storage bool
 	segment [format.Logs]int64
 }
+
+// Empty reports whether no server has written to the database yet.
+func (s Summary) Empty() bool { return s.LogBytes == [format.Logs]int64{} }
 
 // Summary returns the present Summary.
 func (m *Mirror) Summary() Summary {

@@ -85,24 +85,41 @@ func adoptLog(to *round, from directory, l format.Log, first uint64) error {
 }
 
 // WritePlain writes a data directory for a lone server to the new directory to, durably. It has every whole round
-// of the log, because a stopped node does not know which of the last ones were acknowledged.
-func (m *Mirror) WritePlain(to string) (Login, error) {
+// of the log, because a stopped node does not know which of the last ones were acknowledged. Its catalog log has only
+// the last value of each sequence.
+func (m *Mirror) WritePlain(to string) (_ Login, err error) {
+	whole := New(to)
+	defer func() { err = errors.Join(err, os.RemoveAll(string(whole.files))) }()
+	if whole.state, err = m.writeWhole(whole.files); err != nil {
+		return Login{}, err
+	}
+	if whole.state.Storage.Size == 0 {
+		return Login{}, errors.New("this node has no database yet")
+	}
+	if _, err := whole.Stage(to); err != nil {
+		return Login{}, err
+	}
+	return whole.state.Login, filepath.WalkDir(to, func(path string, _ fs.DirEntry, err error) error {
+		if path == string(whole.files) {
+			return fs.SkipDir
+		}
+		return cmp.Or(err, durable.Sync(path))
+	})
+}
+
+// writeWhole copies the files to d, and adds the rounds that only the replicated log has.
+func (m *Mirror) writeWhole(d directory) (state, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	d, s := directory(to), m.state.clone()
+	s := m.state.clone()
 	if err := d.create(); err != nil {
-		return Login{}, err
+		return s, err
 	}
 	for name, c := range s.files() {
 		if err := durable.Create(d.path(name), func(w io.Writer) error { return m.files.read(w, name, c) }); err != nil {
-			return Login{}, err
+			return s, err
 		}
 	}
-	if err := s.replay(m.log, d.append); err != nil {
-		return Login{}, err
-	}
-	if s.Storage.Size == 0 {
-		return Login{}, errors.New("this node has no database yet")
-	}
-	return s.Login, d.sync(s, m.state)
+	err := s.replay(m.log, d.append)
+	return s, err
 }

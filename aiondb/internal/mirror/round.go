@@ -9,8 +9,8 @@ import (
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
 
-// A round is what the server has appended to its logs between two cuts. It is stored as consecutive changes of
-// the replicated log, its parts. Integers are little-endian.
+// A round is what the server has committed between two cuts through its logs. It is stored as consecutive changes
+// of the replicated log, its parts. Integers are little-endian.
 //
 //	part:   version (1) | 1 if it is the final part (1) | index in the round (4) | pieces
 //	piece:  kind (1) | log (1) | length (4) | bytes
@@ -78,9 +78,7 @@ type round struct {
 
 // add adds a piece to the present part. Consecutive records of a log share one.
 func (r *round) add(kind byte, log format.Log, data []byte) {
-	if r.part == nil {
-		r.part, r.last = binary.LittleEndian.AppendUint32([]byte{partVersion, 0}, r.index), 0
-	}
+	r.begin()
 	if kind != pieceRecords || r.last == 0 || r.part[r.last] != kind || r.part[r.last+1] != byte(log) {
 		r.last, r.part = len(r.part), append(r.part, kind, byte(log), 0, 0, 0, 0)
 	}
@@ -111,10 +109,16 @@ func (r *round) record(log format.Log, mode byte, record format.Record, quiet bo
 	return nil
 }
 
-func (r *round) empty() bool { return r.part == nil }
+// begin begins a part unless there is one.
+func (r *round) begin() {
+	if r.part == nil {
+		r.part, r.last = binary.LittleEndian.AppendUint32([]byte{partVersion, 0}, r.index), 0
+	}
+}
 
-// finish appends the final part of a round that is not empty.
+// finish appends the final part.
 func (r *round) finish() error {
+	r.begin()
 	r.part[1] = 1
 	return r.out(r.part)
 }

@@ -1,44 +1,39 @@
 package mirror
 
 import (
+	"cmp"
 	"errors"
 	"io"
+	"maps"
 	"os"
-	"path/filepath"
+	"slices"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
 
-// notADatabase replaces the file format.Storage of a server that runs, so that no other starts beside it.
-const notADatabase = "This is a working directory of aiondb-ha, and holds no database. See `aiondb-ha help release`.\n"
+// staging is the data directory of a server that has not read its logs to their ends yet.
+type staging struct {
+	mirror     *Mirror
+	dir        directory
+	generation int
+	began      state
+
+	at       [format.Logs]cursor // how far the directory has the mirror's logs
+	altering map[uint64][]uint64 // the tables that open transactions have altered
+	rows     logWriter
+	catalog  *compactor
+}
 
 // Stage makes dir the data directory for a server, and returns the Tail of that server. No round may be applied
-// until the server has started. The time does not depend on the size of the files.
+// until the server has started.
 //
 // Stage removes the logs of an earlier server in dir. What the mirror lacks of them was never acknowledged.
 func (m *Mirror) Stage(dir string) (*Tail, error) {
-	d := directory(dir)
-	if err := Unstage(dir); err != nil {
+	s, err := m.stage(directory(dir), nil)
+	if err != nil {
 		return nil, err
 	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if err := m.link(d, m.state); err != nil {
-		return nil, err
-	}
-	t := &Tail{mirror: m, source: source{dir: d}}
-	for l := range format.Logs {
-		last := m.state.last(l).Number
-		t.shipped.logs[l] = place{number: last + 1, offset: format.HeaderBytes}
-		if last == 0 {
-			continue
-		}
-		// A server writes only to its last segment.
-		if err := m.copyStart(l.Segment(last), d.path(l.Segment(last+1)), format.HeaderBytes); err != nil {
-			return nil, err
-		}
-	}
-	return t, nil
+	return s.seal()
 }
 
 // Unstage removes the logs of a server that has ended. Its other files stay, such as its audit log.
@@ -47,52 +42,142 @@ func Unstage(dir string) error {
 	return errors.Join(os.RemoveAll(d.path(format.Rows.Dir())), os.RemoveAll(d.path(format.Catalog.Dir())))
 }
 
-// link gives the files of s second names in d. The caller holds mu.
-func (m *Mirror) link(d directory, s state) error {
-	err := errors.Join(m.files.check(m.state, m.state), remove(d.path(format.Storage)),
-		remove(d.path(format.Storage+".tmp")), os.MkdirAll(string(d), 0o700))
-	for name := range s.files() {
-		if err == nil {
-			err = errors.Join(os.MkdirAll(filepath.Dir(d.path(name)), 0o700), os.Link(m.files.path(name), d.path(name)))
-		}
+// stage fills d with the present state, which shorten may cut first. Rounds are applied meanwhile.
+func (m *Mirror) stage(d directory, shorten func(*state) error) (*staging, error) {
+	if err := Unstage(string(d)); err != nil {
+		return nil, err
 	}
-	return err
+	s := &staging{mirror: m, dir: d, altering: map[uint64][]uint64{}, rows: logWriter{dir: d}, catalog: newCompactor(d)}
+	rows, catalog, err := s.link(shorten)
+	if err != nil {
+		return nil, err
+	}
+	defer rows.Close()
+	defer catalog.Close()
+	if err := s.catalog.read(catalog, &s.at[format.Catalog]); err != nil {
+		return nil, err
+	}
+	altered := rebuild{}
+	err = rows.read(&s.at[format.Rows], func(p format.Payload) error {
+		for _, table := range s.note(p) {
+			altered[table] = nil
+		}
+		return nil
+	})
+	if s.rows.mode = cmp.Or(s.at[format.Rows].mode, s.at[format.Catalog].mode); err != nil {
+		return nil, err
+	}
+	if len(altered) > 0 {
+		return s, s.rewriteRows(rows, altered)
+	}
+	return s, s.copyLastRows(rows)
 }
 
-// copyStart writes the first bytes of one of the mirror's files to a new file.
-func (m *Mirror) copyStart(name, to string, size int64) error {
-	from, err := os.Open(m.files.path(name))
+// link gives the mirror's files of rows second names in the directory, and opens both logs.
+func (s *staging) link(shorten func(*state) error) (rows, catalog *view, err error) {
+	m, d := s.mirror, s.dir
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	files := m.state.draft()
+	if shorten != nil {
+		if err := shorten(&files); err != nil {
+			return nil, nil, err
+		}
+	}
+	s.generation, s.began = m.generation, files
+	err = errors.Join(m.files.check(m.state, m.state), remove(d.path(format.Storage)), remove(d.path(format.Storage+".tmp")),
+		os.MkdirAll(d.path(format.Rows.Dir()), 0o700), os.MkdirAll(d.path(format.Catalog.Dir()), 0o700))
+	linked := files
+	linked.Logs[format.Catalog] = nil
+	for name := range linked.files() {
+		if err == nil {
+			err = os.Link(m.files.path(name), d.path(name))
+		}
+	}
+	if err == nil {
+		rows, err = m.view(files, format.Rows, cursor{})
+	}
 	if err != nil {
+		return nil, nil, err
+	}
+	if catalog, err = m.view(files, format.Catalog, cursor{}); err != nil {
+		rows.Close()
+	}
+	return rows, catalog, err
+}
+
+// note follows a record of the mirror's rows, and returns the altered tables if it commits any. Only the log of an
+// earlier release or of a lone server has such a commit: a Tail ships a rebuild instead.
+func (s *staging) note(p format.Payload) (altered []uint64) {
+	switch kind, id := p.Kind(), p.Transaction(); {
+	case kind == format.AlterTable:
+		s.altering[id] = append(s.altering[id], p.Table())
+	case kind == format.Commit:
+		altered = s.altering[id]
+		delete(s.altering, id)
+	case kind == format.Begin, kind == format.Abort:
+		delete(s.altering, id)
+	}
+	return altered
+}
+
+// copyLastRows replaces the link to the last segment, to which the mirror goes on appending, by a copy.
+func (s *staging) copyLastRows(rows *view) error {
+	at := s.at[format.Rows]
+	if s.rows.number, s.rows.chain = at.number, at.chain; at.number == 0 {
+		return nil
+	}
+	return copyFile(s.dir.path(format.Rows.Segment(at.number)), rows.files[len(rows.files)-1], at.offset)
+}
+
+// rewriteRows replaces the links to the segments by a log that rebuilds the altered tables.
+func (s *staging) rewriteRows(rows *view, altered rebuild) error {
+	if err := s.dir.removeBefore(format.Rows, s.at[format.Rows].number+1); err != nil {
 		return err
 	}
-	defer from.Close()
-	if err := errors.Join(remove(to), os.MkdirAll(filepath.Dir(to), 0o700)); err != nil {
+	write := s.rows.write
+	s.rows.chain = format.ChainAt(max(rows.snapshotLSN, 1))
+	if err := write(format.NewPayload(format.Checkpoint, 0), true); err != nil { // a recovery needs the snapshot's LSN
+		return err
+	}
+	open, err := rows.replay(altered.load, func(t *transaction) error {
+		rest, err := altered.take(t)
+		if err != nil {
+			return err
+		}
+		return rest.encode(write)
+	})
+	if err == nil {
+		err = altered.result().encode(write)
+	}
+	for _, id := range slices.Sorted(maps.Keys(open)) {
+		err = cmp.Or(err, open[id].encodeOpen(write))
+	}
+	return cmp.Or(err, s.rows.flush())
+}
+
+// seal completes the logs, and returns the Tail of the server that reads them.
+func (s *staging) seal() (*Tail, error) {
+	rows, err := s.rows.seal()
+	if err != nil {
+		return nil, err
+	}
+	catalog, err := s.catalog.seal()
+	if err != nil {
+		return nil, err
+	}
+	return newTail(s, [format.Logs]place{rows, catalog}), nil
+}
+
+// copyFile replaces a file by the first bytes of another.
+func copyFile(to string, from io.ReaderAt, size int64) error {
+	if err := remove(to); err != nil {
 		return err
 	}
 	file, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = io.CopyN(file, from, size)
+	_, err = io.CopyN(file, io.NewSectionReader(from, 0, size), size)
 	return errors.Join(err, file.Close())
-}
-
-// Attach begins to read the logs of a server that has finished its recovery. The server needs the linked files no
-// longer, so Attach removes their names.
-func (t *Tail) Attach() (err error) {
-	if t.storage, err = format.ReadStorage(string(t.dir)); err != nil {
-		return err
-	}
-	for l := range format.Logs {
-		if _, err := t.open(l, t.shipped.logs[l].number); err != nil {
-			return err
-		}
-		if err := t.dir.removeBefore(l, t.shipped.logs[l].number); err != nil {
-			return err
-		}
-	}
-	if err := errors.Join(remove(t.dir.path(format.Snapshot)), remove(t.dir.path(format.Storage))); err != nil {
-		return err
-	}
-	return os.WriteFile(t.dir.path(format.Storage), []byte(notADatabase), 0o600)
 }

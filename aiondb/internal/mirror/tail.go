@@ -3,31 +3,54 @@ package mirror
 import (
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
+	"os"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
 
-// Tail turns what a running server appends to its logs into rounds. It is not safe for concurrent use.
-//
-// A commit writes its rows first and its part of the catalog second, and holds the server's commit lock for
-// both. A round has both or neither.
+// notADatabase replaces the file format.Storage of a server that runs, so that no other starts beside it.
+const notADatabase = "This is a working directory of aiondb-ha, and holds no database. See `aiondb-ha help release`.\n"
+
+// Tail turns what a running server commits into rounds. Only Undo may be called beside another method.
 type Tail struct {
-	source
+	collector
 	mirror  *Mirror
 	storage []byte
-	shipped progress
+	chains  [format.Logs]format.Chain // of the mirror's logs, whose LSNs are not those of the server
+	begun   bool                      // a round is committed
 
-	// pending is the progress after a round of unknown outcome, which would be the mirror's round pendingRound.
-	pending      *progress
+	// pending is the chains after a round of unknown outcome, which would be the mirror's round pendingRound.
+	pending      *[format.Logs]format.Chain
 	pendingRound uint64
 }
 
-// progress is what rounds have covered.
-type progress struct {
-	logs [format.Logs]place
-	open map[uint64]bool // transactions with rows, and without an end
+func newTail(s *staging, start [format.Logs]place) *Tail {
+	t := &Tail{mirror: s.mirror}
+	t.dir, t.at, t.sequences, t.functions = s.dir, start, s.catalog.sequences, s.catalog.functions
+	for l := range format.Logs {
+		t.chains[l], t.transactions[l] = s.at[l].chain, newAssembler(l)
+	}
+	return t
+}
+
+// Attach begins to read the logs of a server that has finished its recovery. The server needs the staged files no
+// longer, so Attach removes them.
+func (t *Tail) Attach() (err error) {
+	if t.storage, err = format.ReadStorage(string(t.dir)); err != nil {
+		return err
+	}
+	for l := range format.Logs {
+		if _, err := t.open(l, t.at[l].number); err != nil {
+			return err
+		}
+		if err := t.dir.removeBefore(l, t.at[l].number); err != nil {
+			return err
+		}
+	}
+	if err := errors.Join(remove(t.dir.path(format.Snapshot)), remove(t.dir.path(format.Storage))); err != nil {
+		return err
+	}
+	return os.WriteFile(t.dir.path(format.Storage), []byte(notADatabase), 0o600)
 }
 
 // Shipping is what a round needs.
@@ -35,157 +58,114 @@ type Shipping struct {
 	Append Appender
 	// AwaitCommits returns when the commit that holds the server's commit lock, if any, has ended.
 	AwaitCommits func() error
+	// Overloads returns the functions with a name that the server has now.
+	Overloads func(name string) ([]Overload, error)
 	// QuietBytes is how many bytes of rows should lie between two places at which a snapshot is possible.
 	QuietBytes func(Summary) int64
 	// MaxLogBytes is the size that no round may make a log exceed.
 	MaxLogBytes int64
 }
 
-// automatic is the first of the transaction IDs that each log assigns by itself.
-const automatic = 1 << 48
-
-// Ship mirrors everything that the server had written when it was called. After an error of s.Append or
-// s.AwaitCommits, it may be called again in a later epoch, if no other primary has written anything.
+// Ship mirrors everything that the server had committed when it was called. After an error of one of the functions
+// of s, it may be called again in a later epoch, if no other primary has added a round.
+//
+// The first round is shipped even if it is empty. It tells a former primary that its server has old data.
 func (t *Tail) Ship(s Shipping) error {
-	if t.pending != nil {
-		if t.mirror.Summary().rounds == t.pendingRound {
-			t.shipped = *t.pending
-		}
-		t.pending = nil
+	if t.pending != nil && t.mirror.Summary().rounds == t.pendingRound {
+		t.advance()
 	}
-	cut, grown, err := t.cut()
-	if err != nil || !grown {
+	t.pending = nil
+	if err := t.collect(s.AwaitCommits); err != nil {
 		return err
 	}
-	c := &cutter{Tail: t, Shipping: s, before: t.mirror.Summary(), next: progress{t.shipped.logs, map[uint64]bool{}}}
-	maps.Copy(c.next.open, t.shipped.open)
-	c.round = round{out: s.Append, segment: c.before.segment}
-	if !c.before.storage {
-		c.round.add(pieceStorage, 0, t.storage)
-	}
-	if err := c.rows(cut[format.Rows]); err != nil {
+	if err := t.restoreOverloads(s.Overloads); err != nil {
 		return err
 	}
-	if err := c.catalog(cut[format.Catalog]); err != nil || c.round.empty() {
-		return err
-	}
-	t.pending, t.pendingRound = &c.next, c.before.rounds+1
-	if err := c.round.finish(); err != nil {
-		return err
-	}
-	return t.advance(c.next)
-}
-
-// advance records a committed round, and removes the server's segments that rounds have covered.
-func (t *Tail) advance(next progress) (err error) {
-	for l := range format.Logs {
-		if first := next.logs[l].number; first != t.shipped.logs[l].number {
-			err = errors.Join(err, t.dir.removeBefore(l, first))
-		}
-	}
-	t.shipped, t.pending = next, nil
-	return err
-}
-
-// cut returns the ends that both logs had at one moment, unless neither has grown.
-func (t *Tail) cut() (cut [format.Logs]end, grown bool, err error) {
-	measure := func(l format.Log) (e end) {
-		if at := t.shipped.logs[l]; err == nil {
-			e, err = t.end(l, at)
-			grown = grown || e != end{at.number, at.offset}
-		}
-		return e
-	}
-	for cut[format.Catalog] = measure(format.Catalog); ; {
-		if cut[format.Rows] = measure(format.Rows); err != nil || !grown {
-			return cut, grown, err
-		}
-		before := cut[format.Catalog]
-		if cut[format.Catalog] = measure(format.Catalog); cut[format.Catalog] == before {
-			return cut, grown, err
-		}
-	}
-}
-
-// cutter builds one round.
-type cutter struct {
-	*Tail
-	Shipping
-	before  Summary
-	round   round
-	next    progress
-	added   [format.Logs]int64
-	commits []uint64 // in the rows of the round, that may still write to the catalog
-}
-
-func (c *cutter) add(l format.Log, mode byte, r format.Record, quiet bool) error {
-	if c.added[l] += int64(len(r)); c.before.LogBytes[l]+c.added[l] > c.MaxLogBytes {
-		return fmt.Errorf("the log in %s would exceed %d bytes, and no server could start from it", l.Dir(), c.MaxLogBytes)
-	}
-	return c.round.record(l, mode, r, quiet)
-}
-
-func unknownRecord(l format.Log, r format.Record) error {
-	return fmt.Errorf("%w: the record with LSN %d in %s is compressed, or of a later AionDB than this aiondb-ha knows",
-		format.ErrVersion, r.LSN(), l.Dir())
-}
-
-// rows adds the rows up to the cut.
-func (c *cutter) rows(to end) error {
-	due := c.QuietBytes(c.before) - c.before.UnquietBytes
-	return c.read(format.Rows, &c.next.logs[format.Rows], to, func(mode byte, r format.Record) error {
-		switch effect, transaction := r.Effect(); effect {
-		case format.Unknown:
-			return unknownRecord(format.Rows, r)
-		case format.Write:
-			c.next.open[transaction] = true
-		case format.Commit, format.Abort:
-			delete(c.next.open, transaction)
-			if effect == format.Commit && transaction < automatic {
-				c.commits = append(c.commits, transaction)
-			}
-		case format.Checkpoint:
-			clear(c.next.open)
-		}
-		due -= int64(len(r))
-		quiet := due <= 0 && len(c.next.open) == 0
-		if quiet {
-			due = c.QuietBytes(c.before)
-		}
-		return c.add(format.Rows, mode, r, quiet)
-	})
-}
-
-// catalog adds the whole transactions of the catalog up to the cut, and the one that the cut has divided.
-func (c *cutter) catalog(cut end) error {
-	at := c.next.logs[format.Catalog]
-	upTo, beyond := end{at.number, at.offset}, false
-	find := func(_ byte, r format.Record) error {
-		effect, transaction := r.Effect()
-		i := slices.Index(c.commits, transaction)
-		switch {
-		case effect == format.Unknown:
-			return unknownRecord(format.Catalog, r)
-		case effect == format.Commit && i >= 0:
-			upTo, c.commits = end{at.number, at.offset}, c.commits[i+1:] // earlier ones have left the lock
-		case (effect == format.Commit || effect == format.Abort) && !beyond:
-			upTo = end{at.number, at.offset}
-		}
+	if t.begun && len(t.ready[format.Rows])+len(t.ready[format.Catalog]) == 0 {
 		return nil
 	}
-	err := c.read(format.Catalog, &at, cut, find)
-	if beyond = true; err == nil && len(c.commits) > 0 {
-		if err = c.AwaitCommits(); err == nil {
-			cut, err = c.end(format.Catalog, at)
-		}
-		if err == nil {
-			err = c.read(format.Catalog, &at, cut, find)
-		}
-	}
+	rows, err := t.rebuildAltered(t.ready[format.Rows])
 	if err != nil {
 		return err
 	}
-	return c.read(format.Catalog, &c.next.logs[format.Catalog], upTo, func(mode byte, r format.Record) error {
-		return c.add(format.Catalog, mode, r, false)
+	e := encoder{Shipping: s, before: t.mirror.Summary(), chains: t.chains}
+	e.round = round{out: s.Append, segment: e.before.segment}
+	if !e.before.storage {
+		e.round.add(pieceStorage, 0, t.storage)
+	}
+	if err := e.add(format.Rows, t.opened[format.Rows].mode, rows); err != nil {
+		return err
+	}
+	if err := e.add(format.Catalog, t.opened[format.Catalog].mode, t.ready[format.Catalog]); err != nil {
+		return err
+	}
+	t.pending, t.pendingRound = &e.chains, e.before.rounds+1
+	if err := e.round.finish(); err != nil {
+		return err
+	}
+	t.advance()
+	return nil
+}
+
+// advance records that the pending round is committed.
+func (t *Tail) advance() {
+	t.chains, t.pending, t.begun = *t.pending, nil, true
+	clear(t.ready[:])
+}
+
+// rebuildAltered returns the transactions of a round, with a rebuild of the tables that they alter. That reads the
+// whole mirror.
+func (t *Tail) rebuildAltered(round []*transaction) (rows []*transaction, err error) {
+	altered := alteredBy(round)
+	if len(altered) == 0 {
+		return round, nil
+	}
+	t.mirror.mu.Lock()
+	history, err := t.mirror.view(t.mirror.state, format.Rows, cursor{})
+	t.mirror.mu.Unlock()
+	if err != nil {
+		return nil, err
+	}
+	defer history.Close()
+	_, err = history.replay(altered.load, func(earlier *transaction) error {
+		_, err := altered.take(earlier)
+		return err
 	})
+	for i := 0; i < len(round) && err == nil; i++ {
+		var rest *transaction
+		rest, err = altered.take(round[i])
+		rows = append(rows, rest)
+	}
+	return append(rows, altered.result()), err
+}
+
+// encoder builds one round.
+type encoder struct {
+	Shipping
+	before Summary
+	round  round
+	chains [format.Logs]format.Chain
+	record []byte
+}
+
+// add adds transactions to a log. They do not overlap, so a snapshot is possible after each.
+func (e *encoder) add(l format.Log, mode byte, transactions []*transaction) error {
+	size, due := e.before.LogBytes[l], e.QuietBytes(e.before)-e.before.UnquietBytes
+	write := func(p format.Payload, last bool) error {
+		e.record = e.chains[l].Encode(e.record[:0], mode, p)
+		if size, due = size+int64(len(e.record)), due-int64(len(e.record)); size > e.MaxLogBytes {
+			return fmt.Errorf("the log in %s would exceed %d bytes, and no server could start from it", l.Dir(), e.MaxLogBytes)
+		}
+		quiet := l == format.Rows && last && due <= 0
+		if quiet {
+			due = e.QuietBytes(e.before)
+		}
+		return e.round.record(l, mode, e.record, quiet)
+	}
+	for _, t := range transactions {
+		if err := t.encode(write); err != nil {
+			return err
+		}
+	}
+	return nil
 }

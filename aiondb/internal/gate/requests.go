@@ -1,0 +1,221 @@
+package gate
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+const (
+	// maxRequestBytes is the server's limit for a message.
+	maxRequestBytes = 8 << 20
+	// maxNamed limits the prepared statements and portals of a session whose effects the gate keeps.
+	maxNamed = 4096
+	// refusedSQL replaces a text that the gate refuses, so that the server fails the transaction.
+	refusedSQL = "refused by aiondb-ha"
+)
+
+// requests passes the messages of a client to the server.
+type requests struct {
+	*session
+	in  *bufio.Reader
+	out *bufio.Writer
+
+	statements, portals map[string]effects // only those with effects
+	savepoints          []savepoint
+	unsettled           *request // a statement about a savepoint, whose result the gate has not looked at
+}
+
+func newRequests(s *session) *requests {
+	return &requests{session: s, in: bufio.NewReaderSize(s.client, requestBytes),
+		out: bufio.NewWriterSize(s.server, requestBytes), statements: map[string]effects{}, portals: map[string]effects{}}
+}
+
+// run returns why the session ends.
+func (q *requests) run() error {
+	for {
+		message, err := q.read()
+		if err == nil {
+			err = q.pass(message)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// read returns the next message, which is valid until the next call.
+func (q *requests) read() ([]byte, error) {
+	header, err := q.peek(headerBytes)
+	if err != nil {
+		return nil, err
+	}
+	size := 1 + int(binary.BigEndian.Uint32(header[1:]))
+	switch {
+	case size < headerBytes || size > headerBytes+maxRequestBytes:
+		return nil, fmt.Errorf("%w: a message has %d bytes, and AionDB accepts at most %d: send less at once", errLimit,
+			size, maxRequestBytes)
+	case size > requestBytes:
+		message := make([]byte, size)
+		if err = q.flush(); err == nil {
+			_, err = io.ReadFull(q.in, message)
+		}
+		return message, err
+	}
+	message, err := q.peek(size)
+	_, _ = q.in.Discard(len(message)) // cannot fail for buffered bytes
+	return message, err
+}
+
+// peek sends what it has collected before it waits for the client.
+func (q *requests) peek(n int) ([]byte, error) {
+	if q.in.Buffered() < n {
+		if err := q.flush(); err != nil {
+			return nil, err
+		}
+	}
+	return q.in.Peek(n)
+}
+
+// flush reports no error of the connection: the server may have sent the reason, which ends the session.
+func (q *requests) flush() error {
+	if q.out.Flush() != nil {
+		<-q.ctx.Done()
+		return context.Cause(q.ctx)
+	}
+	return nil
+}
+
+// send collects a message for the server. The request is nil if no answer follows.
+func (q *requests) send(r *request, message []byte) {
+	if r != nil {
+		if r.tag != "" {
+			q.unsettled = r
+		}
+		q.answers.expect(r)
+	}
+	_, _ = q.out.Write(message) // flush gets the error too
+}
+
+// await waits until the answers meet a condition.
+func (q *requests) await(condition func() bool) error {
+	if err := q.flush(); err != nil {
+		return err
+	}
+	return q.answers.await(q.ctx, condition)
+}
+
+func query(sql string) []byte {
+	message, _ := (&pgproto3.Query{String: sql}).Encode(nil) // fails only for a gigabyte
+	return message
+}
+
+// cut returns the string at the start of b, and the bytes after it.
+func cut(b []byte) (text string, rest []byte) {
+	before, rest, _ := bytes.Cut(b, []byte{0})
+	return string(before), rest
+}
+
+func (q *requests) pass(message []byte) error {
+	kind := message[0]
+	if strings.IndexByte("HXpdcf", kind) >= 0 { // Flush, Terminate, a password, and the data of COPY
+		if kind == 'c' || kind == 'f' {
+			q.answers.endCopy()
+		}
+		q.send(nil, message)
+		return nil
+	}
+	if !q.gate.work(q.session) {
+		return context.Cause(q.ctx)
+	}
+	if kind != 'S' {
+		if err := q.settle(); err != nil {
+			return err
+		}
+	}
+	if len(q.savepoints) > 0 && q.answers.idle() {
+		q.savepoints = nil
+	}
+	if kind == 'Q' {
+		return q.passScript(message)
+	}
+	return q.passExtended(message)
+}
+
+func (q *requests) divide(sql string) []part {
+	return divide(sql, func(name string) bool { return q.statements[name].tag != "" })
+}
+
+// passScript sends a script in parts, so that the gate gets a turn after each statement about a savepoint.
+func (q *requests) passScript(message []byte) error {
+	sql, _ := cut(message[headerBytes:])
+	parts := q.divide(sql)
+	for i, p := range parts {
+		r := &request{kind: 'Q', effects: p.effects, continued: i < len(parts)-1}
+		if p.refusal != "" {
+			message = query(refusedSQL)
+		} else if len(parts) > 1 {
+			message = query(p.sql)
+		}
+		if err := q.guardCommit(p.effects); err != nil {
+			return err
+		}
+		if q.send(r, message); !r.continued {
+			break
+		}
+		if err := q.settle(); err != nil || r.failed {
+			return err
+		}
+	}
+	return nil
+}
+
+// passExtended sends a message of the extended protocol, and carries the effects of a text on to its Execute.
+func (q *requests) passExtended(message []byte) error {
+	r := &request{kind: message[0]}
+	name, rest := cut(message[headerBytes:])
+	var e effects
+	switch r.kind {
+	case 'P':
+		sql, _ := cut(rest)
+		if e = q.divide(sql)[0].effects; e.refusal != "" { // the server prepares no script
+			message, _ = (&pgproto3.Parse{Name: name, Query: refusedSQL}).Encode(nil) // shorter than the original
+			r.refusal = e.refusal
+			break
+		}
+		keep(q.statements, name, e)
+	case 'B':
+		statement, _ := cut(rest)
+		e = q.statements[statement]
+		keep(q.portals, name, e)
+	case 'E':
+		e = q.portals[name]
+		r.effects = e
+	case 'C':
+		if statement, ok := strings.CutPrefix(name, "S"); ok {
+			delete(q.statements, statement)
+		} else {
+			delete(q.portals, strings.TrimPrefix(name, "P"))
+		}
+	}
+	if len(q.statements)+len(q.portals) > maxNamed {
+		return fmt.Errorf("%w: over %d prepared statements and portals control transactions: close some", errLimit, maxNamed)
+	}
+	if err := q.guardCommit(e); err != nil {
+		return err
+	}
+	q.send(r, message)
+	return nil
+}
+
+func keep(named map[string]effects, name string, e effects) {
+	if delete(named, name); e != (effects{}) {
+		named[name] = e
+	}
+}
