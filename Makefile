@@ -302,9 +302,9 @@ bench-aiondb: build ## compare a cluster with the lone server AIONDB_BIN, and wi
 	cd bench && GOWORK=off $(GO) run ./aiondb && GOWORK=off $(GO) run ./aiondb -growth 1000
 
 .PHONY: aiondb-test
-aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills of each
+aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills of each and 200 seeds
 	$(GO) test -count=1 -race ./aiondb/... $(TESTFLAGS)
-	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50
+	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50 -aiondb.seeds=200
 
 WATCHERS ?= 1000
 

@@ -1,0 +1,49 @@
+-- setup
+CREATE TABLE @f (id INT, a TEXT)
+CREATE TABLE @audit (id INT)
+CREATE FUNCTION @fn(x INT) RETURNS INT AS 'SELECT x + 1' LANGUAGE sql
+CREATE FUNCTION @note() RETURNS trigger AS $$ BEGIN INSERT INTO @audit (id) VALUES (NEW.id); RETURN NEW; END $$ LANGUAGE plpgsql
+CREATE TRIGGER @noted AFTER INSERT ON @f FOR EACH ROW EXECUTE FUNCTION @note()
+? SELECT @fn(1)
+? SELECT @fn('a', 'b')
+! INSERT INTO @f (id, a) VALUES (90001, 'probe'); SELECT * FROM @f; SELECT * FROM @audit
+-- kind: INSERT with triggers
+INSERT INTO @f (id, a) VALUES ({k}, 'a'), ({n}, 'b')
+-- kind: CREATE OR REPLACE FUNCTION
+CREATE OR REPLACE FUNCTION @fn(x INT) RETURNS INT AS $$ BEGIN RETURN x + {n}; END $$ LANGUAGE plpgsql
+-- kind: overloaded function
+CREATE FUNCTION @fn(x TEXT, y TEXT) RETURNS TEXT AS 'SELECT x || y' LANGUAGE sql
+-- kind: DROP of an overloaded function
+CREATE OR REPLACE FUNCTION @fn(x TEXT, y TEXT) RETURNS TEXT AS 'SELECT x || y' LANGUAGE sql
+DROP FUNCTION @fn(TEXT, TEXT)
+-- kind: DROP FUNCTION
+DROP FUNCTION @fn(INT)
+-- kind: DROP FUNCTION CASCADE
+DROP FUNCTION @note() CASCADE
+-- kind: CREATE TRIGGER
+CREATE OR REPLACE FUNCTION @mark() RETURNS trigger AS $$ BEGIN NEW.a := NEW.a || '{n}'; RETURN NEW; END $$ LANGUAGE plpgsql
+CREATE TRIGGER @mark{n} BEFORE INSERT OR UPDATE ON @f FOR EACH ROW EXECUTE FUNCTION @mark()
+-- kind: trigger that fails
+CREATE OR REPLACE FUNCTION @veto() RETURNS trigger AS $$ BEGIN RAISE EXCEPTION 'no'; END $$ LANGUAGE plpgsql
+CREATE TRIGGER @vetoed AFTER UPDATE ON @f FOR EACH ROW EXECUTE FUNCTION @veto()
+INSERT INTO @f (id) VALUES ({n})
+UPDATE @f SET a = 'vetoed'
+-- kind: RENAME TRIGGER
+ALTER TRIGGER @noted ON @f RENAME TO @seen
+-- kind: DROP TRIGGER
+DROP TRIGGER @noted ON @f
+-- kind: RENAME of a table with a trigger
+ALTER TABLE @f RENAME TO @g
+! INSERT INTO @g (id) VALUES (90001); SELECT * FROM @audit
+-- kind: DROP of a table with a trigger
+DROP TABLE @f
+CREATE TABLE @f (id INT, a TEXT)
+-- kind: CREATE RULE
+CREATE VIEW @ruled AS SELECT id FROM @f
+CREATE OR REPLACE RULE @rule AS ON INSERT TO @ruled DO INSTEAD INSERT INTO @audit (id) VALUES (NEW.id + 1)
+INSERT INTO @ruled (id) VALUES ({n})
+! INSERT INTO @ruled (id) VALUES (90001); SELECT * FROM @audit
+-- kind: DROP RULE
+CREATE RULE @dropped AS ON UPDATE TO @audit DO INSTEAD NOTHING
+DROP RULE @dropped ON @audit
+! UPDATE @audit SET id = 0 RETURNING id
