@@ -298,8 +298,8 @@ bench-etcd: build ## compare reads and writes of small keys with etcd, in cluste
 	cd bench && GOWORK=off $(GO) run ./etcd -etcd $(ETCD)
 
 .PHONY: bench-aiondb
-bench-aiondb: build ## compare a cluster with the lone server AIONDB_BIN, and with itself after 1 GB of updates
-	cd bench && GOWORK=off $(GO) run ./aiondb && GOWORK=off $(GO) run ./aiondb -growth 1000
+bench-aiondb: build ## compare a cluster with the lone server AIONDB_BIN (PARTS=rates,rows,vectors or growth)
+	cd bench && GOWORK=off $(GO) run ./aiondb $(PARTS:%=-parts=%)
 
 .PHONY: aiondb-test
 aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills of each and 200 seeds

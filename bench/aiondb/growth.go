@@ -6,9 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -82,18 +80,4 @@ func (c *cluster) diskMB() (mb float64) {
 		return nil
 	})
 	return mb / float64(len(c.Nodes()))
-}
-
-// peakMemoryMB returns the most memory that a node has had since its start, without its servers.
-func (c *cluster) peakMemoryMB() (mb float64, err error) {
-	for _, n := range c.Nodes() {
-		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", c.PID(n.ID)))
-		_, rest, _ := strings.Cut(string(status), "VmHWM:")
-		var kib float64
-		if _, missing := fmt.Sscan(rest, &kib); missing != nil {
-			return 0, cmp.Or(err, missing)
-		}
-		mb = max(mb, kib*1024/1e6)
-	}
-	return mb, nil
 }

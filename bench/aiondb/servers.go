@@ -3,8 +3,8 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,31 +15,32 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// quietLog keeps servers from logging each session.
-const quietLog = "RUST_LOG=warn"
+const (
+	// quietLog keeps servers from logging each session.
+	quietLog = "RUST_LOG=warn"
+	// settleTimeout is enough for all nodes to load the database several times.
+	settleTimeout = 5 * time.Minute
+)
 
 // cluster is three supervising nodes with the default timeouts.
 type cluster struct {
 	*localcluster.Cluster
 	options
+	data dataset
 }
 
-func startCluster(ctx context.Context, o options) (*cluster, error) {
+func startCluster(ctx context.Context, o options, data dataset) (*cluster, error) {
 	nodes, err := localcluster.New(localcluster.Config{Binary: o.binary, Dir: filepath.Join(o.dir, "ha"),
 		Engine: engines.AionDB, Env: []string{quietLog}})
 	if err != nil {
 		return nil, err
 	}
-	c := &cluster{nodes, o}
-	fill := "CREATE TABLE events (n INT); CREATE TABLE bench (id INT PRIMARY KEY, n INT, filler TEXT)"
-	for id := 0; id < rows; id += rows / 10 {
-		fill += fmt.Sprintf("; INSERT INTO bench SELECT g, 0, repeat('x', %d) FROM generate_series(%d, %d) g", rowBytes,
-			id, id+rows/10-1)
-	}
+	c := &cluster{nodes, o, data}
 	if err = c.StartAll(); err == nil {
-		err = once(ctx, c.hosts(), fill)
+		err = once(ctx, c.hosts(), data.fill)
 	}
 	if err != nil {
 		c.Shutdown(true)
@@ -49,14 +50,15 @@ func startCluster(ctx context.Context, o options) (*cluster, error) {
 
 func (c *cluster) hosts() string { return c.AionDBConnString(c.Nodes()...) }
 
-// settle returns the primary when all nodes have its data and none makes a checkpoint, which would share the
-// processors of this machine with a server that starts.
+// settle returns the primary when all standbys have loaded its data and no node makes a checkpoint, which would share
+// the processors of this machine with a server that starts.
 func (c *cluster) settle(ctx context.Context) (localcluster.Node, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
 	busy := time.Now()
-	err := c.Wait(ctx, "the end of the checkpoints", func([]localcluster.Status) bool {
-		if making, _ := filepath.Glob(filepath.Join(c.Dir(), "*", engines.AionDB.Dir, ".checkpoint")); len(making) > 0 {
+	err := c.Wait(ctx, "warm standbys and the end of the checkpoints", func([]localcluster.Status) bool {
+		making, _ := filepath.Glob(filepath.Join(c.Dir(), "*", engines.AionDB.Dir, ".checkpoint"))
+		if len(making) > 0 || c.readyStandbys(ctx) < len(c.Nodes())-1 {
 			busy = time.Now()
 		}
 		return time.Since(busy) > time.Second
@@ -68,21 +70,39 @@ func (c *cluster) settle(ctx context.Context) (localcluster.Node, error) {
 	return c.Node(status.NodeID), nil
 }
 
+// readyStandbys counts the nodes that say that they could take over.
+func (c *cluster) readyStandbys(ctx context.Context) (ready int) {
+	for _, n := range c.Nodes() {
+		req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+n.APIAddr+"/replica", nil)
+		if err != nil {
+			continue
+		}
+		if resp, err := http.DefaultClient.Do(req); err == nil {
+			if resp.Body.Close(); resp.StatusCode == http.StatusOK {
+				ready++
+			}
+		}
+	}
+	return ready
+}
+
 // kill kills the primary with its server, and returns the time from the last acknowledged write to the next.
 func (c *cluster) kill(ctx context.Context) (time.Duration, error) {
 	primary, err := c.settle(ctx)
-	if err = cmp.Or(err, once(ctx, c.hosts(), write)); err != nil {
+	if err = cmp.Or(err, once(ctx, c.hosts(), c.data.first)); err != nil {
 		return 0, err
 	}
 	began := time.Now()
-	err = cmp.Or(c.Kill(primary.ID), once(ctx, c.hosts(), write))
+	err = cmp.Or(c.Kill(primary.ID), once(ctx, c.hosts(), c.data.first))
 	return time.Since(began), cmp.Or(err, c.Start(primary.ID))
 }
 
 // lone is a server without a cluster.
 type lone struct {
 	connString string
-	start      time.Duration // until its first acknowledged write
+	pid        int
+	copyOf     protocol.NodeID // the primary
+	start      time.Duration   // until its first acknowledged write
 	stop       func()
 }
 
@@ -115,8 +135,9 @@ func (c *cluster) startLone(ctx context.Context) (*lone, error) {
 		return nil, err
 	}
 	l := &lone{connString: c.AionDBConnString(localcluster.Node{WALAddr: port.Addr().String()}),
-		stop: func() { _, _ = cmd.Process.Kill(), cmd.Wait() }}
-	if err := once(ctx, l.connString, write); err != nil {
+		pid: cmd.Process.Pid, copyOf: primary.ID,
+		stop: func() { _, _, _ = cmd.Process.Kill(), cmd.Wait(), os.RemoveAll(dir) }}
+	if err := once(ctx, l.connString, c.data.first); err != nil {
 		l.stop()
 		return nil, err
 	}
