@@ -7,7 +7,6 @@ import (
 	"maps"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -94,7 +93,9 @@ func probe(ctx context.Context, conn *pgconn.PgConn, line string) (answer []stri
 }
 
 // ask returns what a new session sees: the catalog, all rows, the next values of all sequences, and some probes.
-func ask(ctx context.Context, connString string, probes []question) (answers, error) {
+// It leaves out the objects without an owner.
+func ask(ctx context.Context, connString string, owner func(row string) (seed int, ok bool),
+	probes []question) (answers, error) {
 	conn, err := pgconn.Connect(ctx, connString)
 	if err != nil {
 		return nil, err
@@ -107,11 +108,10 @@ func ask(ctx context.Context, connString string, probes []question) (answers, er
 			return nil, fmt.Errorf("%s: %w", sql, err)
 		}
 		for _, row := range rows {
-			owner := prefixPattern.FindStringSubmatch(row)
-			if owner == nil {
+			seed, ok := owner(row)
+			if !ok {
 				continue
 			}
-			seed, _ := strconv.Atoi(owner[1])
 			all[question{seed, sql}] = append(all[question{seed, sql}], row)
 			switch name := strings.Split(row, "|"); sql {
 			case relationsQuery:

@@ -168,10 +168,10 @@ func (tr *trial) runPhase(phase int, e event, unfinished bool) bool {
 			tr.must(conn.Exec(ctx, strings.ReplaceAll(sql, "@", table)).Close())
 		}
 	}
-	before, err := ask(ctx, tr.hosts(), probes)
+	before, err := ask(ctx, tr.hosts(), seedOf, probes)
 	tr.must(err)
 	tr.must(tr.suffer(e))
-	after, err := ask(ctx, tr.hosts(), probes)
+	after, err := ask(ctx, tr.hosts(), seedOf, probes)
 	tr.must(err)
 	found, corrected := differences(before, after)
 	tr.tally.addAnswers(before, corrected)

@@ -52,8 +52,14 @@ func (p *program) prefix() string { return fmt.Sprintf("p%d_", p.seed) }
 
 var (
 	namePattern   = regexp.MustCompile(`@([a-z])`)
-	prefixPattern = regexp.MustCompile(`p(\d+)_[a-z]`)
+	prefixPattern = regexp.MustCompile(`p\d+_[a-z]`)
 )
+
+// seedOf returns the seed of the first name in a text.
+func seedOf(text string) (seed int, ok bool) {
+	_, err := fmt.Sscanf(prefixPattern.FindString(text), "p%d_", &seed)
+	return seed, err == nil
+}
 
 func (p *program) named(sql string) string { return namePattern.ReplaceAllString(sql, p.prefix()+"$1") }
 

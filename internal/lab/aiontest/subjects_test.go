@@ -90,9 +90,9 @@ func (l *loneServer) suffer(event) error {
 }
 
 // startedCluster returns three nodes with a primary that accepts sessions.
-func startedCluster(t *testing.T, linked bool) *cluster {
+func startedCluster(t *testing.T, linked bool, environ ...string) *cluster {
 	c := newCluster(t, linked)
-	c.env = []string{shortLockWaits, "RUST_LOG=warn"}
+	c.env = append([]string{shortLockWaits, "RUST_LOG=warn"}, environ...)
 	c.must(c.StartAll())
 	c.primary()
 	c.must(c.awaitSession())
