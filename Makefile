@@ -47,7 +47,7 @@ EXPORTS := -Wl,-soname,libaiondb_ha.so,--version-script=$(CURDIR)/capi/exports.m
 lib: ## build the C library and its header into bin/
 	@mkdir -p bin
 	$(GO) build -trimpath -buildmode=c-shared -ldflags "-s -w $(LDFLAGS) -extldflags=$(EXPORTS)" -o $(LIB) ./capi
-	@rm $(LIB:.so=.h) && cp capi/aiondb_ha.h bin/
+	@cp capi/aiondb_ha.h bin/
 
 SANITIZE := -g -Wall -Wextra -Werror -fsanitize=address,undefined
 
@@ -55,8 +55,10 @@ SANITIZE := -g -Wall -Wextra -Werror -fsanitize=address,undefined
 test-c: lib ## run the C library in C programs with sanitizers
 	cc $(SANITIZE) -Ibin capi/testdata/test.c -o bin/c-test -Lbin -laiondb_ha -Wl,-rpath,$(CURDIR)/bin -pthread
 	cc $(SANITIZE) -Ibin examples/c/node.c -o bin/c-example -Lbin -laiondb_ha -Wl,-rpath,$(CURDIR)/bin -pthread
+	cc -g -Wall -Wextra -Werror -Ibin capi/testdata/signals.c -o bin/c-signals -pthread -ldl
 	@dir=$$(mktemp -d) port=$$((20000 + $$$$ % 9000)); trap 'rm -rf $$dir' EXIT; \
-		bin/c-test $$dir/test $$port && bin/c-example $$dir/example 127.0.0.1:$$port
+		bin/c-test $$dir/test $$port && bin/c-example $$dir/example 127.0.0.1:$$port && \
+		bin/c-signals $(LIB) $$dir/signals $$port
 
 CARGO   ?= cargo
 CRATES  := rust/aiondb-ha rust/aiondb-ha-embed examples/rust-db

@@ -17,8 +17,21 @@
  *
  * Threads. All functions may be called from any thread, also at the same time.
  * Callbacks run on threads that the library creates, and most of them may run at the
- * same time; see aha_config. These threads block asynchronous signals, so
- * signal handlers of the program do not run on them.
+ * same time; see aha_config. Functions do their work on such threads too, while the
+ * caller waits. They are not cancellation points.
+ *
+ * Signals. The program may install handlers at any time, and they need no SA_ONSTACK.
+ * Loading the library and calling it leave the signal mask and the alternate stack of
+ * the thread unchanged; the exception is aha_aiondb_enter. A signal for a thread that
+ * waits in a call is delivered at once, on that thread's stack, and the call continues.
+ * A handler must not call the library, and must not leave a call with longjmp.
+ *
+ * The library's threads block all signals but SIGSEGV, SIGBUS, SIGFPE, SIGILL, SIGTRAP
+ * and SIGSYS. Threads and processes that a callback starts inherit that mask. A callback
+ * may change the mask; the library resets it afterwards. Handlers for these six signals
+ * need SA_ONSTACK if they are installed after the library is loaded. The library handles
+ * SIGSEGV, SIGBUS and SIGFPE, and passes faults of the program and of callbacks to the
+ * earlier handler. It also reserves SIGSTKFLT: do not install a handler for it.
  *
  * Memory. Arguments of functions belong to the program, and arguments of callbacks
  * belong to the library. The other side does not use them after the call; the
@@ -312,7 +325,10 @@ int aha_switchover(aha_node node, int64_t timeout_ns, uint64_t to, aha_buffer *e
  * With AIONDB_HA_ENABLED=true it blocks while the node is a standby. At the promotion it sets the server's
  * variables and returns. When another node takes over, the program starts again in the same process. SIGTERM
  * and SIGINT hand over and end the process. With HA off it returns at once, unless the data directory belongs
- * to a cluster. After an error it prints the reason and ends the process. */
+ * to a cluster. After an error it prints the reason and ends the process.
+ *
+ * With HA on, it sets the signal mask of the calling thread to SIGTERM and SIGINT, for the server's threads to
+ * inherit, and the node handles SIGHUP. Other signals reach the thread while it waits. */
 void aha_aiondb_enter(void);
 
 /* aha_free frees the text of a buffer and empties it. An empty buffer and NULL are allowed. */

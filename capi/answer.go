@@ -2,10 +2,7 @@
 
 package main
 
-/*
-#include <stdlib.h>
-#include "aiondb_ha.h"
-*/
+// #include "aiondb_ha.h"
 import "C"
 
 import (
@@ -13,7 +10,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"unsafe"
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/failover"
@@ -89,12 +85,4 @@ func answer(out *C.aha_buffer, v any, err error) C.int {
 		}
 	}
 	return fail(out, err)
-}
-
-//export aha_free
-func aha_free(buffer *C.aha_buffer) {
-	if buffer != nil {
-		C.free(unsafe.Pointer(buffer.data))
-		*buffer = C.aha_buffer{}
-	}
 }

@@ -5,6 +5,7 @@ package main
 /*
 #include <stdlib.h>
 #include "aiondb_ha.h"
+#include "signals.h"
 
 enum { REASON_SIZE = 512 };
 
@@ -21,21 +22,31 @@ static inline call_memory *new_call(int64_t timeout_ns) {
 	return m;
 }
 
+static inline int64_t after_callback(int64_t result) {
+	reset_signal_mask();
+	return result;
+}
+
 static inline int call_position(const aha_config *c, aha_call *call, uint64_t *timeline, uint64_t *lsn) {
-	return c->position(c->ctx, call, timeline, lsn);
+	return after_callback(c->position(c->ctx, call, timeline, lsn));
 }
 static inline int call_fence(const aha_config *c, aha_call *call, uint64_t epoch) {
-	return c->fence(c->ctx, call, epoch);
+	return after_callback(c->fence(c->ctx, call, epoch));
 }
 static inline int call_promote(const aha_config *c, aha_call *call, const aha_promotion *p) {
-	return c->promote(c->ctx, call, p);
+	return after_callback(c->promote(c->ctx, call, p));
 }
 static inline int call_demote(const aha_config *c, aha_call *call, const aha_demotion *d) {
-	return c->demote(c->ctx, call, d);
+	return after_callback(c->demote(c->ctx, call, d));
 }
-static inline int call_stop_writes(const aha_config *c, aha_call *call) { return c->stop_writes(c->ctx, call); }
-static inline void call_resume_writes(const aha_config *c) { c->resume_writes(c->ctx); }
-static inline int64_t call_write_in_flight(const aha_config *c) { return c->write_in_flight(c->ctx); }
+static inline int call_stop_writes(const aha_config *c, aha_call *call) {
+	return after_callback(c->stop_writes(c->ctx, call));
+}
+static inline void call_resume_writes(const aha_config *c) {
+	c->resume_writes(c->ctx);
+	reset_signal_mask();
+}
+static inline int64_t call_write_in_flight(const aha_config *c) { return after_callback(c->write_in_flight(c->ctx)); }
 */
 import "C"
 

@@ -6,12 +6,14 @@ package main
 #include <stdlib.h>
 #include <string.h>
 #include "aiondb_ha.h"
+#include "signals.h"
 
 typedef const char *const_chars;
 typedef const aha_config *const_config;
 
 static inline void call_log(const aha_config *c, int level, const char *text, size_t size) {
 	c->log(c->ctx, level, text, size);
+	reset_signal_mask();
 }
 */
 import "C"
@@ -99,10 +101,6 @@ func tune() {
 	}
 }
 
-//export aha_interface
-func aha_interface() C.int { return C.AHA_INTERFACE }
-
-//export aha_open
 func aha_open(config C.const_config, handle *C.aha_node, out *C.aha_buffer) C.int {
 	clearBuffer(out)
 	if handle != nil {
@@ -269,7 +267,6 @@ func (n *node) startWithAPI(ctx context.Context, s settings.Settings, cfg ha.Con
 	return nil
 }
 
-//export aha_close
 func aha_close(handle C.aha_node, out *C.aha_buffer) C.int {
 	clearBuffer(out)
 	opened, err := find(handle)
@@ -305,12 +302,10 @@ func withPromotion(handle C.aha_node, epoch C.uint64_t, f func(*ha.Promotion)) C
 	return C.AHA_OK
 }
 
-//export aha_acknowledging
 func aha_acknowledging(handle C.aha_node, epoch C.uint64_t) C.int {
 	return withPromotion(handle, epoch, func(p *ha.Promotion) { p.Acknowledging() })
 }
 
-//export aha_database_failed
 func aha_database_failed(handle C.aha_node, epoch C.uint64_t, reason C.const_chars) C.int {
 	why := "the database has failed"
 	if reason != nil {

@@ -42,13 +42,11 @@ func bytesOf(data C.const_chars, size C.size_t) ([]byte, error) {
 	return C.GoBytes(unsafe.Pointer(data), C.int(size)), nil
 }
 
-//export aha_propose
 func aha_propose(handle C.aha_node, timeout C.int64_t, text C.const_chars, size C.size_t, out *C.aha_buffer) C.int {
 	return commit(handle, timeout, text, size, out,
 		func(ctx context.Context, n *ha.Node, c command.Command) (fsm.Result, error) { return n.Propose(ctx, c) })
 }
 
-//export aha_propose_if
 func aha_propose_if(handle C.aha_node, timeout C.int64_t, text C.const_chars, size C.size_t, revision C.uint64_t,
 	out *C.aha_buffer) C.int {
 	return commit(handle, timeout, text, size, out,
@@ -105,7 +103,6 @@ type members struct {
 	api.Freshness
 }
 
-//export aha_read
 func aha_read(handle C.aha_node, timeout C.int64_t, kind, stale C.int, prefix C.const_chars, size C.size_t,
 	out *C.aha_buffer) C.int {
 	clearBuffer(out)
@@ -181,7 +178,6 @@ type status struct {
 	Nodes []api.NodeInfo `json:"nodes"`
 }
 
-//export aha_status
 func aha_status(handle C.aha_node, out *C.aha_buffer) C.int {
 	clearBuffer(out)
 	n, err := find(handle)
@@ -191,7 +187,6 @@ func aha_status(handle C.aha_node, out *C.aha_buffer) C.int {
 	return answer(out, status{n.Status(), n.Nodes()}, nil)
 }
 
-//export aha_events
 func aha_events(handle C.aha_node, after C.uint64_t, wait C.int64_t, out *C.aha_buffer) C.int {
 	clearBuffer(out)
 	n, err := find(handle)
@@ -222,7 +217,6 @@ func eventsAfter(n *ha.Node, after uint64, wait time.Duration) []failover.Record
 	return append([]failover.Record{}, n.Journal(after)...)
 }
 
-//export aha_switchover
 func aha_switchover(handle C.aha_node, timeout C.int64_t, to C.uint64_t, out *C.aha_buffer) C.int {
 	clearBuffer(out)
 	n, err := find(handle)

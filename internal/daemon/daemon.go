@@ -10,9 +10,7 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/signal"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -106,8 +104,7 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 		}()
 	}
 	reload := make(chan os.Signal, 1)
-	signal.Notify(reload, syscall.SIGHUP)
-	defer signal.Stop(reload)
+	defer NotifyReload(reload)()
 	fmt.Fprintf(p.Stdout, "node %s ready: ha %s, api %s://%s, data %s, state %s\n",
 		srv.node.ID(), s.Node.BindAddr, srv.scheme(), srv.api.Addr(), srv.data.Addr, s.Node.StateDir())
 

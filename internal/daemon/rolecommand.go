@@ -62,7 +62,7 @@ func (c roleCommand) run(role string, epoch protocol.Epoch, log hclog.Logger) (w
 	defer cancel()
 	cmd := exec.CommandContext(ctx, string(c), role, strconv.FormatUint(uint64(epoch), 10))
 	cmd.WaitDelay = time.Second // for processes that it has left behind
-	out, err := cmd.CombinedOutput()
+	out, err := RunCommand(ctx, cmd)
 	if ctx.Err() != nil {
 		err = ctx.Err()
 	}

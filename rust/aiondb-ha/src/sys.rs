@@ -167,8 +167,8 @@ fn library() -> Result<&'static Library, Error> {
 fn open_file(file: &str) -> Result<*mut c_void, Error> {
     const RTLD_NOW: c_int = 2;
     let name = CString::new(file).map_err(|_| Error::invalid("the name of the library contains a zero byte"))?;
-    // SAFETY: name is a C string. The constructors of the library start the Go runtime, and block the
-    // signals of this thread meanwhile, so that the handlers of the server never run on Go's threads.
+    // SAFETY: name is a C string. The constructors of the library start the Go runtime on threads that
+    // block signals, so that the handlers of the server never run on them.
     let handle = unsafe { dlopen(name.as_ptr(), RTLD_NOW) };
     if handle.is_null() {
         return Err(Error::invalid(format!(
