@@ -198,7 +198,10 @@ func (tr *trial) runStep(s *sessions, seed int, st step, lone bool) {
 		if k := st.statements[0].kind; seed == 0 || k != nil && strings.HasPrefix(k.name, "setup") {
 			tr.t.Errorf("seed %d: a step that must work has failed:\n%s", seed, transcript(st, outcomes))
 		}
-	} else if k := st.statements[0].kind; k != nil && k.forgotten && !lone && s.warnings == warnings {
-		tr.fail(seed, "no warning for "+k.name+", which a start forgets")
+	} else if k := st.statements[0].kind; k != nil && k.forgotten && !lone {
+		if s.warnings == warnings {
+			tr.fail(seed, "no warning for "+k.name+", which a start forgets")
+		}
+		tr.must(tr.subject.(*cluster).awaitWarning("the next failover or restart loses"))
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -110,6 +111,15 @@ func (c *cluster) awaitSession() error {
 		warnings = append(warnings, status.Warnings...)
 	}
 	return fmt.Errorf("no node serves: %w; warnings: %q", err, slices.Compact(slices.Sorted(slices.Values(warnings))))
+}
+
+// awaitWarning waits until the status of a node has a warning with some words.
+func (c *cluster) awaitWarning(words string) error {
+	return c.Wait(c.ctx(), "the warning that "+words, func(all []localcluster.Status) bool {
+		return slices.ContainsFunc(all, func(s localcluster.Status) bool {
+			return strings.Contains(fmt.Sprint(s.Warnings), words)
+		})
+	})
 }
 
 func (c *cluster) suffer(e event) error {
