@@ -18,6 +18,7 @@ var (
 	shared    = flag.Int("aiondb.shared", 10, "how many programs share a cluster")
 	singles   = flag.String("aiondb.kinds", "", "in place of seeds, run each kind whose name matches this `expression`")
 	form      = flag.String("aiondb.form", "alone", "the form of the steps of -aiondb.kinds")
+	sentBy    = flag.String("aiondb.transport", string(oneByOne), "how the steps of -aiondb.kinds are sent")
 	without   = flag.String("aiondb.without", "^$", "leave out the kinds and forms that match this `expression`")
 	alone     = flag.Bool("aiondb.lone", false, "also run the programs on a lone server, to see what its files lose")
 )
@@ -74,7 +75,7 @@ func chosenPrograms(t *testing.T, count int) (programs []*program) {
 	for _, topic := range topics {
 		for _, k := range topic.kinds {
 			if wanted.MatchString(k.name) && (shape == 0 || !k.alone) {
-				programs = append(programs, single(topic, k, shape, len(programs)+1))
+				programs = append(programs, single(topic, k, shape, transport(*sentBy), len(programs)+1))
 			}
 		}
 	}
@@ -89,7 +90,7 @@ func compare(t *testing.T, count int, events []event, start func(*testing.T) sub
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
 			flags := fmt.Sprintf("-aiondb.seed=%d -aiondb.seeds=%d", first, len(group)*(*seeds+count-1)/count)
 			if *singles != "" {
-				flags = fmt.Sprintf("-aiondb.kinds='%s' -aiondb.form='%s'", *singles, *form)
+				flags = fmt.Sprintf("-aiondb.kinds='%s' -aiondb.form='%s' -aiondb.transport='%s'", *singles, *form, *sentBy)
 			}
 			for _, name := range []string{"aiondb.shared", "aiondb.lone", "aiondb.without"} {
 				if f := flag.Lookup(name); f.Value.String() != f.DefValue {

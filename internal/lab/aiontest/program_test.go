@@ -180,9 +180,9 @@ func generate(topics []topic, seed int, unwantedForms *regexp.Regexp) *program {
 }
 
 // single returns a program that has one kind in one form. The first kind of its topic follows, which writes rows.
-func single(topic topic, k *kind, form, seed int) *program {
+func single(topic topic, k *kind, form int, by transport, seed int) *program {
 	g := newGenerator(seed)
-	g.phases[0] = []step{g.step(0, oneByOne, topic.setup, nil), g.step(form, oneByOne, k, topic.kinds[0])}
+	g.phases[0] = []step{g.step(0, oneByOne, topic.setup, nil), g.step(form, by, k, topic.kinds[0])}
 	g.phases[1] = []step{g.step(0, oneByOne, topic.kinds[0], nil)}
 	return g.program
 }

@@ -78,7 +78,7 @@ func (s *sessions) run(ctx context.Context, st step) ([]outcome, error) {
 		sendScript(ctx, conn, st, outcomes)
 	case pipeline, synced:
 		sendPipeline(ctx, conn, st.statements, st.transport == synced, outcomes)
-	default:
+	case oneByOne, extended:
 		for i, statement := range st.statements {
 			if conn, err = s.conn(ctx, statement.session); err != nil {
 				return outcomes, err
@@ -92,6 +92,8 @@ func (s *sessions) run(ctx context.Context, st step) ([]outcome, error) {
 				break
 			}
 		}
+	default:
+		return outcomes, fmt.Errorf("no transport is named %q", st.transport)
 	}
 	if conn.IsClosed() && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.refusal() != nil }) {
 		return outcomes, errors.New("the session has ended")
