@@ -1,7 +1,6 @@
 package ha
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -30,26 +29,15 @@ const maxReportAge = 5 * time.Second
 
 // condition returns the condition of this node's database, nil on a witness.
 func (n *Node) condition() *api.Condition {
-	if n.config.Witness {
-		return nil
-	}
-	var c Condition
-	if n.reporter != nil {
-		c = n.reporter.Condition()
-	}
-	fault := cmp.Or(c.Fault, n.diskFault())
-	if c.Copy != nil {
-		fault = strings.Join(append(some(fault), describeCopy(*c.Copy)), "; ")
-	}
-	return &api.Condition{Serving: fault == "", Fault: fault, ReplayLag: c.ReplayLag,
-		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy)}
+	return apiCondition(n.core.Reports.Condition())
 }
 
-func describeCopy(p CopyProgress) string {
-	if p.TotalBytes <= 0 {
-		return fmt.Sprintf("it is being copied, %d MB so far", p.DoneBytes/1e6)
+func apiCondition(c *Condition) *api.Condition {
+	if c == nil {
+		return nil
 	}
-	return fmt.Sprintf("it is being copied, %d of %d MB", p.DoneBytes/1e6, max(p.DoneBytes, p.TotalBytes)/1e6)
+	return &api.Condition{Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
+		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy)}
 }
 
 // encodeCondition returns c as a report for gossip. What does not fit is left out: the last warnings

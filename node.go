@@ -242,6 +242,8 @@ var (
 	ErrNotPrimary = failover.ErrNotPrimary
 	// ErrClosed is returned after Close.
 	ErrClosed = failover.ErrClosed
+	// ErrNoSuccessor is returned by Switchover if no target answers or is ready. Nothing has changed.
+	ErrNoSuccessor = failover.ErrNoSuccessor
 )
 
 // QuorumError contains how many voters answer and how many are needed. It is ErrNoQuorum,
@@ -259,7 +261,6 @@ type Node struct {
 	gossip    *gossip.Gossip
 	files     *statedir.Files
 	describer Describer              // nil if the database is none
-	reporter  ConditionReporter      // nil if the database is none
 	warning   atomic.Pointer[string] // see SetWarning
 
 	addresses *addressBook
@@ -313,7 +314,6 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		addresses: p.nodes,
 	}
 	n.describer, _ = db.(Describer)
-	n.reporter, _ = db.(ConditionReporter)
 	n.life, n.end = context.WithCancel(context.Background())
 	log := n.config.Logger
 	var err error
@@ -362,6 +362,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		ProbeDisk:      p.files.Probe.Write,
 		CheckRoom:      p.files.Room.Check,
 		DiskUse:        p.files.Use,
+		Fitness:        n.fitness,
 		Floor:          p.files.Floor,
 		Wire:           wire,
 		Peers:          n.messenger,

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/gossip"
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -51,6 +53,9 @@ func (n *Node) Nodes() []NodeInfo {
 		if !m.Seen.IsZero() {
 			i.LastSeenMS = time.Since(m.Seen).Milliseconds()
 		}
+		if r, known := n.core.Reports.Of(m.NodeID); known && m.Alive {
+			addReadiness(i, m, r)
+		}
 	}
 	self, h := info(n.config.NodeID), n.core.Driver.Heartbeat()
 	self.Alive, self.LastSeenMS, self.Version, self.APIAddress = true, 0, n.config.Version, n.config.APIAddr
@@ -72,6 +77,18 @@ func (n *Node) Nodes() []NodeInfo {
 	}
 	setLags(all)
 	return all
+}
+
+// addReadiness completes what gossip knows about a node. Without UDP, gossip has only old heartbeats and no reports.
+func addReadiness(i *NodeInfo, m gossip.Member, r core.Readiness) {
+	i.NotReady = r.Obstacle
+	if r.At.After(m.Reported) {
+		i.Condition = apiCondition(r.Database)
+	}
+	if r.At.After(m.Seen) {
+		i.Role, i.Epoch, i.LSN = r.Heartbeat.Role, r.Heartbeat.Epoch, r.Heartbeat.WALLSN
+		i.LastSeenMS = time.Since(r.At).Milliseconds()
+	}
 }
 
 // setLags sets how far each node is behind the primary, and sorts the nodes by ID.

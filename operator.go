@@ -13,6 +13,9 @@ import (
 // Switchover hands the primacy to another node, or to the best replica if to is
 // protocol.NoNode. It may be called on any node. It returns nil when the old primary knows
 // that the new one is primary. This node may learn it a moment later.
+//
+// While no target is ready, the primary serves on and Switchover waits. Shortly before the
+// deadline of ctx it returns ErrNoSuccessor with the cause.
 func (n *Node) Switchover(ctx context.Context, to protocol.NodeID) error {
 	return n.core.Handovers.Switchover(ctx, to)
 }

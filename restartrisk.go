@@ -3,7 +3,9 @@ package ha
 import (
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -63,4 +65,39 @@ func credentialFault(c CredentialStatus) string {
 		return c.APICertificate.Fault
 	}
 	return c.Fault
+}
+
+// reportedRisk returns why no node should be restarted now according to the readiness of the voters, or "".
+func reportedRisk(voters []core.Readiness) string {
+	for _, r := range voters {
+		switch id := r.Heartbeat.NodeID; {
+		case r.Restart != "":
+			return fmt.Sprintf("node %s would not come back: %s", id, r.Restart)
+		case r.Storage != "":
+			return fmt.Sprintf("node %s stores no entries: %s", id, r.Storage)
+		case r.Behind > 0:
+			return behindInRaft(r)
+		}
+	}
+	return ""
+}
+
+// fitness returns what this node publishes about its files and credentials.
+func (n *Node) fitness() core.Fitness {
+	c := n.config.withAPICertificate(n.credentials.Status())
+	return core.Fitness{Storage: n.logFault(), Restart: restartFault(c, time.Now()), Warnings: credentialWarnings(c)}
+}
+
+// restartFault returns why a node with these credentials would not start, or would not reach the others. Open
+// connections outlive a certificate.
+func restartFault(c CredentialStatus, now time.Time) string {
+	switch cert := c.Certificate; {
+	case credentialFault(c) != "":
+		return "it cannot use its new secrets or certificates"
+	case cert != nil && !now.Before(cert.NotAfter):
+		return "its certificate has expired; replace it first"
+	case cert != nil && !now.Before(cert.CAExpires):
+		return "the certificate of its CA has expired; replace it first"
+	}
+	return ""
 }

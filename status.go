@@ -90,6 +90,11 @@ func (n *Node) Status() Status {
 	nodes := n.Nodes()
 	s.Versions = versions(nodes)
 	s.RestartRisk, s.RestartRiskOf = restartRisk(s, nodes, lost)
+	if s.RestartRisk == "" || s.RestartRiskOf != protocol.NoNode {
+		if risk := reportedRisk(n.readiness()); risk != "" {
+			s.RestartRisk, s.RestartRiskOf = risk, protocol.NoNode
+		}
+	}
 	q, why := s.Quorum, n.core.Waiting()
 	switch {
 	case why != "":

@@ -2,10 +2,14 @@ package ha
 
 import (
 	"fmt"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/gossip"
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -18,6 +22,12 @@ var warnings = []struct {
 }{
 	{[]string{"the database of node … does not serve", "the database of node … warns"},
 		func(n *Node, _ Status) []string { return conditionWarnings(n.Nodes()) }},
+	{[]string{"node … warns", "node … is … entries behind in Raft's log"},
+		func(n *Node, s Status) []string { return reportedWarnings(s.NodeID, n.readiness()) }},
+	{[]string{"node … does not answer", "no UDP packet arrives from node …"},
+		func(n *Node, _ Status) []string {
+			return gossipWarnings(time.Now(), n.core.Consensus.Voters(), n.gossip.Members(), n.readiness())
+		}},
 	{[]string{"the disk takes up to …"}, func(n *Node, _ Status) []string { return some(n.core.Disk.SpeedWarning()) }},
 	{[]string{"the leader was silent for …"},
 		func(n *Node, _ Status) []string { return some(n.core.Timing.SilenceWarning()) }},
@@ -60,6 +70,58 @@ func some(text string) []string {
 		return nil
 	}
 	return []string{text}
+}
+
+// readiness returns the readiness of this node, and of the other voters that have reported one lately.
+func (n *Node) readiness() (all []core.Readiness) {
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(append(
+		[]protocol.NodeID{n.config.NodeID}, n.core.Consensus.Voters()...)))) {
+		if r, known := n.core.Reports.Of(id); known {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// reportedWarnings returns what the other voters have reported about their files, credentials and logs.
+func reportedWarnings(local protocol.NodeID, voters []core.Readiness) (warnings []string) {
+	for _, r := range voters {
+		if r.Heartbeat.NodeID == local {
+			continue
+		}
+		for _, text := range append(some(r.Storage), r.Warnings...) {
+			warnings = append(warnings, fmt.Sprintf("node %s warns: %s", r.Heartbeat.NodeID, text))
+		}
+		if r.Behind > 0 {
+			warnings = append(warnings, behindInRaft(r)+": if that lasts, check its link and its disk")
+		}
+	}
+	return warnings
+}
+
+func behindInRaft(r core.Readiness) string {
+	return fmt.Sprintf("node %s is %d entries behind in Raft's log", r.Heartbeat.NodeID, r.Behind)
+}
+
+// gossipWarnings names the voters that gossip has found dead, and those that answer only by TCP.
+func gossipWarnings(now time.Time, voters []protocol.NodeID, members []gossip.Member,
+	reports []core.Readiness) (warnings []string) {
+	var tcpOnly []protocol.NodeID
+	for _, m := range members {
+		i := slices.IndexFunc(reports, func(r core.Readiness) bool { return r.Heartbeat.NodeID == m.NodeID })
+		switch {
+		case m.Local || !slices.Contains(voters, m.NodeID):
+		case i >= 0 && min(reports[i].At.Sub(reports[i].Since), reports[i].At.Sub(m.Reported)) > maxReportAge:
+			tcpOnly = append(tcpOnly, m.NodeID)
+		case !m.Alive && now.Sub(m.Seen) > maxReportAge:
+			warnings = append(warnings, fmt.Sprintf("node %s does not answer: start it, or repair the network", m.NodeID))
+		}
+	}
+	if len(tcpOnly) > 0 {
+		warnings = append(warnings, fmt.Sprintf("no UDP packet arrives from node %s, although TCP works: open the HA "+
+			"port for UDP too", protocol.ListNodes(tcpOnly)))
+	}
+	return warnings
 }
 
 // logFault returns why the Raft log takes no entries after its files were changed, or "".

@@ -5,9 +5,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/gossip"
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -73,5 +76,56 @@ func TestCredentialWarnings(t *testing.T) {
 	got = append(got, credentialWarnings(CredentialStatus{Certificate: &api.CertificateStatus{}})...)
 	if want := []string{unusable + "f", "w", "v", unusable + "g"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestGossipWarnings(t *testing.T) {
+	now := time.Now()
+	long := now.Add(-time.Minute)
+	report := func(id protocol.NodeID, since time.Time) core.Readiness {
+		return core.Readiness{Heartbeat: protocol.Heartbeat{NodeID: id}, At: now, Since: since}
+	}
+	got := gossipWarnings(now, []protocol.NodeID{1, 2, 3, 4, 5, 6}, []gossip.Member{
+		{NodeID: 1, Local: true, Alive: true},
+		{NodeID: 2, Alive: true, Reported: now},
+		{NodeID: 3, Alive: true, Reported: long},
+		{NodeID: 4, Alive: true, Reported: long}, // has just restarted
+		{NodeID: 5, Seen: long},
+		{NodeID: 6, Seen: now},
+		{NodeID: 7, Seen: long}, // no voter
+	}, []core.Readiness{report(1, long), report(2, long), report(3, long), report(4, now)})
+	if len(got) != 2 || !strings.HasPrefix(got[0], "node 5 does not answer") ||
+		!strings.HasPrefix(got[1], "no UDP packet arrives from node 3, although") {
+		t.Errorf("%q", got)
+	}
+}
+
+func TestReadinessOfOthersShowsInStatus(t *testing.T) {
+	now := time.Now()
+	valid := api.CertificateStatus{NotAfter: now.Add(time.Hour), CAExpires: now.Add(time.Hour)}
+	expired, orphaned := valid, valid
+	expired.NotAfter, orphaned.CAExpires = now, now
+	restart := func(c api.CertificateStatus) core.Fitness {
+		return core.Fitness{Restart: restartFault(CredentialStatus{Certificate: &c}, now)}
+	}
+	for _, c := range []struct {
+		core.Readiness
+		warning, risk string
+	}{
+		{core.Readiness{Fitness: restart(valid)}, "", ""},
+		{core.Readiness{Fitness: restart(expired)}, "", "node 2 would not come back: its certificate has expired"},
+		{core.Readiness{Fitness: restart(orphaned)}, "", "node 2 would not come back: the certificate of its CA"},
+		{core.Readiness{Fitness: core.Fitness{Storage: "full"}}, "node 2 warns: full", "node 2 stores no entries: full"},
+		{core.Readiness{Fitness: core.Fitness{Warnings: []string{"w"}}}, "node 2 warns: w", ""},
+		{core.Readiness{Behind: 9}, "node 2 is 9 entries behind", "node 2 is 9 entries behind"},
+	} {
+		c.Heartbeat.NodeID = 2
+		voters := []core.Readiness{c.Readiness}
+		for got, want := range map[*string]string{new(reportedRisk(voters)): c.risk,
+			new(strings.Join(reportedWarnings(1, voters), "")): c.warning} {
+			if !strings.HasPrefix(*got, want) || want == "" && *got != "" {
+				t.Errorf("%q, want %q", *got, want)
+			}
+		}
 	}
 }

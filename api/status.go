@@ -146,6 +146,8 @@ type NodeInfo struct {
 	Priority        int               `json:"priority"`    // the primary hands over to a node with a higher one
 
 	Condition *Condition `json:"condition,omitempty"` // of its database; absent on a witness, or if unknown
+	// NotReady is why the node could not take over soon. It is absent if the node could, or has not said.
+	NotReady string `json:"not_ready,omitempty"`
 }
 
 // Switchover asks for another primary.

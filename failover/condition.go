@@ -4,7 +4,8 @@ package failover
 // probes, the status of every node and the metrics reflect what it reports. A Database without it
 // counts as working.
 //
-// A condition never causes a failover: Promotion.Failed and errors of Database.Position do.
+// A planned handover waits for a successor without a fault, and a failover prefers one. A condition causes a
+// failover only through CannotCommit.
 type ConditionReporter interface {
 	// Condition returns the result of the latest observation, which should be less than a second old.
 	// It is called often and concurrently, and must not block. The caller does not modify the result.
@@ -17,6 +18,12 @@ type Condition struct {
 	// operator has to act. A primary has a fault if it takes no connections or completes no commits.
 	// A replica has one if it answers no queries or cannot follow the primary.
 	Fault string
+	// Disconnected reports that the only fault of this replica is that it gets no log from the primary. The
+	// cause may lie with the primary, so the replica still counts as ready to take over.
+	Disconnected bool
+	// CannotCommit reports that the fault of this primary keeps it from completing commits, and that another
+	// node might do better. If that lasts for seconds and another node is ready, the primary resigns.
+	CannotCommit bool
 	// ReplayLag is how many of the LSNs up to Database.Position queries cannot see yet. The node adds
 	// the distance from that position to the primary's.
 	ReplayLag uint64

@@ -13,7 +13,7 @@ import (
 )
 
 // DriverConfig holds what a Driver needs. All fields are required except
-// Health, Inspector, Logger, Timing, Timeouts, PollInterval and MaxFailoverLag.
+// Health, Readiness, Inspector, Logger, Timing, Timeouts, PollInterval and MaxFailoverLag.
 type DriverConfig struct {
 	Local    protocol.NodeID
 	Raft     Consensus
@@ -27,6 +27,8 @@ type DriverConfig struct {
 	Logger   hclog.Logger
 	// Inspector keeps wrong databases out of failovers. nil: every database is trusted.
 	Inspector Inspector
+	// Readiness tells which nodes could serve soon as primary. nil: all that answer.
+	Readiness Readiness
 
 	// Timing holds the times of the machine's decisions. SetTiming changes it, Timeouts.Stall
 	// and PollInterval.
@@ -102,6 +104,9 @@ func (c DriverConfig) withDefaults() DriverConfig {
 	}
 	if c.Inspector == nil {
 		c.Inspector = trusting{c.Database, c.Peers}
+	}
+	if c.Readiness == nil {
+		c.Readiness = alwaysReady{}
 	}
 	c.Timing = c.Timing.WithDefaults()
 	c.Timeouts.Database = cmp.Or(c.Timeouts.Database, DefaultDatabaseTimeout)

@@ -94,3 +94,14 @@ type Health interface {
 	// Dead returns the nodes that gossip has found dead, ascending.
 	Dead() []protocol.NodeID
 }
+
+// Readiness reports what keeps a node from serving soon as primary. The driver uses it to order successors and
+// to delay or refuse a switchover. It never admits a node that a ballot would reject. Its methods must be safe
+// for concurrent use.
+type Readiness interface {
+	// Obstacle returns what a node has reported lately, "" if it is ready or nothing is known. The node may be
+	// this one. Obstacle must not block.
+	Obstacle(id protocol.NodeID) string
+	// Refresh asks another node for its readiness now.
+	Refresh(ctx context.Context, id protocol.NodeID) error
+}

@@ -67,6 +67,7 @@ func (d *Driver) perform(action machine.Action) {
 				Age: d.age(a.Epoch, previous.Epoch+1), Previous: previous.NodeID,
 				Lease: cmp.Or(previous.Lease, d.times.Load().Lease), MaxLag: d.cfg.MaxFailoverLag}
 			in.Lag, in.Successor = d.lag(position)
+			d.weighReadiness(ctx, &in)
 			return in, nil
 		})
 	case machine.CommitFork:

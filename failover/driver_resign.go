@@ -55,6 +55,10 @@ func (d *Driver) Leave(reason error) {
 	d.post(machine.ShuttingDown{})
 }
 
+// GiveUp ends the primacy of epoch, as Promotion.Failed does. This node offers leadership to another one, and
+// begins a cool-down. GiveUp does not block.
+func (d *Driver) GiveUp(epoch protocol.Epoch, reason error) { d.databaseFailed(epoch, reason) }
+
 // resignPoll is the interval at which a node that shuts down checks for a successor.
 const resignPoll = 100 * time.Millisecond
 

@@ -5,16 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // successor returns the node that is offered leadership when nobody has chosen one: the best
 // replica, or else a reachable voter. NoNode leaves the choice to Raft. Nodes that must not
-// become primary are never chosen.
+// become primary are never chosen, and those that are not ready come last.
 func (d *Driver) successor() (protocol.NodeID, error) {
 	candidates := d.untried(d.candidates())
+	if ready := d.ready(candidates); len(ready) > 0 {
+		candidates = ready
+	}
 	if len(candidates) == 0 {
 		return protocol.NoNode, errors.New("no other voter may become primary")
 	}
@@ -80,7 +82,8 @@ func (d *Driver) reachable() []protocol.NodeID {
 }
 
 // target returns the target of a switchover, after checking that it answers. If to is
-// NoNode, that is the candidate with the best position.
+// NoNode, that is the ready candidate with the best position. If no candidate that answers is
+// ready, target returns the best of them together with an unreadyError.
 func (d *Driver) target(ctx context.Context, to protocol.NodeID) (protocol.NodeID, error) {
 	candidates := []protocol.NodeID{to}
 	switch {
@@ -98,30 +101,24 @@ func (d *Driver) target(ctx context.Context, to protocol.NodeID) (protocol.NodeI
 		return 0, fmt.Errorf("node %d cannot become primary yet: it may lack acknowledged writes; `aiondb-ha status` "+
 			"shows when it has them", to)
 	}
-	var mu sync.Mutex
-	var best protocol.Position
-	var chosen protocol.NodeID
-	faults := ""
-	var asked sync.WaitGroup
-	for _, id := range candidates {
-		asked.Go(func() {
-			position, err := d.positionOf(ctx, id)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				faults += fmt.Sprintf("; node %d does not answer: %v", id, err)
-				return
-			}
-			if c := position.Compare(best); chosen == protocol.NoNode || c > 0 || c == 0 && id < chosen {
-				chosen, best = id, position
-			}
-		})
+	var faults, obstacles string
+	answers := d.survey(ctx, candidates)
+	for _, a := range answers {
+		switch {
+		case errors.Is(a.err, context.DeadlineExceeded): // its text would say that the request may have been executed
+			faults += fmt.Sprintf("; node %d does not answer in time", a.node)
+		case a.err != nil:
+			faults += fmt.Sprintf("; node %d does not answer: %v", a.node, a.err)
+		case a.obstacle == "":
+			return a.node, nil
+		default:
+			obstacles += notReady(a.node, a.obstacle)
+		}
 	}
-	asked.Wait()
-	if chosen == protocol.NoNode {
+	if obstacles == "" {
 		return 0, silentSuccessorsError(faults)
 	}
-	return chosen, nil
+	return answers[0].node, unreadyError(obstacles + faults)
 }
 
 // positionOf asks another node for the position of its database.
@@ -143,8 +140,8 @@ func (d *Driver) positionOf(ctx context.Context, id protocol.NodeID) (protocol.P
 // although the primary may have its quorum.
 type silentSuccessorsError string
 
-func (e silentSuccessorsError) Error() string {
-	return "no node to hand over to, so nothing has changed" + string(e)
-}
+func (e silentSuccessorsError) Error() string { return ErrNoSuccessor.Error() + string(e) }
 
-func (silentSuccessorsError) Is(target error) bool { return target == ErrNoQuorum }
+func (silentSuccessorsError) Is(target error) bool {
+	return target == ErrNoQuorum || target == ErrNoSuccessor
+}

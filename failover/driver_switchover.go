@@ -11,18 +11,51 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// Switchover hands the primacy of this node to another one, or to the replica with the best
-// position if to is NoNode. It returns nil when that node is primary.
+// Switchover hands the primacy of this node to another one, or to the ready replica with the
+// best position if to is NoNode. It returns nil when that node is primary.
 //
-// It holds back new writes, if the database can do that, and waits until the target has all
+// While the target is not ready, this node serves on. Switchover waits for most of the time that
+// ctx has left, or for Timeouts.Handover if ctx has no deadline.
+//
+// Next it holds back new writes, if the database can do that, and waits until the target has all
 // earlier ones. Then it closes the guard for good in this epoch and transfers leadership. An
 // error before the guard closes means that nothing has changed, and writes continue. After
 // that, an error means that another node becomes primary instead, or this one again in a new
 // epoch.
 //
-// The error is a *NotPrimaryError, ErrBusy, ErrClosed, or the reason why the target could not
-// take over.
+// The error is a *NotPrimaryError, ErrBusy, ErrClosed, ErrNoSuccessor with the cause, or the reason
+// why the target could not take over.
 func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
+	patience := d.cfg.Timeouts.Handover
+	if deadline, has := ctx.Deadline(); has {
+		left := time.Until(deadline)
+		patience = left - min(left/4, d.cfg.Timeouts.Handover) // the rest is for the handover, or for the refusal
+	}
+	var unready unreadyError
+	for end := time.Now().Add(patience); ; {
+		err, waited := d.trySwitchover(ctx, to), unready != ""
+		if !errors.As(err, &unready) || time.Until(end) < readinessPoll {
+			return err
+		}
+		if !waited {
+			d.cfg.Logger.Info("the switchover waits for a ready node", "reason", err)
+		}
+		select {
+		case <-time.After(readinessPoll):
+		case <-ctx.Done():
+			return err
+		case <-d.ctx.Done():
+			return ErrClosed
+		}
+	}
+}
+
+// readinessPoll is the interval at which a switchover asks a target that is not ready.
+const readinessPoll = 100 * time.Millisecond
+
+// trySwitchover is Switchover without the wait for a ready target. A node that shuts down hands over to one
+// that is not ready too, because it cannot serve on.
+func (d *Driver) trySwitchover(ctx context.Context, to protocol.NodeID) error {
 	select {
 	case d.switching <- struct{}{}:
 		defer func() { <-d.switching }()
@@ -38,7 +71,7 @@ func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
 		return &NotPrimaryError{Primary: status.Primary, Address: status.PrimaryAddress}
 	}
 	to, err := d.target(ctx, to)
-	if err != nil {
+	if err != nil && (to == protocol.NoNode || !d.resigning.Load()) {
 		return err
 	}
 	d.record(machine.Event{Name: machine.EventSwitchoverStarted, Epoch: status.Epoch, Node: to, At: time.Now(),
@@ -59,6 +92,11 @@ func (d *Driver) handOver(ctx context.Context, epoch protocol.Epoch, to protocol
 	}
 	if err := d.awaitFollower(ctx, to); err != nil {
 		return err
+	}
+	if !d.resigning.Load() { // the change to this timeline may have restarted its database
+		if _, err := d.target(ctx, to); err != nil {
+			return err
+		}
 	}
 	if err := d.catchUp(ctx, epoch, to); err != nil {
 		return err

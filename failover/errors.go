@@ -34,6 +34,8 @@ var (
 	ErrNotSent = errors.New("request not sent")
 	// ErrBusy means that another switchover is in progress.
 	ErrBusy = errors.New("a switchover is already in progress")
+	// ErrNoSuccessor means that a switchover has not begun, because no target answers or is ready.
+	ErrNoSuccessor = errors.New("no node to hand over to, so nothing has changed")
 )
 
 // NotLeaderError reports that this node is not the Raft leader. It names the leader.

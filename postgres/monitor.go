@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -32,6 +33,10 @@ const (
 	tryLoginLocks = "SET LOCAL lock_timeout = 1; SELECT FROM pg_authid LIMIT 0; SELECT FROM pg_database LIMIT 0; " +
 		"SELECT FROM pg_db_role_setting LIMIT 0"
 	lockNotAvailable = "55P03"
+
+	// The faults of a primary and of a replica between which no WAL flows.
+	faultNoQuorum = "commits wait, because too few replicas confirm them"
+	faultNoWAL    = "PostgreSQL gets no WAL from the primary"
 )
 
 // monitor finds out whether the server works for its clients, and what needs attention.
@@ -56,6 +61,7 @@ type monitor struct {
 	vitals     vitals
 	warnings   []string
 	unarchived error
+	full       string // a directory of the server whose disk is full
 }
 
 // vitals is an observation of a running server.
@@ -82,8 +88,14 @@ func (db *DB) Condition() failover.Condition {
 	}
 	v.ready = v.ready && db.server.running()
 	c := failover.Condition{Fault: diagnose(now, data, v), ReplayLag: v.replayLag, Warnings: m.warnings, Copy: data.copy}
+	c.Disconnected = strings.HasPrefix(c.Fault, faultNoWAL)
+	c.CannotCommit = c.Fault == faultNoQuorum
+	if m.full != "" {
+		c.Fault = "the disk of " + m.full + " is full: free space on it"
+		c.Disconnected, c.CannotCommit = false, now.primacy != nil
+	}
 	if reason := cmp.Or(data.origin.Foreign, now.foreign); reason != "" {
-		c.Fault = db.server.keeps(reason)
+		c.Fault, c.Disconnected = db.server.keeps(reason), false
 	}
 	if m.unarchived != nil {
 		c.Warnings = append([]string{fmt.Sprintf("the archive may lack the WAL files in %s (%v): repair it, or archive "+
@@ -110,9 +122,9 @@ func diagnose(now standing, data holding, v vitals) string {
 	case v.mute > faultAfter:
 		return "PostgreSQL does not answer queries: look for a lock on a system catalog"
 	case v.still > faultAfter && now.primacy != nil:
-		return "commits wait, because too few replicas confirm them"
+		return faultNoQuorum
 	case v.still > faultAfter:
-		return "PostgreSQL gets no WAL from the primary" + because
+		return faultNoWAL + because
 	}
 	return ""
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -100,6 +101,20 @@ func setupSwitchover(fs *pflag.FlagSet) runner {
 	return func(a *app, in *input) error { return runSwitchover(a, in, protocol.NodeID(*to)) }
 }
 
+// awaitedNodes returns the possible targets of a switchover if none of them is ready.
+func awaitedNodes(nodes []api.NodeInfo, to protocol.NodeID) (awaited []api.NodeInfo) {
+	for _, n := range nodes {
+		switch {
+		case to != protocol.NoNode && n.NodeID != to, !n.Alive, !n.Voter, n.Primary, n.Witness, n.Maintenance:
+		case n.NotReady == "":
+			return nil
+		default:
+			awaited = append(awaited, n)
+		}
+	}
+	return awaited
+}
+
 // runSwitchover requests the switchover and waits until the node that received the
 // request knows the new primary.
 func runSwitchover(a *app, in *input, to protocol.NodeID) error {
@@ -111,6 +126,11 @@ func runSwitchover(a *app, in *input, to protocol.NodeID) error {
 	before, err := c.Status(a.ctx)
 	if err != nil {
 		return err
+	}
+	if nodes, err := c.Nodes(a.ctx); err == nil { // otherwise the switchover reports the cause
+		for _, n := range awaitedNodes(nodes, to) {
+			fmt.Fprintf(a.stderr, "waiting for node %s, which is not ready: %s\n", n.NodeID, term.Safe(n.NotReady))
+		}
 	}
 	start := time.Now()
 	after, err := c.Switchover(a.ctx, to)

@@ -136,6 +136,9 @@ func (a *app) showNodes(list api.Nodes) error {
 		if n.RTTUS > 0 {
 			rtt = micros(n.RTTUS)
 		}
+		if n.NotReady != "" && !n.Primary && (n.Condition == nil || n.Condition.Fault != n.NotReady) {
+			notes = append(notes, "not ready: "+term.Safe(n.NotReady))
+		}
 		if n.Leader {
 			notes = append(notes, "leader")
 		}

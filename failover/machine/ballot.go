@@ -28,12 +28,21 @@ func (o *Orchestrator) openBallot(in Prepared) {
 		}
 	}
 	passedOver = sorted(passedOver)
+	if in.Sooner != protocol.NoNode && !slices.Contains(passedOver, in.Sooner) && !o.rules.Paused &&
+		!o.rules.Permit.Permits(o.local, o.previous.Epoch) {
+		o.passedOver[in.Sooner] = o.now
+		o.standAside(in.Sooner, fmt.Sprintf("node %d can serve sooner than this one: %s", in.Sooner, in.Obstacle))
+		return
+	}
 	if in.MaxLag > 0 && in.Lag > in.MaxLag {
 		if !o.rules.Permit.Permits(o.local, o.previous.Epoch) || o.rules.Permit.Lossless {
 			o.tooFarBehind(in, passedOver)
 			return
 		}
 		o.emitStep(EventLagPermitted, o.local, fmt.Sprintf("an operator accepts the loss: %s", behind(in)))
+	}
+	if in.MaxLag == 0 { // an operator who sets a limit wants the longest log
+		passedOver = sorted(append(passedOver, in.Unready...))
 	}
 	o.round++
 	o.ballot = election.New(election.Config{Local: o.local, Voters: in.Voters, Epoch: o.epoch, Position: in.Position,

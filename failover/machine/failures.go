@@ -18,6 +18,10 @@ const (
 	// maxFailedPromotions. By default that ends at 30 s.
 	quickPromotions     = 8
 	maxFailedPromotions = 22
+	// From the second brief primacy in a row, each one adds briefBackoffs times BackoffMax to the wait, up to
+	// maxBriefBackoffs times. By default the waits are 4 s, 8 s and so on, up to 30 s.
+	briefBackoffs    = 2
+	maxBriefBackoffs = 15
 )
 
 // failed handles the failure of the current action.
@@ -96,9 +100,28 @@ func (o *Orchestrator) giveUp(reason string) {
 // databaseFailed gives up leadership. Before the first acknowledgement, that counts as a failed promotion.
 func (o *Orchestrator) databaseFailed(reason string) {
 	before, early := o.failedPromotions, o.promoteSent && !o.confirmed
+	briefs, brief := o.briefPrimacies, o.phase == primary && o.now.Sub(o.primarySince) < o.timing.CoolDown
 	o.storageStalled(reason)
 	if early {
 		o.failedPromotions = min(before+1, maxFailedPromotions)
+	}
+	if brief {
+		o.countBriefPrimacy(briefs)
+	}
+}
+
+// countBriefPrimacy delays the next promotion of this node after its database has failed soon after the last
+// ones. A database may acknowledge its first record, and only then find that its server does not start. The
+// delay counts from the failure, so that it does not hold up a later failover.
+func (o *Orchestrator) countBriefPrimacy(before int) {
+	longest := maxBriefBackoffs * o.timing.BackoffMax
+	if o.now.Sub(o.notBefore) > longest {
+		before = 0
+	}
+	o.briefPrimacies = min(before+1, maxCount)
+	o.notBefore = o.now.Add(min(time.Duration(before*briefBackoffs)*o.timing.BackoffMax, longest))
+	if o.coolDownUntil.Before(o.notBefore) {
+		o.coolDownUntil = o.notBefore
 	}
 }
 

@@ -59,6 +59,14 @@ type (
 		Lag, MaxLag uint64
 		// Successor is a node that is known to lag less, NoNode if there is none.
 		Successor protocol.NodeID
+
+		// Obstacle is why this node could not serve soon, "" if it could. Sooner is a node that
+		// could, and that would probably win a ballot; NoNode if there is none.
+		Obstacle string
+		Sooner   protocol.NodeID
+		// Unready holds the voters that could not serve soon. One that is ahead gets leadership
+		// only if there is no quorum without it.
+		Unready []protocol.NodeID
 	}
 	// BallotAnswered reports a voter's answer to SendBallots.
 	BallotAnswered struct {

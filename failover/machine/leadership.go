@@ -33,9 +33,12 @@ func (o *Orchestrator) gainLeadership(in LeadershipChanged) {
 		o.offer(protocol.NoNode, why)
 		return
 	}
+	wait := o.notBefore.Sub(o.now)
 	if o.failedPromotions > 0 {
-		o.rest(o.promotionBackoff(), "trying again shortly; the last promotion failed: "+o.lastFailure,
-			plan{do: resumeCommitNoop})
+		wait = max(wait, o.promotionBackoff())
+	}
+	if wait > 0 {
+		o.rest(wait, "trying again shortly; the last promotion failed: "+o.lastFailure, plan{do: resumeCommitNoop})
 		return
 	}
 	o.commitNoop()
@@ -71,7 +74,7 @@ const (
 // primacyLost reports the end of this node's primacy, and starts the account of the
 // failover that follows.
 func (o *Orchestrator) primacyLost(epoch protocol.Epoch, why string) {
-	o.account, o.failedPromotions = account{o.now, o.now}, 0
+	o.account, o.failedPromotions, o.briefPrimacies = account{o.now, o.now}, 0, 0
 	o.emit(Event{Name: EventPrimaryLost, Epoch: epoch, Node: o.local, Detail: "this node is no longer primary: " + why})
 }
 

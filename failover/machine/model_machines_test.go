@@ -225,6 +225,7 @@ func fingerprint(o *Orchestrator, now time.Time) string {
 	c.lastAttempt, c.round, c.failedBallots = 0, 0, 0
 	c.blocked, c.lastFailure, c.next.why = "", "", ""
 	c.account, c.promotion = account{}, account{}
+	c.primarySince = time.Time{} // read only for DatabaseFailed, which is no stimulus
 	c.awaited = min(c.awaited, 1)
 	c.failures = min(c.failures, maxFailures)
 	if c.phase == following { // overwritten before they are read

@@ -52,6 +52,11 @@ type Orchestrator struct {
 	repeatedOffers   int                           // offers to nodes that had been passed over
 	timesIneligible  int                           // how often a rule has kept this node from becoming primary
 
+	// Primacies of this node whose database has failed within a cool-down's time of the promotion.
+	primarySince   time.Time // the last promotion
+	briefPrimacies int       // in a row
+	notBefore      time.Time // the earliest time for the next promotion
+
 	// The primary that the database follows.
 	followed      Primary
 	followedAlive bool // it has been reachable since it is followed

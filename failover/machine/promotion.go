@@ -113,7 +113,7 @@ func (o *Orchestrator) votersCommitted(voters []protocol.NodeID) {
 }
 
 func (o *Orchestrator) promoted() {
-	o.phase, o.blocked = primary, ""
+	o.phase, o.blocked, o.primarySince = primary, "", o.now
 	o.followed, o.followedLost, o.followedAlive = Primary{}, false, false
 	o.forgetFailures()
 	o.coolDownUntil = time.Time{}

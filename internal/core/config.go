@@ -13,7 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse and
+// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness and
 // MaxFailoverLag.
 // The caller has validated the settings. It closes what it passes here after the node; the
 // node closes only Wire.
@@ -39,6 +39,8 @@ type Config struct {
 	// DiskUse measures the state directory. nil: the log is shortened only as Timing says.
 	DiskUse func() (DiskUse, error)
 	Floor   *fencing.Floor // see PrepareFloor
+	// Fitness returns what the caller knows about the node's files and credentials. It must not block.
+	Fitness func() Fitness
 
 	Wire     consensus.Inner   // carries Raft's messages
 	Peers    failover.Peers    // carries all other messages

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -130,6 +131,9 @@ func (l router) askLeader(ctx context.Context, r request) error {
 	case protocol.ForwardDiffers:
 		// protocol.Decode has checked the length.
 		return &fsm.RevisionError{Have: binary.LittleEndian.Uint64(reply.Payload)}
+	}
+	if causes, is := bytes.CutPrefix(reply.Payload, []byte(failover.ErrNoSuccessor.Error())); is {
+		return fmt.Errorf("%w%s", failover.ErrNoSuccessor, causes)
 	}
 	return fmt.Errorf("node %s rejected the request: %s", leader, reply.Payload)
 }

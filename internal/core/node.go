@@ -33,6 +33,7 @@ type Node struct {
 	Disk      *Disk
 	Roster    *Roster
 	Custodian *Custodian
+	Reports   *Reports
 	Members   *Members
 	Timing    *Timekeeper
 	Handovers *Handovers
@@ -68,10 +69,12 @@ func Construct(cfg Config) *Parts {
 	n.proposer = &proposer{env: e, roster: n.Roster}
 	n.Custodian = &Custodian{env: e, roster: n.Roster, proposer: n.proposer, unread: failover.ErrStarting,
 		marks: map[protocol.NodeID]custody.Mark{}, strangers: map[protocol.NodeID]string{}}
-	n.Roster.custodian = n.Custodian
+	n.Reports = &Reports{env: e, roster: n.Roster, custodian: n.Custodian, disk: n.Disk,
+		others: map[protocol.NodeID]*reported{}}
+	n.Roster.custodian, n.Roster.reports = n.Custodian, n.Reports
 	n.tenure = &tenure{env: e, roster: n.Roster, custodian: n.Custodian}
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer}
-	n.Handovers = &Handovers{env: e, roster: n.Roster}
+	n.Handovers = &Handovers{env: e, roster: n.Roster, reports: n.Reports}
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, changes: make(chan func(context.Context))}
 
 	now := cfg.timesFor(cfg.Identity.Timing)
@@ -99,6 +102,7 @@ func Construct(cfg Config) *Parts {
 		Peers:          cfg.Peers,
 		Cluster:        cluster{e, n.Custodian},
 		Inspector:      n.Custodian,
+		Readiness:      n.Reports,
 		Database:       cfg.Database,
 		Floor:          cfg.Floor,
 		Guard:          n.Guard,
@@ -170,7 +174,8 @@ func (n *Node) startUpkeep(context.Context) error {
 	e, registry, sets := n.env, &registrar{n.env, n.proposer}, &writeSets{env: n.env, proposer: n.proposer}
 	for _, task := range []func(){
 		n.tenure.join, n.tenure.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
-		n.Timing.takeTurns, n.Timing.spread, n.Handovers.followPriorities, registry.register,
+		n.Timing.takeTurns, n.Timing.spread, n.Handovers.followPriorities, n.Handovers.watchCommits, registry.register,
+		n.Reports.standInForGossip,
 		e.every(progressInterval, "the commit of the primary's position", registry.commitProgress),
 		e.every(memberInterval, "the change of a member", n.Members.advance),
 		e.every(writeSetInterval, "the change of the write quorum", sets.adjust),

@@ -47,8 +47,11 @@ type host struct {
 	answer   atomic.Pointer[answerer]          // replaces the node's answers
 	position atomic.Pointer[protocol.Position] // nil: the database keeps up
 	contents atomic.Pointer[failover.Contents]
-	full     atomic.Bool // the identity cannot be stored
-	twin     bool        // what the port reports for Expected and Twin
+	reports  shared[failover.Condition]
+	promoted shared[func(failover.Promotion)] // called with each promotion; nil: nothing
+	hangs    atomic.Bool                      // messages to the node get no answer
+	full     atomic.Bool                      // the identity cannot be stored
+	twin     bool                             // what the port reports for Expected and Twin
 	discards int
 
 	mu       sync.Mutex
@@ -193,6 +196,10 @@ func (h *host) says(i introduction) {
 }
 
 func (h *host) Call(ctx context.Context, to protocol.NodeID, m protocol.Message) (protocol.Message, error) {
+	if h.rig.hosts[to].hangs.Load() {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	if answer := h.rig.hosts[to].answer.Load(); answer != nil {
 		return (*answer)(m)
 	}
@@ -211,6 +218,8 @@ func (h *host) Demote(context.Context, failover.Demotion) error { return nil }
 func (h *host) Contents() failover.Contents                     { return *h.contents.Load() }
 func (h *host) Discard(context.Context) error                   { h.discards++; return nil }
 
+func (h *host) Condition() failover.Condition { return h.reports.load() }
+
 func (h *host) Position(context.Context) (protocol.Position, error) {
 	if own := h.position.Load(); own != nil {
 		return *own, nil
@@ -221,5 +230,8 @@ func (h *host) Position(context.Context) (protocol.Position, error) {
 func (h *host) Promote(_ context.Context, p failover.Promotion) error {
 	h.rig.end.Store(&protocol.Position{Timeline: p.Epoch, LSN: h.rig.end.Load().LSN + 10})
 	time.AfterFunc(time.Millisecond, p.Acknowledging)
+	if promoted := h.promoted.load(); promoted != nil {
+		promoted(p)
+	}
 	return nil
 }

@@ -35,12 +35,15 @@ type introduction struct {
 	Priority int      `json:"priority,omitempty"` // see Config.Priority
 	// Custody is nil in older versions.
 	Custody *report `json:"custody,omitempty"`
+	// Readiness is nil in older versions.
+	Readiness *Readiness `json:"readiness,omitempty"`
 }
 
 // Roster exchanges introductions with the other nodes, and remembers what they have said.
 type Roster struct {
 	*env
 	custodian *Custodian
+	reports   *Reports
 	seats     shared[map[protocol.NodeID]seat] // of the replicated state
 
 	mu    sync.Mutex
@@ -110,7 +113,10 @@ func (r *Roster) removed(id protocol.NodeID) bool {
 // introduceTo asks one node for its identity.
 func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduction, error) {
 	other, err := askIdentity(ctx, r.cfg.Peers, id)
-	return other, r.custodian.admit(id, other, err)
+	if err = r.custodian.admit(id, other, err); err == nil {
+		r.reports.learn(id, other.Readiness)
+	}
+	return other, err
 }
 
 // introduce asks all other nodes for their identity, and returns the answers that come within timeout.

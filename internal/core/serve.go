@@ -40,7 +40,9 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 	case protocol.ForwardPropose, protocol.ForwardProposeIf:
 		payload, err = n.proposer.serveProposal(ctx, r)
 	case protocol.ForwardIntroduce:
-		payload, err = json.Marshal(n.Roster.introduction())
+		own := n.Roster.introduction()
+		own.Readiness = new(n.Reports.own())
+		payload, err = json.Marshal(own)
 	case protocol.ForwardWrites:
 		err = n.serveWrites(ctx, r.Payload)
 	case protocol.ForwardSurveyTiming:

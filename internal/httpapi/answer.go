@@ -48,7 +48,7 @@ func classify(err error) *api.Error {
 		e.Status, e.Code, e.Revision = http.StatusConflict, api.CodeRevision, &revision.Have
 	case errors.As(err, &compacted):
 		e.Status, e.Code, e.Revision = http.StatusGone, api.CodeCompacted, &compacted.Oldest
-	case errors.As(err, &refused), errors.Is(err, failover.ErrBusy):
+	case errors.As(err, &refused), errors.Is(err, failover.ErrBusy), errors.Is(err, failover.ErrNoSuccessor):
 		e.Status, e.Code = http.StatusConflict, api.CodeRefused
 	case errors.As(err, &notPrimary):
 		e.Code, e.Primary, e.Address = api.CodeNotPrimary, notPrimary.Primary, notPrimary.Address

@@ -88,12 +88,16 @@ func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next s
 	return "", ""
 }
 
+// relayed matches a warning about another node that the verdict has from that node, or from its silence.
+var relayed = regexp.MustCompile(`^node \d+ (warns|does not answer): `)
+
 // warningsOf returns what a node's own status has to complain of.
 func warningsOf(s api.Status) []string {
+	own := slices.DeleteFunc(slices.Clone(s.Warnings), relayed.MatchString)
 	if text := cmp.Or(s.Halted, s.Blocked); text != "" {
-		return append([]string{text}, s.Warnings...)
+		return append([]string{text}, own...)
 	}
-	return s.Warnings
+	return own
 }
 
 // reasons lists each warning once. It names the nodes that have it, unless all do.

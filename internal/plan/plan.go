@@ -6,6 +6,7 @@
 //	TimingChange  which timeouts are accepted
 //	Rollout       in which order the nodes adopt them
 //	Preference    when a primary hands over to a node with a higher priority
+//	Resignation   when a primary that cannot commit gives up the primacy
 //
 // The transcripts in testdata specify the planners by example, and the models in the tests run them in every order
 // of events.

@@ -48,6 +48,7 @@ type primacy struct {
 	sessions  map[protocol.NodeID]*session
 
 	copyingUntil time.Time // before that time, a replica may need the log that follows its copy
+	lostReplica  time.Time // when the last session ended
 }
 
 // The states of a write. Only a queued one can be abandoned with a known outcome.

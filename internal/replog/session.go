@@ -193,6 +193,7 @@ func (s *session) leave() {
 	defer s.primacy.db.mu.Unlock()
 	if s.primacy.sessions[s.node] == s {
 		delete(s.primacy.sessions, s.node)
+		s.primacy.lostReplica = time.Now()
 	}
 }
 

@@ -2,6 +2,7 @@ package replog
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -96,8 +97,12 @@ func (db *DB) Condition() failover.Condition {
 		c.Fault = "cannot write to " + db.cfg.Dir + ": free space on that disk"
 	case db.follower != nil && c.Copy == nil && db.follower.failing():
 		c.Fault = "cannot follow the primary: " + db.blocked.Error()
+		c.Disconnected = !errors.Is(db.blocked, errGiveUp)
 	case db.primacy != nil && !db.primacy.isReady() && time.Since(db.primacy.began) > db.cfg.PeerTimeout:
-		c.Fault = "no write quorum has the data of this primary yet"
+		c.Fault, c.CannotCommit = "no write quorum has the data of this primary yet", true
+	case db.primacy != nil && db.primacy.deserted():
+		c.Fault, c.CannotCommit = "commits wait, because too few replicas are connected: check that they can reach "+
+			"the address of this database", true
 	}
 	if db.primacy == nil && last.LSN > db.applied {
 		c.ReplayLag = uint64(last.LSN - db.applied)
@@ -106,4 +111,16 @@ func (db *DB) Condition() failover.Condition {
 		c.Warnings = []string{"the log of the database cannot be compacted, and grows: " + db.uncompacted.Error()}
 	}
 	return c
+}
+
+// deserted reports whether too few replicas for a write quorum are connected, for more than a short interruption.
+// The caller holds mu.
+func (p *primacy) deserted() bool {
+	connected := 0
+	for _, id := range p.quorum.Nodes {
+		if id == p.db.cfg.NodeID || p.sessions[id] != nil {
+			connected++
+		}
+	}
+	return connected < p.quorum.Copies && !p.lostReplica.IsZero() && time.Since(p.lostReplica) > p.db.cfg.PeerTimeout
 }

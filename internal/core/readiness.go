@@ -1,0 +1,230 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/health"
+	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// maxReadinessAge is how long the readiness that another node has reported counts.
+	maxReadinessAge = 5 * time.Second
+	// A replica is not ready while it has more than maxReplayLag LSNs to replay, of which some have waited for
+	// maxReplayWait. A short tail may wait for good, for a commit or for the rest of its record.
+	maxReplayLag  = 1 << 20
+	maxReplayWait = time.Second
+	// maxRaftWait is how long a node may lack an entry of Raft's log that this node has applied.
+	maxRaftWait = 3 * time.Second
+	// standInsPerAlive is how often a node looks for missing heartbeats within Timing.Alive.
+	standInsPerAlive = 12
+)
+
+// Readiness is what a node publishes about its ability to serve. It is part of the introduction, so it needs no UDP.
+type Readiness struct {
+	Heartbeat protocol.Heartbeat `json:"heartbeat"`
+	// Database tells whether the node can serve now. It is nil on a witness.
+	Database *failover.Condition `json:"database,omitempty"`
+	// Obstacle is why the node could not take over soon, "" if it could.
+	Obstacle string `json:"obstacle,omitempty"`
+	Fitness
+	Applied uint64 `json:"applied"` // the index in Raft's log of its last command
+	// Resigned has how long ago the node gave up a primacy that could not commit, within plan.ResignWindow.
+	Resigned []time.Duration `json:"resigned,omitempty"`
+
+	// The receiver adds these.
+	At, Since time.Time `json:"-"` // the arrival of this report, and of the first in an unbroken series
+	Behind    uint64    `json:"-"` // entries of Raft's log that the node lacks, if it has lacked one for maxRaftWait
+}
+
+// Fitness is the part of a Readiness that concerns the files and the credentials of a node.
+type Fitness struct {
+	// Storage is why the node cannot store entries of Raft's log, "" if it can.
+	Storage string `json:"storage,omitempty"`
+	// Restart is why the node would not come back from a restart, "" if it would.
+	Restart  string   `json:"restart,omitempty"`
+	Warnings []string `json:"warnings,omitempty"`
+}
+
+// Reports compiles the readiness of this node, and keeps what the others have reported. It is safe for
+// concurrent use.
+type Reports struct {
+	*env
+	roster    *Roster
+	custodian *Custodian
+	disk      *Disk
+
+	mu       sync.Mutex // never held during a call of another part
+	replay   plan.Backlog
+	resigned []time.Time
+	others   map[protocol.NodeID]*reported
+}
+
+// reported is the last readiness of another node.
+type reported struct {
+	Readiness
+	log plan.Backlog
+}
+
+var _ failover.Readiness = (*Reports)(nil)
+
+// Condition returns the condition of this node's database, nil on a witness.
+func (r *Reports) Condition() *failover.Condition {
+	var c failover.Condition
+	switch db := r.cfg.Database.(type) {
+	case failover.Witness:
+		return nil
+	case failover.ConditionReporter:
+		c = db.Condition()
+	}
+	if (c.Fault == "" || c.Disconnected) && (r.custodian.Trouble(r.cfg.Local) != "" || r.custodian.HasAnotherDatabase()) {
+		c.Fault, c.Disconnected = cmp.Or(c.Fault, "it does not have the data of the cluster"), false
+	}
+	if c.Copy != nil {
+		if c.Fault != "" {
+			c.Fault += "; "
+		}
+		c.Fault, c.Disconnected = c.Fault+describeCopy(*c.Copy), false
+	}
+	return &c
+}
+
+func describeCopy(p failover.CopyProgress) string {
+	if p.TotalBytes <= 0 {
+		return fmt.Sprintf("it is being copied, %d MB so far", p.DoneBytes/1e6)
+	}
+	return fmt.Sprintf("it is being copied, %d of %d MB", p.DoneBytes/1e6, max(p.DoneBytes, p.TotalBytes)/1e6)
+}
+
+// own returns the readiness of this node.
+func (r *Reports) own() Readiness {
+	now := time.Now()
+	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(), At: now}
+	if r.cfg.Fitness != nil {
+		own.Fitness = r.cfg.Fitness()
+	}
+	own.Storage = cmp.Or(r.disk.Full(), own.Storage)
+	var db failover.Condition
+	if own.Database != nil {
+		db = *own.Database
+	}
+	end, coolDownUntil := uint64(own.Heartbeat.WALLSN), r.driver.Status().CoolDownUntil
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.resigned = slices.DeleteFunc(r.resigned, func(at time.Time) bool { return now.Sub(at) >= plan.ResignWindow })
+	for _, at := range r.resigned {
+		own.Resigned = append(own.Resigned, now.Sub(at))
+	}
+	switch waited := r.replay.Observe(now, end, end-min(end, db.ReplayLag)); {
+	case own.Storage != "":
+		own.Obstacle = own.Storage
+	case db.Fault != "" && !db.Disconnected:
+		own.Obstacle = db.Fault
+	case db.ReplayLag > maxReplayLag && waited >= maxReplayWait:
+		own.Obstacle = fmt.Sprintf("its replay is %d LSNs behind, and at least %v", db.ReplayLag, waited.Round(time.Second))
+	case now.Before(coolDownUntil):
+		own.Obstacle = fmt.Sprintf("it has failed lately, and cools down for %v", coolDownUntil.Sub(now).Round(time.Second))
+	}
+	return own
+}
+
+// learn stores the readiness of another node. It is nil if the version of that node has none.
+func (r *Reports) learn(id protocol.NodeID, other *Readiness) {
+	now, applied := time.Now(), r.fsm.Applied()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if other == nil {
+		delete(r.others, id)
+		return
+	}
+	other.Heartbeat.NodeID = id // a node speaks only for itself
+	last := r.others[id]
+	if last == nil || now.Sub(last.At) > maxReadinessAge {
+		last = &reported{Readiness: Readiness{Since: now}}
+		r.others[id] = last
+	}
+	since := last.Since
+	last.Readiness = *other
+	last.At, last.Since = now, since
+	if last.log.Observe(now, applied, other.Applied) >= maxRaftWait {
+		last.Behind = applied - other.Applied
+		last.Obstacle = cmp.Or(last.Obstacle, fmt.Sprintf("it is %d entries behind in Raft's log", last.Behind))
+	}
+}
+
+// Of returns the readiness of a node, which may be this one. It returns false if that node has reported none lately.
+func (r *Reports) Of(id protocol.NodeID) (Readiness, bool) {
+	if id == r.cfg.Local {
+		return r.own(), true
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if last := r.others[id]; last != nil && time.Since(last.At) <= maxReadinessAge {
+		return last.Readiness, true
+	}
+	return Readiness{}, false
+}
+
+// Obstacle implements failover.Readiness.
+func (r *Reports) Obstacle(id protocol.NodeID) string {
+	last, _ := r.Of(id)
+	return last.Obstacle
+}
+
+// Refresh implements failover.Readiness.
+func (r *Reports) Refresh(ctx context.Context, id protocol.NodeID) error {
+	_, err := r.roster.introduceTo(ctx, id)
+	return err
+}
+
+// standInForGossip fetches the heartbeats that gossip has not delivered for half of the time that a node counts as
+// reachable. Without UDP, gossip finds nodes alive but carries no heartbeats.
+func (r *Reports) standInForGossip() {
+	for pause(r.life, r.times.Load().Alive/standInsPerAlive) {
+		alive, observed := r.times.Load().Alive, r.health.nodes()
+		unheard := slices.DeleteFunc(slices.Clone(r.cfg.Others()), func(id protocol.NodeID) bool {
+			_, reports := r.Of(id)
+			return !reports || slices.ContainsFunc(observed, func(s health.NodeStatus) bool {
+				return s.Node == id && (s.Dead || time.Since(s.LastSeen) < alive/2)
+			})
+		})
+		ctx, cancel := context.WithTimeout(r.life, alive/3)
+		askAll(r.cfg.Local, unheard, func(id protocol.NodeID) (any, error) {
+			other, err := r.roster.introduceTo(ctx, id)
+			if err == nil && other.Readiness != nil && !slices.Contains(r.health.Dead(), id) {
+				r.health.ObserveHeartbeat(time.Now(), other.Readiness.Heartbeat, 0)
+			}
+			return nil, err
+		})
+		cancel()
+	}
+}
+
+// noteResignation records that this node has given up a primacy that could not commit.
+func (r *Reports) noteResignation() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.resigned = append(r.resigned, time.Now())
+}
+
+// resignations returns how many primaries have resigned within plan.ResignWindow. Nodes that are silent by now
+// count too.
+func (r *Reports) resignations() int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	times := slices.Clone(r.resigned)
+	for _, other := range r.others {
+		for _, ago := range other.Resigned {
+			times = append(times, other.At.Add(-ago))
+		}
+	}
+	return len(slices.DeleteFunc(times, func(at time.Time) bool { return time.Since(at) >= plan.ResignWindow }))
+}

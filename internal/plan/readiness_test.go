@@ -1,0 +1,66 @@
+package plan
+
+import (
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func TestBacklog(t *testing.T) {
+	var b Backlog
+	for second, step := range []struct {
+		end, consumed uint64
+		waited        time.Duration
+	}{
+		{100, 100, 0},
+		{200, 100, 0},
+		{300, 200, 0}, // busy, and keeps up
+		{400, 250, time.Second},
+		{500, 250, 2 * time.Second},
+		{500, 350, 2 * time.Second},
+		{380, 350, 0}, // the log was truncated
+		{380, 380, 0},
+	} {
+		if got := b.Observe(time.Unix(int64(second), 0), step.end, step.consumed); got != step.waited {
+			t.Errorf("second %d: waited %v, want %v", second, got, step.waited)
+		}
+	}
+}
+
+func TestResignation(t *testing.T) {
+	const never = -1
+	type nodes = []protocol.NodeID
+	for name, c := range map[string]struct {
+		change func(*View, *Prospects)
+		second int
+	}{
+		"another node is ready": {func(*View, *Prospects) {}, 5},
+		"long timeouts":         {func(_ *View, p *Prospects) { p.Patience = 20 * time.Second }, 20},
+		"one has resigned":      {func(_ *View, p *Prospects) { p.Resignations = 1 }, 5},
+		"two have resigned":     {func(_ *View, p *Prospects) { p.Resignations = 2 }, never},
+		"it commits":            {func(_ *View, p *Prospects) { p.CannotCommit = false }, never},
+		"it commits at times":   {func(v *View, p *Prospects) { p.CannotCommit = v.Now.Unix()%5 != 0 }, never},
+		"it is a replica":       {func(v *View, _ *Prospects) { v.Primary = false }, never},
+		"a pause":               {func(v *View, _ *Prospects) { v.Rules.Paused = true }, never},
+		"no node is ready":      {func(_ *View, p *Prospects) { p.Ready = nil }, never},
+		"only a witness":        {func(v *View, _ *Prospects) { v.Rules.Witnesses = nodes{2} }, never},
+		"maintenance":           {func(v *View, _ *Prospects) { v.Rules.Maintenance = nodes{2} }, never},
+		"no write quorum":       {func(v *View, _ *Prospects) { v.Voters = nodes{1, 2, 3, 4, 5} }, never},
+		"it may lack writes": {func(v *View, _ *Prospects) {
+			v.Rules.WriteSet.Nodes, v.Rules.WriteSet.Complete = nodes{1, 2}, nodes{1}
+		}, never},
+	} {
+		resignation, got := new(Resignation), never
+		for second := 0; second < 60 && got == never; second++ {
+			v := View{Now: time.Unix(int64(second), 0), Local: 1, Primary: true, Epoch: 4, Voters: nodes{1, 2, 3}}
+			p := Prospects{CannotCommit: true, Ready: nodes{2}}
+			if c.change(&v, &p); resignation.Due(v, p) {
+				got = second
+			}
+		}
+		if got != c.second {
+			t.Errorf("%s: resigns in second %d, want %d", name, got, c.second)
+		}
+	}
+}

@@ -1,0 +1,34 @@
+package postgres
+
+import (
+	"context"
+	"path/filepath"
+	"syscall"
+)
+
+// minFreeBytes is the free space below which a disk counts as full. PostgreSQL extends a table by up to 512 kB.
+const minFreeBytes = 1 << 20
+
+// checkRoom notes whether a disk of the server is full. PostgreSQL recycles its WAL files, so it runs on while no
+// table can grow.
+func (m *monitor) checkRoom(context.Context) {
+	full := fullDirectory(m.db.server.cfg.Dir, syscall.Statfs)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.full = full
+}
+
+// fullDirectory returns the data directory, its WAL directory or a tablespace if that has no room, otherwise "".
+func fullDirectory(data string, statfs func(string, *syscall.Statfs_t) error) string {
+	tablespaces, _ := list(filepath.Join(data, "pg_tblspc"), "", "") // a server without data has none
+	for _, dir := range append([]string{data, filepath.Join(data, "pg_wal")}, tablespaces...) {
+		var fs syscall.Statfs_t
+		if statfs(dir, &fs) != nil || fs.Blocks == 0 { // some file systems report no size
+			continue
+		}
+		if float64(fs.Bavail)*float64(fs.Bsize) < minFreeBytes || fs.Files > 0 && fs.Ffree == 0 {
+			return dir
+		}
+	}
+	return ""
+}
