@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
@@ -68,7 +69,7 @@ func TestChangesFromOutsideAreKept(t *testing.T) {
 
 	files := filepath.Join(g.Dir(2), "files")
 	alone(t, files, insert(3, 1))
-	g.awaitCondition(2, "changed outside the cluster")
+	g.await("the fault", func() bool { return strings.HasPrefix(g.DBs[2].Condition().Fault, "the files of the database") })
 	_, err := g.DBs[2].Position(t.Context())
 	wantError(t, err, files)
 	g.Stop(2)

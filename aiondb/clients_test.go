@@ -1,9 +1,11 @@
 package aiondb
 
 import (
+	"crypto/tls"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"io"
 	"net"
 	"net/http/httptest"
 	"os"
@@ -30,6 +32,31 @@ func (g *group) tryConnect(options string, change func(*pgconn.Config)) error {
 	return err
 }
 
+// eofConn reports the end of its connection as an error, so that only a close_notify gives io.EOF.
+type eofConn struct{ net.Conn }
+
+func (c eofConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if errors.Is(err, io.EOF) {
+		err = errors.New("closed without a close_notify")
+	}
+	return n, err
+}
+
+func (g *group) wantCancelToEndProperly() {
+	conn, err := net.Dial("tcp", g.addrs[0])
+	g.Must(err)
+	defer conn.Close()
+	request, _ := new(pgproto3.SSLRequest).Encode(nil)
+	conn.Write(request)
+	conn.Read(request[:1])
+	encrypted := tls.Client(eofConn{conn}, &tls.Config{InsecureSkipVerify: true})
+	request, _ = (&pgproto3.CancelRequest{SecretKey: make([]byte, 4)}).Encode(nil)
+	encrypted.Write(request)
+	_, err = io.ReadAll(encrypted)
+	g.Must(err)
+}
+
 func TestGateTerminatesTLS(t *testing.T) {
 	https := httptest.NewTLSServer(nil) // for its certificate
 	https.Close()
@@ -44,6 +71,7 @@ func TestGateTerminatesTLS(t *testing.T) {
 	g.begin(1)
 	g.Must(g.tryConnect("sslmode=verify-full&sslrootcert="+file, nil))
 	wantError(t, g.tryConnect("sslmode=disable", nil), "requires TLS")
+	g.wantCancelToEndProperly()
 	g.Stop(1)
 	env = append(env, tlsPrefix+"CLIENT_CA_PATH="+file)
 	g.Start(1)

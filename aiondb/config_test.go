@@ -20,7 +20,7 @@ func TestRefusedSettings(t *testing.T) {
 	for variable, want := range map[string]string{
 		"AIONDB_ENABLE_BOLT_COMPAT=1":                      "around the gate",
 		"AIONDB_REPLICATION_ROLE=primary":                  "own replication",
-		"AIONDB_STORAGE_DURABLE_WAL_COMMIT_POLICY=every:8": "answer before",
+		"AIONDB_STORAGE_DURABLE_WAL_COMMIT_POLICY=every:8": "syncs every commit",
 		"AIONDB_WAL_LOCAL_HMAC_KEY=k":                      "cannot read",
 		"AIONDB_ALLOW_UNENCRYPTED_STORAGE=no":              "dm-crypt",
 		"AIONDB_BOOTSTRAP_PASSWORD=password":               "at least 12",

@@ -7,8 +7,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +18,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/gate"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
@@ -41,6 +44,9 @@ func newLogin() mirror.Login {
 type control struct {
 	addr  string
 	login mirror.Login
+
+	// knocking is held while silent has a connection, and shared while a client connects.
+	knocking sync.RWMutex
 
 	// mu is held during a statement, and shared while a client connects. The server may end the session at any
 	// statement, and a client must not take its place then.
@@ -169,6 +175,26 @@ func (c *control) overloads(ctx context.Context, name string) (all []mirror.Over
 	return all, err
 }
 
+// silent reports whether the server leaves a new connection without any reaction for some time. That needs none of
+// its workers, so a busy server is not silent.
+func (c *control) silent(limit time.Duration) bool {
+	c.knocking.Lock()
+	defer c.knocking.Unlock()
+	conn, err := net.DialTimeout("tcp", c.addr, limit)
+	if err != nil {
+		return true
+	}
+	defer conn.Close()
+	request, _ := new(pgproto3.SSLRequest).Encode(nil) // cannot fail
+	_ = conn.SetDeadline(time.Now().Add(limit))
+	_, _ = conn.Write(request) // the read reports an error
+	if tcp, ok := conn.(*net.TCPConn); ok {
+		_ = tcp.CloseWrite()
+	}
+	n, err := io.Copy(io.Discard, conn) // until the server has freed the slot
+	return n == 0 && errors.Is(err, os.ErrDeadlineExceeded)
+}
+
 func (c *control) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -187,6 +213,8 @@ func (c *control) dialFor(ctx context.Context, client net.Addr, epoch protocol.E
 	if !cancels { // which must get through while the server is too busy for the node's statement
 		c.mu.RLock()
 		defer c.mu.RUnlock()
+		c.knocking.RLock()
+		defer c.knocking.RUnlock()
 	}
 	host, _, _ := net.SplitHostPort(client.String()) // of TCP
 	return c.dial(ctx, fmt.Appendln(nil, host, epoch))

@@ -3,7 +3,6 @@ package aiondb
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/jackc/pgx/v5/pgproto3"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/internal/term"
@@ -108,21 +106,6 @@ func (p *process) await(ctx context.Context) (net.Conn, error) {
 			return nil, context.Cause(ctx)
 		}
 	}
-}
-
-// silent reports whether the server leaves a new connection without any reaction for some time. That needs none of
-// its workers, so a busy server is not silent.
-func (p *process) silent(limit time.Duration) bool {
-	conn, err := net.DialTimeout("tcp", p.addr, limit)
-	if err != nil {
-		return true
-	}
-	defer conn.Close()
-	request, _ := new(pgproto3.SSLRequest).Encode(nil) // cannot fail
-	_ = conn.SetDeadline(time.Now().Add(limit))
-	_, _ = conn.Write(request) // the read reports an error
-	_, err = conn.Read(request)
-	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 // output logs the lines of a server, and remembers its last error.

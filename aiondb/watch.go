@@ -73,7 +73,7 @@ func (t *tenure) watch() {
 			silent, stuck = 0, 0
 		case log.CommitLSN != committed: // a large round
 			silent, stuck, busy = 0, 0, true
-		case t.server.silent(watchInterval):
+		case t.server.control.silent(watchInterval):
 			silent++
 		case log.CommitLSN != log.Position.LSN: // the probe waits for a quorum
 		case answers != answered, clients && allowed == 0:

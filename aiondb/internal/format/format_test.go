@@ -54,7 +54,11 @@ func FuzzFiles(f *testing.F) {
 		ReadHeader(bytes.NewReader(b))
 		bytesBeforeAdjacency(bytes.NewReader(b), int64(len(b)))
 		if len(b) >= minRecordBytes {
-			Record(b).Effect()
+			if p := Record(b).Payload(); p != nil {
+				p.Table()
+				p.Text()
+				p.Columns()
+			}
 		}
 		if once, err := copyOf(b, 0); err == nil {
 			if twice, err := copyOf(once, 0); err != nil || !bytes.Equal(once, twice) {
@@ -66,6 +70,38 @@ func FuzzFiles(f *testing.F) {
 			if !bytes.HasSuffix(b[:len(b)-int(s.Left())], r) {
 				t.Fatalf("%x is not in the file", r)
 			}
+		}
+	})
+}
+
+func TestEncodedRecordsFormAChain(t *testing.T) {
+	for _, mode := range []byte{1, modeBytes} {
+		writer, reader := ChainAt(9), Chain{}
+		p := NewPayload(DropTable, 7, 3)
+		first := Record(writer.Encode(nil, mode, p))
+		want := aionfiles.Record{LSN: 9, Kind: aionfiles.DropTable, Transaction: 7, Data: aionfiles.Numbers(3)}.Encode()
+		second := Record(writer.Encode(nil, mode, p))
+		step := map[byte]uint64{1: 1, modeBytes: uint64(len(first))}[mode]
+		if err := errors.Join(reader.Add(first), reader.Add(second)); err != nil || !bytes.Equal(first, want) ||
+			second.LSN() != 9+step {
+			t.Errorf("mode %d: %x, then LSN %d: %v", mode, first, second.LSN(), err)
+		}
+	}
+}
+
+// A row with all its values selected is the same row.
+func FuzzRow(f *testing.F) {
+	f.Add(aionfiles.Tuple(1, 1, "7", "", "text")[16:])
+	f.Add([]byte("\x02\x00\x00\x00\x0f\x02\x00\x00\x00\x07\x01\x00\x0c\x01\x00\x00\x00real"))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		values, err := Row(b).Values()
+		var all []int
+		for i, v := range values {
+			v.Integer()
+			all = append(all, i)
+		}
+		if again, _ := Row(b).Select(all); err == nil && !bytes.Equal(again, b) {
+			t.Fatalf("%x became %x", b, again)
 		}
 	})
 }

@@ -45,6 +45,7 @@ type answers struct {
 	skipping bool          // the server ignores all messages up to the next Sync
 	status   byte          // of the last ReadyForQuery; 0 if the transaction may have changed since
 	aborted  bool          // the server refuses all but the end of the transaction
+	passing  bool          // the result of filter has not reached the client yet
 	erred    bool          // a statement of the transaction has failed
 
 	head   [keptBytes]byte
@@ -110,7 +111,7 @@ func (a *answers) size() int64 {
 func (a *answers) filter(out, b []byte) ([]byte, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	for len(b) > 0 {
+	for a.passing = true; len(b) > 0; {
 		if a.seen == 0 {
 			out = a.begin(out, b[0])
 		}
@@ -131,6 +132,21 @@ func (a *answers) filter(out, b []byte) ([]byte, error) {
 		}
 	}
 	return out, nil
+}
+
+// defining reports whether the server executes a request of requests.define. Its answers are passed on together.
+func (a *answers) defining() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.open) > 0 && a.open[0].kind == 'E' && a.open[0].defines
+}
+
+// passed records that the result of filter has reached the client.
+func (a *answers) passed() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.passing = false
+	a.finish(0)
 }
 
 // begin decides whether the client gets a message, and adds what the gate has to say before it.
@@ -215,7 +231,7 @@ func (a *answers) fail(r *request, extended, aborted bool) {
 	case r.kind == 0:
 		a.finish(1)
 	case !extended:
-	case aborted && a.aborted: // AionDB then sends ReadyForQuery at once, and skips nothing
+	case aborted && a.aborted && r.kind != 'D': // AionDB then sends ReadyForQuery at once, and skips nothing
 		a.finish(1)
 		a.open = slices.Insert(a.open, 0, &request{kind: 'S'})
 	default:

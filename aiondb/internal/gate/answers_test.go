@@ -2,43 +2,70 @@ package gate
 
 import (
 	"bytes"
-	"fmt"
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"testing"
 )
 
-const (
-	ready         = "Z\x00\x00\x00\x05I"
-	inTransaction = "Z\x00\x00\x00\x05T"
-)
+// expecting returns answers with open requests of some types.
+func expecting(kinds string) *answers {
+	a := &answers{status: 'I'}
+	for _, kind := range []byte(kinds) {
+		a.expect(&request{kind: kind})
+	}
+	return a
+}
 
-func TestAnswers(t *testing.T) {
-	for stream, want := range map[string]string{
-		rollbackTag + ready:         "0 true",
-		rollbackTag + inTransaction: "1 false",
-		ready + "D":                 "0 false",
-		"D\x00\x00\x00\x0a" + ready: "0 false", // a row that looks like the end
+// messages encodes words such as "Z:I", which have a type and a body.
+func messages(words string) (stream []byte) {
+	for word := range strings.FieldsSeq(words) {
+		body := strings.ReplaceAll(word[min(2, len(word)):], "|", "\x00")
+		stream = append(append(stream, word[0], 0, 0, 0, byte(4+len(body))), body...)
+	}
+	return stream
+}
+
+func TestAnswersEndTheirRequests(t *testing.T) {
+	for _, c := range []struct {
+		requests, answers string
+		open              int
+	}{
+		{"QQ", "T D:Z C:SELECT| Z:I", 1},
+		{"PBDES", "1 2 T D C:SELECT|", 1},
+		{"PBESPB", "1 E:S|C42601| Z:I", 2},
+		{"PBE", "E:S|C42601|", 0},
+		{"QPBES", "E:S|C22012| Z:E E:S|C25P02| Z:E E:S|C25P02| Z:E", 2}, // AionDB answers each of them
+		{"QDES", "E:S|C22012| Z:E E:S|C25P02|", 1},                      // but skips after a Describe
+		{"ESS", "G E:S|C08P01| Z:I", 0},                                 // COPY has taken the first Sync
+		{"", "N A E:S|C08P01| Z:I", 0},
 	} {
-		var a answers
-		if n := a.scan([]byte(stream)); fmt.Sprint(n, a.idle) != want {
-			t.Errorf("%q: %d %v, want %s", stream, n, a.idle, want)
+		a, stream := expecting(c.requests), messages(c.answers)
+		if out, err := a.filter(nil, stream); err != nil || !bytes.Equal(out, stream) || len(a.open) != c.open {
+			t.Errorf("%s after %s: %d requests are open, want %d: %q, %v", c.answers, c.requests, len(a.open), c.open, out, err)
 		}
+	}
+}
+
+func TestUnexpectedRollbackEndsTheSession(t *testing.T) {
+	if _, err := expecting("Q").filter(nil, messages("C:ROLLBACK| Z:T")); err == nil {
+		t.Error("a rollback that the gate has not seen coming is passed on")
 	}
 }
 
 // The result does not depend on how the network divides a stream.
 func FuzzAnswers(f *testing.F) {
-	f.Add([]byte(rollbackTag+inTransaction+ready), uint8(2))
-	f.Fuzz(func(t *testing.T, stream []byte, size uint8) {
-		var whole, divided answers
-		n := whole.scan(stream)
+	f.Add("PBESQ", messages("1 2 E:S|C25P02| Z:E C:COMMIT| Z:I"), uint8(2))
+	f.Fuzz(func(t *testing.T, requests string, stream []byte, size uint8) {
+		whole, divided := expecting(requests), expecting(requests)
+		want, err := whole.filter(nil, stream)
+		var got []byte
 		for chunk := range slices.Chunk(stream, int(size)+1) {
-			n -= divided.scan(chunk)
+			got, _ = divided.filter(got, chunk)
 		}
-		if n != 0 || whole != divided {
-			t.Fatalf("%+v, but %+v", whole, divided)
+		if err == nil && (!bytes.Equal(got, want) || len(whole.open) != len(divided.open) || whole.idle() != divided.idle()) {
+			t.Fatalf("%q, but %q", want, got)
 		}
 	})
 }

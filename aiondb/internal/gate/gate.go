@@ -49,16 +49,16 @@ type Config struct {
 
 // Gate serves the clients of one epoch.
 type Gate struct {
-	cfg      Config
-	answered atomic.Uint64
+	cfg         Config
+	answered    atomic.Uint64
+	busy        counter // sessions that are in a statement or a transaction
+	definitions counter // see requests.define
 
 	mu       sync.Mutex
 	sessions map[*session]struct{}
 	readOnly bool
 	holds    int
 	released chan struct{} // closed when holds becomes 0
-	busy     int           // sessions that are in a statement or a transaction
-	idle     chan struct{} // closed when busy becomes 0; nil if nobody waits for that
 }
 
 // New returns a Gate that does not serve yet.
@@ -123,9 +123,7 @@ func (g *Gate) SetReadOnly(on bool) {
 // Activity returns a number that grows with every answer of the server, and whether a session is in a statement or
 // a transaction.
 func (g *Gate) Activity() (answers uint64, busy bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.answered.Load(), g.busy > 0
+	return g.answered.Load(), g.busy.zero() != nil
 }
 
 // Hold delays new transactions until release is called. Open ones continue.
@@ -147,12 +145,7 @@ func (g *Gate) Hold() (release func()) {
 // AwaitIdle reports whether all sessions were between transactions within a time limit. A session that pipelines
 // may count as idle too early, so no promise about data may rest on the result.
 func (g *Gate) AwaitIdle(ctx context.Context, limit time.Duration) bool {
-	g.mu.Lock()
-	if g.busy > 0 && g.idle == nil {
-		g.idle = make(chan struct{})
-	}
-	idle := g.idle
-	g.mu.Unlock()
+	idle := g.busy.zero()
 	if idle == nil {
 		return true
 	}
@@ -163,6 +156,16 @@ func (g *Gate) AwaitIdle(ctx context.Context, limit time.Duration) bool {
 	case <-time.After(limit):
 	}
 	return false
+}
+
+// AwaitDefinitions returns when no statement runs that may commit its steps one by one, or when ctx ends.
+func (g *Gate) AwaitDefinitions(ctx context.Context) {
+	if none := g.definitions.zero(); none != nil {
+		select {
+		case <-none:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // work waits until a session may send to the server. It returns false if the session ends first.
@@ -180,7 +183,7 @@ func (g *Gate) work(s *session) bool {
 	}
 	if !s.busy && s.ctx.Err() == nil {
 		s.busy = true
-		g.busy++
+		g.busy.add(1)
 	}
 	return s.busy
 }
@@ -193,8 +196,5 @@ func (g *Gate) rest(s *session, idle func() bool) {
 		return
 	}
 	s.busy = false
-	if g.busy--; g.busy == 0 && g.idle != nil {
-		close(g.idle)
-		g.idle = nil
-	}
+	g.busy.add(-1)
 }

@@ -197,6 +197,7 @@ func (q *requests) passExtended(message []byte) error {
 	case 'E':
 		e = q.portals[name]
 		r.effects = e
+		delete(q.portals, name)
 	case 'C':
 		if statement, ok := strings.CutPrefix(name, "S"); ok {
 			delete(q.statements, statement)
@@ -205,13 +206,29 @@ func (q *requests) passExtended(message []byte) error {
 		}
 	}
 	if len(q.statements)+len(q.portals) > maxNamed {
-		return fmt.Errorf("%w: over %d prepared statements and portals control transactions: close some", errLimit, maxNamed)
+		return fmt.Errorf("%w: over %d prepared statements and portals are no queries: close some", errLimit, maxNamed)
 	}
 	if err := q.guardCommit(e); err != nil {
 		return err
 	}
+	if r.defines {
+		return q.define(r, message)
+	}
 	q.send(r, message)
 	return nil
+}
+
+// define executes a statement that changes the catalog. Outside a transaction, the extended protocol commits each of
+// its steps alone, so a round that has one waits for the rest; see Gate.AwaitDefinitions. No answer of this session
+// may wait for that round meanwhile.
+func (q *requests) define(r *request, message []byte) error {
+	if err := q.await(func() bool { return len(q.answers.open) == 0 && !q.answers.passing }); err != nil {
+		return err
+	}
+	q.gate.definitions.add(1)
+	defer q.gate.definitions.add(-1)
+	q.send(r, message)
+	return q.await(func() bool { return r.done })
 }
 
 func keep(named map[string]effects, name string, e effects) {

@@ -32,6 +32,7 @@ type effects struct {
 	tag, savepoint string // of a last statement that is about a savepoint
 	ends, commits  bool   // a statement may end the transaction, or commit it
 	copies         bool
+	defines        bool   // a statement changes the catalog
 	forgotten      string // what a statement creates and a start forgets
 	refusal        string
 }
@@ -69,6 +70,8 @@ var forgottenBy = []struct {
 	{[]string{"create", "table", "", ".", "", "of"}, "the link of a typed table to its type"},
 	{[]string{"prepare", "transaction"}, "prepared transactions"},
 }
+
+var defining = []string{"create", "alter", "drop", "truncate", "reindex", "refresh", "grant", "revoke", "reassign"}
 
 var largeObjectWriters = []string{"lo_create", "lo_creat", "lo_from_bytea", "lo_import", "lo_put", "lowrite"}
 
@@ -143,6 +146,7 @@ func (e *effects) add(s *statement, text string, prepared func(name string) bool
 	case s.hasBody() && savepointInBody.MatchString(text[strings.Index(text, s.tokens[0]):]):
 		e.refusal = refusedIndirect
 	}
+	e.defines = e.defines || slices.ContainsFunc(defining, func(word string) bool { return s.is(word) })
 	for _, f := range forgottenBy {
 		if s.is(f.words...) {
 			e.forgotten = f.what

@@ -86,6 +86,7 @@ func (s *session) start() (relays bool, err error) {
 // just closes, because the outcome is unknown.
 func (s *session) passAnswers() {
 	var out []byte
+	var whole bool // the client has only whole messages
 	for buf := make([]byte, answerBytes); ; {
 		n, err := s.server.Read(buf)
 		if err != nil {
@@ -93,12 +94,17 @@ func (s *session) passAnswers() {
 			return
 		}
 		s.gate.answered.Add(1)
-		whole := s.answers.seen == 0
-		if out, err = s.answers.filter(out[:0], buf[:n]); err != nil {
+		if len(out) == 0 {
+			whole = s.answers.seen == 0
+		}
+		if out, err = s.answers.filter(out, buf[:n]); err != nil {
 			if s.cancel(err); whole {
 				_ = s.refuse(stateRolledBack, err.Error())
 			}
 			return
+		}
+		if s.answers.defining() {
+			continue
 		}
 		if len(out) > 0 && s.gate.cfg.Confirm() != nil {
 			return
@@ -107,6 +113,8 @@ func (s *session) passAnswers() {
 		if _, err := s.client.Write(out); err != nil {
 			return
 		}
+		out = out[:0]
+		s.answers.passed()
 	}
 }
 

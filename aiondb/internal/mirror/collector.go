@@ -21,7 +21,8 @@ const (
 // collector reads the committed transactions from the logs of a running server.
 //
 // A commit writes its rows first and its part of the catalog second, and holds the server's commit lock for both.
-// After collect, ready has both halves or neither.
+// After collect, ready has both halves or neither. The same holds for the two statements that commit in steps, without
+// that lock: a single INSERT with a sequence, and a definition in the extended protocol.
 type collector struct {
 	source
 	at           [format.Logs]place
@@ -33,6 +34,7 @@ type collector struct {
 
 	ready     [format.Logs][]*transaction
 	undecided []uint64       // the ready transactions of rows that may still write to the catalog
+	steps     bool           // ready has a change of a definition whose statement may still run
 	ahead     []*transaction // of the catalog, whose rows may not have been read yet
 
 	mu    sync.Mutex
@@ -79,24 +81,37 @@ func (c *collector) applyUndos(committing uint64) (err error) {
 }
 
 // collect adds everything that the server has committed so far to ready.
-func (c *collector) collect(awaitCommits func() error) error {
+func (c *collector) collect(s Shipping) error {
 	var last suspect
 	for looks, same := 0, 0; ; looks++ {
-		if err := c.collectOnce(awaitCommits); err != nil {
+		if err := c.collectOnce(s.AwaitCommits); err != nil {
 			return err
 		}
-		found := c.sequences.suspect(c.ready[format.Rows])
-		if found == (suspect{}) || looks == maxSuspectLooks {
+		switch found := c.sequences.suspect(c.ready[format.Rows]); {
+		case c.steps:
+			s.AwaitDefinitions()
+		case found == (suspect{}) || looks >= maxSuspectLooks:
 			return nil
-		}
-		if same++; found != last {
+		case found != last:
 			last, same = found, 0
-		} else if time.Sleep(suspectPause); same == suspectLooks {
+		case same == suspectLooks:
 			found.acquit()
+		default:
+			same++
+			time.Sleep(suspectPause)
 		}
-		if err := awaitCommits(); err != nil {
+		if err := s.AwaitCommits(); err != nil { // which also shows that the server has not died half way
 			return err
 		}
+		c.steps = false
+	}
+}
+
+// noteSteps records whether a transaction is one step of a statement that changes definitions.
+func (c *collector) noteSteps(t *transaction) {
+	plain := []format.Kind{format.Insert, format.Update, format.Delete, format.SetSequence}
+	for i := 0; t.id >= automatic && !c.steps && i < len(t.changes); i++ {
+		c.steps = !slices.Contains(plain, t.changes[i].Kind())
 	}
 }
 
@@ -181,6 +196,7 @@ func (c *collector) readUpTo(l format.Log, to end, visit func(*transaction)) err
 }
 
 func (c *collector) takeRows(t *transaction) {
+	c.noteSteps(t)
 	if c.ready[format.Rows] = append(c.ready[format.Rows], t); t.id < automatic {
 		c.undecided = append(c.undecided, t.id)
 	}
@@ -191,7 +207,7 @@ func (c *collector) takeAhead(t *transaction) { c.ahead = append(c.ahead, t) }
 // release makes the first transactions of ahead ready.
 func (c *collector) release(n int) {
 	for _, t := range c.ahead[:n] {
-		c.forgetDroppedIndexes(t)
+		c.noteSteps(t)
 		c.sequences.apply(t)
 		c.doubtful = append(c.doubtful, c.functions.apply(t, true)...)
 		if i := slices.Index(c.undecided, t.id); i >= 0 {

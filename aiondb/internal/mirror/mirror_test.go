@@ -34,7 +34,7 @@ func newRig(t *testing.T) *rig {
 		r.mirror = New(r.Dir(id))
 		return replog.Open(replog.Config{Dir: r.Dir(id), NodeID: id, Machine: r.mirror, Listener: l})
 	})
-	r.shipping = Shipping{MaxLogBytes: 1 << 30, AwaitCommits: func() error { return nil },
+	r.shipping = Shipping{MaxLogBytes: 1 << 30, AwaitCommits: func() error { return nil }, AwaitDefinitions: func() {},
 		QuietBytes: func(Summary) int64 { return 1 << 30 },
 		Append:     func(change []byte) error { _, _, err := r.DBs[1].Append(t.Context(), change); return err }}
 	r.Start(1)
@@ -58,14 +58,16 @@ func (r *rig) promote() {
 
 const kinds = "BCAW" // begin, commit, abort, write
 
-// open returns a log and its records, such as "W1 C1".
+// open returns a log and its records without the begins, such as "W1 C1".
 func (r *rig) open(dir string, l format.Log) (*aionfiles.Log, string) {
 	log, records, err := aionfiles.OpenLog(filepath.Join(dir, l.Dir()))
 	r.Must(err)
 	r.T.Cleanup(func() { log.File.Close() })
 	var words []string
 	for _, record := range records {
-		words = append(words, fmt.Sprintf("%c%d", kinds[record.Kind], record.Transaction))
+		if record.Kind != aionfiles.Begin {
+			words = append(words, fmt.Sprintf("%c%d", kinds[min(record.Kind, aionfiles.Row)], record.Transaction))
+		}
 	}
 	return log, strings.Join(words, " ")
 }
@@ -128,17 +130,17 @@ func TestRoundHasBothHalvesOfACommit(t *testing.T) {
 	r.ship()
 }
 
-func TestOnlyWholeRecordsAreShipped(t *testing.T) {
+func TestOnlyCommittedTransactionsAreShipped(t *testing.T) {
 	r := newRig(t)
-	r.write(r.rows, "W1")
+	r.write(r.rows, "W1 W2 W3 A2")
 	r.Must(r.rows.Rotate())
-	for _, b := range (aionfiles.Record{LSN: 2, Kind: aionfiles.Abort, Transaction: 1}).Encode() {
+	for _, b := range (aionfiles.Record{LSN: 5, Kind: aionfiles.Commit, Transaction: 1}).Encode() {
 		r.ship()
-		r.want("W1", "")
+		r.want("", "")
 		r.rows.File.Write([]byte{b})
 	}
 	r.ship()
-	r.want("W1 A1", "")
+	r.want("W1 C1", "")
 	if left, _ := format.Rows.Segments(string(r.tail.dir)); len(left) != 1 {
 		t.Errorf("the server keeps the segments %v", left)
 	}
@@ -146,23 +148,23 @@ func TestOnlyWholeRecordsAreShipped(t *testing.T) {
 
 // These are the logs of a server that goes on after a failed append.
 func TestDamagedLogOfTheServer(t *testing.T) {
-	second := aionfiles.Record{LSN: 2, Kind: aionfiles.Row, Transaction: 1}.Encode()
+	second := aionfiles.Record{LSN: 3, Kind: aionfiles.Row, Transaction: 1}.Encode()
 	for name, damage := range map[string]func(*rig){
 		"zeros":     func(r *rig) { r.rows.File.Write(make([]byte, 25)) },
 		"padded":    func(r *rig) { r.rows.File.Write(slices.Concat(second[:15], make([]byte, 10))) },
 		"gap":       func(r *rig) { r.rows.LSN++; r.write(r.rows, "W1") },
 		"truncated": func(r *rig) { r.rows.File.Truncate(format.HeaderBytes) },
-		"replaced":  func(r *rig) { r.rows.File.Truncate(format.HeaderBytes); r.rows.LSN--; r.write(r.rows, "W2") },
+		"replaced":  func(r *rig) { r.rows.File.Truncate(format.HeaderBytes); r.rows.LSN = 0; r.write(r.rows, "W2 C2") },
 		"torn":      func(r *rig) { r.rows.File.Write(second[:15]); r.rows.Rotate() },
 	} {
 		r := newRig(t)
-		r.write(r.rows, "W1")
+		r.write(r.rows, "W1 C1")
 		r.ship()
 		damage(r)
 		if err := r.tail.Ship(r.shipping); !errors.Is(err, format.ErrDamaged) {
 			t.Errorf("%s: %v", name, err)
 		}
-		r.want("W1", "")
+		r.want("W1 C1", "")
 	}
 }
 
@@ -170,6 +172,7 @@ func TestRoundIsWholeOrAbsent(t *testing.T) {
 	for parts := 1; parts <= 4; parts++ {
 		r := newRig(t)
 		r.Must(r.rows.Append(aionfiles.Row, 1, make([]byte, 2*partBytes)))
+		r.write(r.rows, "C1")
 		interrupted, left := r.shipping, parts
 		interrupted.Append = func(change []byte) error {
 			r.Must(r.shipping.Append(change))
@@ -180,37 +183,42 @@ func TestRoundIsWholeOrAbsent(t *testing.T) {
 			t.Fatalf("fewer than %d parts", parts)
 		}
 		r.promote()
-		r.want(map[int]string{4: "W1"}[parts], "")
-		r.write(r.rows, "C1")
+		r.want(map[int]string{4: "W1 C1"}[parts], "")
+		r.write(r.rows, "W2 C2")
 		r.ship()
 		_, _, err := r.mirror.Save()
 		r.reopen(func() { r.Must(err) })
-		r.want("W1 C1", "")
+		r.want("W1 C1 W2 C2", "")
 	}
 }
 
 func TestCheckpointDividesNoTransaction(t *testing.T) {
 	for _, crash := range []string{"never", "before the manifest", "after the manifest"} {
 		r := newRig(t)
+		r.write(r.rows, "W1 W2 C1")
+		r.ship()
 		r.shipping.QuietBytes = func(Summary) int64 { return 1 }
-		r.write(r.rows, "W1 W2 C1 C2 W3 W4 C4")
+		r.write(r.rows, "C2")
+		r.ship()
+		r.shipping.QuietBytes = func(Summary) int64 { return 1 << 30 }
+		r.write(r.rows, "W3 W4 C4")
 		r.ship()
 		scratch, backup := filepath.Join(t.TempDir(), "scratch"), t.TempDir()
 		r.Must(os.CopyFS(backup, os.DirFS(string(r.mirror.files))))
 		r.Must(r.mirror.Checkpoint(scratch, func() error {
 			log, rows := r.open(scratch, format.Rows)
-			if r.write(log, "B9"); rows != "W1 W2 C1 C2" {
+			if r.write(log, "B9"); rows != "W1 C1 W2 C2" {
 				t.Errorf("a snapshot of %s", rows)
 			}
 			return os.WriteFile(filepath.Join(scratch, format.Snapshot), aionfiles.Snapshot(log.LSN), 0o600)
 		}, func() error {
 			lsn, _ := aionfiles.ReadSnapshot(scratch)
-			if _, rows := r.open(scratch, format.Rows); rows != "C2" || lsn != 4 {
+			if _, rows := r.open(scratch, format.Rows); rows != "C2" || lsn != 6 {
 				t.Errorf("a trial of LSN %d and %s", lsn, rows)
 			}
 			return nil
 		}))
-		rows, lsn := "C2 W3 W4 C4", uint64(4)
+		rows, lsn := "C2 W4 C4", uint64(6)
 		r.reopen(func() {
 			undo := func(name string) { r.Must(os.Rename(filepath.Join(backup, name), r.mirror.files.path(name))) }
 			if crash != "never" {
@@ -219,7 +227,7 @@ func TestCheckpointDividesNoTransaction(t *testing.T) {
 			}
 			if crash == "before the manifest" {
 				undo(ManifestName)
-				rows, lsn = "W1 W2 C1 "+rows, 0
+				rows, lsn = "W1 C1 W2 "+rows, 0
 			}
 		})
 		if got, _ := aionfiles.ReadSnapshot(r.want(rows, "")); got != lsn {
@@ -228,14 +236,14 @@ func TestCheckpointDividesNoTransaction(t *testing.T) {
 	}
 }
 
-// halfSaved returns a mirror whose manifest covers the first of two records.
+// halfSaved returns a mirror whose manifest covers the first of two transactions.
 func halfSaved(t *testing.T) *rig {
 	r := newRig(t)
-	r.write(r.rows, "W1")
+	r.write(r.rows, "W1 C1")
 	r.ship()
 	_, _, err := r.mirror.Save()
 	r.Must(err)
-	r.write(r.rows, "C1")
+	r.write(r.rows, "W2 C2")
 	r.ship()
 	return r
 }
@@ -247,7 +255,7 @@ func TestAppendsThatAPowerFailureLost(t *testing.T) {
 		func(b []byte) []byte { clear(b[len(b)-20:]); return b },
 	} {
 		r.reopen(func() { r.edit(format.Rows.Segment(1), loss) })
-		r.want("W1 C1", "")
+		r.want("W1 C1 W2 C2", "")
 	}
 }
 
@@ -290,7 +298,7 @@ func TestCopyIsCheckedAndAtomic(t *testing.T) {
 	to.reopen(func() { // between the two renames
 		to.Must(errors.Join(err, os.Rename(string(to.mirror.files), filepath.Join(to.Dir(1), replacedName))))
 	})
-	to.want("W1 C1", "")
+	to.want("W1 C1 W2 C2", "")
 	received, err := to.mirror.Import(bytes.NewReader(whole))
 	to.Must(err)
 	to.edit("notes.txt", bytes.Clone)

@@ -58,6 +58,8 @@ type Shipping struct {
 	Append Appender
 	// AwaitCommits returns when the commit that holds the server's commit lock, if any, has ended.
 	AwaitCommits func() error
+	// AwaitDefinitions returns when no statement runs that may commit its steps one by one.
+	AwaitDefinitions func()
 	// Overloads returns the functions with a name that the server has now.
 	Overloads func(name string) ([]Overload, error)
 	// QuietBytes is how many bytes of rows should lie between two places at which a snapshot is possible.
@@ -75,12 +77,13 @@ func (t *Tail) Ship(s Shipping) error {
 		t.advance()
 	}
 	t.pending = nil
-	if err := t.collect(s.AwaitCommits); err != nil {
+	if err := t.collect(s); err != nil {
 		return err
 	}
 	if err := t.restoreOverloads(s.Overloads); err != nil {
 		return err
 	}
+	t.forgetDroppedIndexes()
 	if t.begun && len(t.ready[format.Rows])+len(t.ready[format.Catalog]) == 0 {
 		return nil
 	}

@@ -13,7 +13,7 @@ const automatic = 1 << 48
 // transaction is the changes that one commit makes in one log.
 type transaction struct {
 	id      uint64
-	alone   bool // its one change needs no commit record
+	alone   bool // its changes need no commit record
 	changes []change
 }
 
@@ -30,7 +30,7 @@ func (t *transaction) encode(write func(p format.Payload, last bool) error) erro
 	case len(t.changes) == 0:
 		return nil
 	case t.alone:
-		return write(t.changes[0].Payload, true)
+		return t.encodeChanges(write)
 	}
 	if err := t.encodeOpen(write); err != nil {
 		return err
@@ -40,9 +40,15 @@ func (t *transaction) encode(write func(p format.Payload, last bool) error) erro
 
 // encodeOpen is encode without the commit.
 func (t *transaction) encodeOpen(write func(p format.Payload, last bool) error) error {
-	err := write(append(format.NewPayload(format.Begin, t.id), 0), false)
+	if err := write(append(format.NewPayload(format.Begin, t.id), 0), false); err != nil {
+		return err
+	}
+	return t.encodeChanges(write)
+}
+
+func (t *transaction) encodeChanges(write func(p format.Payload, last bool) error) (err error) {
 	for i := 0; i < len(t.changes) && err == nil; i++ {
-		err = write(t.changes[i].Payload, false)
+		err = write(t.changes[i].Payload, t.alone)
 	}
 	return err
 }

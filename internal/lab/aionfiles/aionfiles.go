@@ -15,13 +15,29 @@ import (
 
 // Kinds of records.
 const (
-	Begin      = 0
-	Commit     = 1
-	Abort      = 2
-	Row        = 3
-	Checkpoint = 11
-	Definition = 29 // in the catalog
-	EdgeIndex  = 31
+	Begin       = 0
+	Commit      = 1
+	Abort       = 2
+	Row         = 3
+	DeleteRow   = 4
+	CreateTable = 6
+	DropTable   = 7
+	CreateIndex = 8
+	DropIndex   = 9
+	AlterTable  = 10
+	Checkpoint  = 11
+	EdgeIndex   = 31
+	RowAlone    = 68 // with a commit of its own
+
+	// These are in the catalog.
+	Sequence      = 20
+	Function      = 23
+	DropFunction  = 24
+	Grant         = 27
+	Definition    = 29 // of a table
+	ForgetIndex   = 34
+	SequenceValue = 43
+	Comment       = 84
 )
 
 const (
@@ -106,28 +122,41 @@ type Log struct {
 	number, size int
 }
 
-// OpenLog opens or creates the log in a directory, and returns its records. It cuts a damaged end off.
-func OpenLog(dir string) (l *Log, records []Record, err error) {
-	l = &Log{dir: dir}
-	paths, _ := filepath.Glob(filepath.Join(dir, "wal_*.log")) // the pattern is valid
+// ReadLog returns the records of the log in a directory. Like a server, it lists the segments once, and reads each to
+// its end before it opens the next.
+func ReadLog(dir string) ([]Record, error) { return (&Log{dir: dir}).read() }
+
+func (l *Log) read() (records []Record, err error) {
+	paths, _ := filepath.Glob(filepath.Join(l.dir, "wal_*.log")) // the pattern is valid
 	for i, path := range paths {
 		b, err := os.ReadFile(path)
 		more, rest := decode(bytes.TrimPrefix(b, []byte(header)))
 		if err != nil || rest > 0 && i < len(paths)-1 {
-			return nil, nil, cmp.Or(err, fmt.Errorf("%s is damaged", path))
+			return nil, cmp.Or(err, fmt.Errorf("%s is damaged", path))
 		}
 		records, l.size = append(records, more...), len(b)-rest
 		_, _ = fmt.Sscanf(filepath.Base(path), "wal_%d.log", &l.number)
 	}
 	for i, r := range records {
 		if l.LSN = r.LSN; i > 0 && r.LSN != records[i-1].LSN+1 {
-			return nil, nil, fmt.Errorf("%s has a gap before LSN %d", dir, r.LSN)
+			return nil, fmt.Errorf("%s has a gap before LSN %d", l.dir, r.LSN)
 		}
 	}
-	if len(paths) == 0 {
+	return records, nil
+}
+
+func (l *Log) path() string { return filepath.Join(l.dir, fmt.Sprintf("wal_%012d.log", l.number)) }
+
+// OpenLog opens or creates the log in a directory, and returns its records. It cuts a damaged end off.
+func OpenLog(dir string) (l *Log, records []Record, err error) {
+	l = &Log{dir: dir}
+	if records, err = l.read(); err != nil {
+		return nil, nil, err
+	}
+	if l.number == 0 {
 		return l, nil, errors.Join(os.MkdirAll(dir, 0o700), l.Rotate())
 	}
-	l.File, err = os.OpenFile(paths[len(paths)-1], os.O_WRONLY|os.O_APPEND, 0)
+	l.File, err = os.OpenFile(l.path(), os.O_WRONLY|os.O_APPEND, 0)
 	return l, records, cmp.Or(err, l.File.Truncate(int64(l.size)))
 }
 
@@ -135,8 +164,7 @@ func OpenLog(dir string) (l *Log, records []Record, err error) {
 func (l *Log) Rotate() (err error) {
 	l.File.Close()
 	l.number++
-	path := filepath.Join(l.dir, fmt.Sprintf("wal_%012d.log", l.number))
-	if l.File, err = os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600); err == nil {
+	if l.File, err = os.OpenFile(l.path(), os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600); err == nil {
 		l.size, err = l.File.WriteString(header)
 	}
 	return err

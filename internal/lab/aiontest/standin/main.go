@@ -3,12 +3,15 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -20,11 +23,32 @@ func main() {
 		db.commit(&transaction{catalog: entries{role: {os.Getenv("AIONDB_BOOTSTRAP_PASSWORD")}}})
 	}
 	l, err := net.Listen("tcp", os.Getenv("AIONDB_PGWIRE_LISTEN_ADDR"))
+	slots := make(chan struct{}, setting("AIONDB_PGWIRE_MAX_CONNECTIONS", 128))
 	for must(err); ; {
 		conn, err := l.Accept()
 		must(err)
-		go (&session{store: db, conn: conn, wire: pgproto3.NewBackend(conn, conn)}).serve()
+		select {
+		case slots <- struct{}{}:
+			go func() {
+				(&session{store: db, conn: conn, wire: pgproto3.NewBackend(conn, conn)}).serve()
+				<-slots
+				conn.Close()
+			}()
+		default:
+			conn.Close()
+		}
 	}
+}
+
+// workers has an element for each statement that runs.
+var workers = make(chan struct{}, 4)
+
+func setting(name string, otherwise int) int {
+	n, err := strconv.Atoi(cmp.Or(os.Getenv(name), strconv.Itoa(otherwise)))
+	if err != nil {
+		must(fmt.Errorf("%s is no number", name))
+	}
+	return n
 }
 
 func must(err error) {
@@ -44,11 +68,11 @@ type session struct {
 }
 
 func (s *session) serve() {
-	defer s.conn.Close()
 	if !s.logIn() {
 		return
 	}
 	defer s.run("ROLLBACK")
+	expires := time.Now().Add(time.Duration(setting("AIONDB_SECURITY_MAX_SESSION_LIFETIME_MS", 1<<30)) * time.Millisecond)
 	for {
 		s.wire.Send(&pgproto3.ReadyForQuery{TxStatus: map[bool]byte{false: 'I', true: 'T'}[s.explicit]})
 		_ = s.wire.Flush() // Receive fails too
@@ -57,11 +81,18 @@ func (s *session) serve() {
 		if !ok {
 			return
 		}
-		for statement := range strings.SplitSeq(query.String, "; ") {
+		if time.Now().After(expires) {
+			s.wire.Send(&pgproto3.ErrorResponse{Severity: "FATAL", Code: "57P01", Message: "the session is too old"})
+			_ = s.wire.Flush()
+			return
+		}
+		workers <- struct{}{}
+		for statement := range strings.SplitSeq(strings.Trim(query.String, "; "), "; ") {
 			if !s.run(statement) {
 				break
 			}
 		}
+		<-workers
 	}
 }
 
@@ -99,6 +130,11 @@ func (s *session) logIn() bool {
 func (s *session) run(statement string) bool {
 	if s.open == nil {
 		s.open = &transaction{rows: entries{}, catalog: entries{}}
+	}
+	var seconds float64
+	if _, err := fmt.Sscanf(statement, "SELECT pg_sleep(%g)", &seconds); err == nil {
+		time.Sleep(time.Duration(seconds * float64(time.Second)))
+		statement = "SELECT"
 	}
 	s.mu.Lock()
 	rows, state := s.execute(statement)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"maps"
 	"regexp"
 	"slices"
 	"strconv"
@@ -11,19 +12,19 @@ import (
 
 // statements has the forms that the stand-in knows, by name.
 var statements = map[string]*regexp.Regexp{
-	"insert":  regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)$`),
-	"select":  regexp.MustCompile(`^SELECT ([\w, ]+) FROM (?:public\.)?(\w+)(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
-	"update":  regexp.MustCompile(`^UPDATE (\w+) SET value = (.*) WHERE key = (.*) RETURNING key$`),
-	"create":  regexp.MustCompile(`^CREATE TABLE (IF NOT EXISTS )?(\w+) \((.*)\)$`),
-	"alter":   regexp.MustCompile(`^ALTER TABLE (\w+) ADD COLUMN (\w+)`),
-	"role":    regexp.MustCompile(`^(?:CREATE|ALTER) ROLE (\w+) .*PASSWORD (.*)$`),
-	"label":   regexp.MustCompile(`^CREATE \w+ LABEL (\w+) ON (\w+)`),
-	"match":   regexp.MustCompile(`^MATCH .*\[:(\w+)\]`),
-	"roles":   regexp.MustCompile(`^SELECT rolname FROM pg_roles WHERE rolcanlogin$`),
-	"serials": regexp.MustCompile(`^SELECT .* FROM information_schema\.columns `),
-	"nextval": regexp.MustCompile(`^SELECT nextval\('(\w+)'`),
-	"setval":  regexp.MustCompile(`^SELECT setval\('(\w+)'`),
-	"control": regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK TO|ROLLBACK|SAVEPOINT|CHECKPOINT|SET default_transaction)`),
+	"insert": regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)$`),
+	"select": regexp.MustCompile(`^SELECT ([\w, ]+) FROM (?:public\.)?(\w+)(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
+	"update": regexp.MustCompile(`^UPDATE (\w+) SET value = (.*) WHERE key = (.*) RETURNING key$`),
+	"create": regexp.MustCompile(`^CREATE TABLE (IF NOT EXISTS )?(\w+) \((.*)\)$`),
+	"alter":  regexp.MustCompile(`^ALTER TABLE (\w+) (ADD|DROP) COLUMN (\w+)`),
+	"role":   regexp.MustCompile(`^(?:CREATE|ALTER) ROLE (\w+) .*PASSWORD (.*)$`),
+	"label":  regexp.MustCompile(`^CREATE \w+ LABEL (\w+) ON (\w+)`),
+	"match":  regexp.MustCompile(`^MATCH .*\[:(\w+)\]`),
+	"roles":  regexp.MustCompile(`^SELECT rolname FROM pg_catalog.pg_roles WHERE (?:lower\(rolname\) = '(.*)'|rolcanlogin .*) LIMIT 1$`),
+	"id":     regexp.MustCompile(`^SELECT pg_catalog\.txid_current\(\)$`),
+	"setval": regexp.MustCompile(`^SELECT setval\('(\w+)_id_seq', (\d+)\)$`),
+	"control": regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK TO|ROLLBACK|SAVEPOINT|RELEASE|CHECKPOINT|CREATE EXTENSION|` +
+		`SELECT$|SET default_transaction) ?(\w*)`),
 }
 
 // execute returns the rows of a statement, or the SQLSTATE of its error. The caller holds mu.
@@ -32,7 +33,7 @@ func (s *session) execute(statement string) (rows [][]string, state string) {
 		if m := form.FindStringSubmatch(strings.ReplaceAll(statement, `"`, "")); m == nil {
 			continue
 		} else if name == "control" {
-			return nil, s.control(m[1])
+			return nil, s.control(m[1], m[2])
 		} else if rows, state, known := s.query(name, m); known {
 			return rows, state
 		} else {
@@ -42,14 +43,26 @@ func (s *session) execute(statement string) (rows [][]string, state string) {
 	return nil, "42601"
 }
 
-func (s *session) control(word string) (state string) {
+func (s *session) control(word, name string) (state string) {
 	switch word {
 	case "BEGIN", "COMMIT":
 		s.explicit = word == "BEGIN"
 	case "ROLLBACK":
 		s.rollBack()
-	case "ROLLBACK TO":
-		clear(s.open.rows)
+	case "SAVEPOINT":
+		s.begin(s.open)
+		s.open.savepoints = append(s.open.savepoints, savepoint{name, maps.Clone(s.open.rows)})
+	case "ROLLBACK TO", "RELEASE":
+		for i, p := range slices.Backward(s.open.savepoints) {
+			if p.name != name {
+				continue
+			}
+			if s.open.savepoints = s.open.savepoints[:i]; word == "ROLLBACK TO" {
+				s.open.rows, s.open.savepoints = maps.Clone(p.rows), append(s.open.savepoints, p)
+			}
+			return ""
+		}
+		return "3B001"
 	case "SET default_transaction":
 		s.readOnly = true
 	case "CHECKPOINT":
@@ -87,7 +100,7 @@ func (s *session) query(name string, m []string) (rows [][]string, state string,
 		rows, state = s.selectRows(m[2], strings.Split(m[1], ", "), m[3], unquote(m[4]))
 	case "update":
 		if rows, state = s.selectRows(m[1], []string{"key"}, "key", unquote(m[3])); len(rows) > 0 {
-			s.write(s.open, m[1]+"/"+rows[0][0], []string{rows[0][0], unquote(m[2])})
+			s.write(s.open, tableKey(m[1])+"/"+rows[0][0], []string{rows[0][0], unquote(m[2])})
 		}
 	case "match":
 		if label := s.catalog["label "+m[1]]; label != nil && !s.staleEdges {
@@ -95,14 +108,13 @@ func (s *session) query(name string, m []string) (rows [][]string, state string,
 		}
 	case "roles":
 		for role := range s.catalog.under("role ") {
-			rows = append(rows, []string{role})
+			if role == m[1] || m[1] == "" && !strings.HasPrefix(role, "aiondb_ha_") {
+				rows = [][]string{{role}}
+			}
 		}
-	case "serials":
-		for table := range s.catalog.under("sequence ") {
-			rows = append(rows, []string{"public", table, s.catalog["table "+table][0], "nextval('" + table + "')"})
-		}
-	case "nextval":
-		rows = [][]string{{s.next(m[1]), s.next(m[1])}}
+	case "id":
+		s.begin(s.open)
+		rows = [][]string{{strconv.FormatUint(s.open.id, 10)}}
 	default:
 		return nil, "", false
 	}
@@ -113,8 +125,8 @@ func (s *session) query(name string, m []string) (rows [][]string, state string,
 func (s *session) selectRows(table string, wanted []string, where, key string) (rows [][]string, state string) {
 	columns, found := s.catalog["table "+table], entries{}
 	if where == "" {
-		found = s.rows.under(table + "/")
-	} else if values := s.rows[table+"/"+key]; values != nil {
+		found = s.rows.under(tableKey(table) + "/")
+	} else if values := s.rows[tableKey(table)+"/"+key]; values != nil {
 		found[key] = values
 	}
 	if slices.ContainsFunc(wanted, func(column string) bool { return !slices.Contains(columns, column) }) {
@@ -157,24 +169,33 @@ func (s *session) change(name string, m []string) (state string) {
 			s.open.catalog["sequence "+m[2]] = []string{"0"}
 		}
 	case "alter":
-		s.define(m[1], append(slices.Clone(s.catalog["table "+m[1]]), m[2]))
+		s.alter(m[1], m[3], m[2] == "DROP")
 	case "role", "label":
 		s.open.catalog[name+" "+m[1]], s.labelled = []string{unquote(m[2])}, s.labelled || name == "label"
 	case "setval":
-		last := 0
-		for key := range s.rows.under(m[1] + "/") {
-			id, _ := strconv.Atoi(key)
-			last = max(last, id)
-		}
-		s.open.catalog["sequence "+m[1]] = []string{strconv.Itoa(last)}
+		s.open.catalog["sequence "+m[1]] = []string{m[2]}
 	}
 	return ""
 }
 
 // define stores the columns of a table in both logs.
 func (s *session) define(table string, columns []string) {
-	s.write(s.open, "table "+table, columns)
+	s.write(s.open, "table "+tableKey(table), keysOf(columns))
 	s.open.catalog["table "+table] = columns
+}
+
+// alter adds or drops a column. Like the server, it rewrites the rows without a record.
+func (s *session) alter(table, column string, drops bool) {
+	columns := slices.Clone(s.catalog["table "+table])
+	if !drops {
+		s.define(table, append(columns, column))
+		return
+	}
+	i := slices.Index(columns, column)
+	s.define(table, slices.Delete(columns, i, i+1))
+	for key, values := range s.rows.under(tableKey(table) + "/") {
+		s.open.rows[tableKey(table)+"/"+key] = slices.Delete(slices.Clone(values), min(i, len(values)), min(i+1, len(values)))
+	}
 }
 
 func (s *session) insert(table string, given, tuples []string) (state string) {
@@ -182,7 +203,7 @@ func (s *session) insert(table string, given, tuples []string) (state string) {
 	if columns == nil {
 		return "42P01"
 	}
-	if !slices.Equal(columns, s.rows["table "+table]) {
+	if !slices.Equal(keysOf(columns), s.rows["table "+tableKey(table)]) {
 		return "XX000"
 	}
 	s.open.direct = !s.explicit
@@ -194,11 +215,12 @@ func (s *session) insert(table string, given, tuples []string) (state string) {
 		if given[0] != columns[0] {
 			row[0] = s.next(table)
 		}
-		if s.rows[table+"/"+row[0]] != nil {
+		key := tableKey(table) + "/" + row[0]
+		if s.rows[key] != nil {
 			return "23505"
 		}
-		s.write(s.open, table+"/"+row[0], row)
-		s.open.inserted = append(s.open.inserted, table+"/"+row[0])
+		s.write(s.open, key, row)
+		s.open.inserted = append(s.open.inserted, key)
 	}
 	return ""
 }

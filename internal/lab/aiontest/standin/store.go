@@ -2,30 +2,29 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/aionfiles"
 )
 
-// entries is the content of one log. The rows have "TABLE/KEY" and "table TABLE". The catalog has "table TABLE",
-// "sequence TABLE", "label LABEL" and "role USER".
+// entries is the content of one log. The rows have "ID/KEY" and "table ID", with the tableKey of a table. The catalog
+// has "table TABLE", "sequence TABLE", "label LABEL" and "role USER".
 type entries map[string][]string
 
-func (e entries) text() []byte {
-	b, _ := json.Marshal(e) // cannot fail
-	return b
+type savepoint struct {
+	name string
+	rows entries
 }
 
 type transaction struct {
-	id            uint64 // 0 until it has logged rows
+	id            uint64 // 0 until it has logged its start
+	savepoints    []savepoint
 	rows, catalog entries
 	inserted      []string // keys of rows
 	direct        bool     // a single INSERT, which commits its rows before it takes the commit lock
@@ -53,15 +52,12 @@ func openStore(dir string) *store {
 	} else if !bytes.Equal(b, aionfiles.Storage("durable")) {
 		must(fmt.Errorf("cannot read %s", path))
 	}
-	if value := os.Getenv("AIONDB_PGWIRE_MAX_CONNECTIONS"); strings.Trim(value, "0123456789") != "" {
-		must(errors.New("AIONDB_PGWIRE_MAX_CONNECTIONS is no number"))
-	}
 	lsn, saved := aionfiles.ReadSnapshot(dir)
 	for _, r := range saved {
-		must(json.Unmarshal(r.Data, &s.rows))
+		s.rows.replay(r)
 		s.staleEdges = r.Kind == aionfiles.EdgeIndex
 	}
-	if s.rows["duplicate"] != nil {
+	if len(s.rows.under(tableKey("duplicate")+"/")) > 0 {
 		must(errors.New("duplicate key"))
 	}
 	s.rowLog = replay(filepath.Join(dir, "wal"), lsn, s.rows)
@@ -71,30 +67,32 @@ func openStore(dir string) *store {
 
 // replay applies the transactions that a log commits after an LSN.
 func replay(dir string, after uint64, to entries) *aionfiles.Log {
-	log, records, err := aionfiles.OpenLog(dir)
+	records, err := aionfiles.ReadLog(dir)
 	if must(err); len(records) > 0 && records[0].LSN > max(after, 1) {
 		must(fmt.Errorf("%s begins at LSN %d", dir, records[0].LSN))
 	}
-	open := map[uint64][][]byte{}
+	open := map[uint64][]aionfiles.Record{}
 	for _, r := range records {
 		switch {
 		case r.LSN <= after:
-		case len(r.Data) > 0:
-			open[r.Transaction] = append(open[r.Transaction], r.Data)
 		case r.Kind == aionfiles.Commit:
-			for _, text := range open[r.Transaction] {
-				must(json.Unmarshal(text, &to))
+			for _, change := range open[r.Transaction] {
+				to.replay(change)
 			}
 			fallthrough
-		default:
+		case r.Kind == aionfiles.Begin, r.Kind == aionfiles.Abort:
 			delete(open, r.Transaction)
+		default:
+			open[r.Transaction] = append(open[r.Transaction], r)
 		}
 	}
+	log, _, err := aionfiles.OpenLog(dir)
+	must(err)
 	return log
 }
 
-// write logs a row at once. The caller holds mu.
-func (s *store) write(t *transaction, key string, values []string) {
+// begin logs the start of a transaction, unless it has. The caller holds mu.
+func (s *store) begin(t *transaction) {
 	if t.id == 0 {
 		s.lastID, s.active = s.lastID+1, s.active+1
 		if t.id = s.lastID; t.direct {
@@ -102,8 +100,17 @@ func (s *store) write(t *transaction, key string, values []string) {
 		}
 		must(s.rowLog.Append(aionfiles.Begin, t.id, nil))
 	}
+}
+
+// write logs a row or the columns of a table at once. The caller holds mu.
+func (s *store) write(t *transaction, key string, values []string) {
+	s.begin(t)
 	t.rows[key] = values
-	must(s.rowLog.Append(aionfiles.Row, t.id, entries{key: values}.text()))
+	r := rowRecord(key, values)
+	if r.Kind == aionfiles.CreateTable && s.rows[key] != nil {
+		r.Kind = aionfiles.AlterTable
+	}
+	must(s.rowLog.Append(r.Kind, t.id, r.Data))
 }
 
 func (s *store) commit(t *transaction) {
@@ -118,8 +125,13 @@ func (s *store) commit(t *transaction) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(t.catalog) > 0 {
-		must(s.catalogLog.Append(aionfiles.Definition, t.id, t.catalog.text()))
-		must(s.catalogLog.Append(aionfiles.Commit, t.id, nil))
+		if t.id == 0 {
+			s.lastID++
+			t.id = s.lastID
+		}
+		for _, r := range append(s.catalogRecords(t.catalog), aionfiles.Record{Kind: aionfiles.Commit}) {
+			must(s.catalogLog.Append(r.Kind, t.id%(1<<48), r.Data))
+		}
 		maps.Copy(s.catalog, t.catalog)
 	}
 }
@@ -132,7 +144,7 @@ func (s *store) commitRows(t *transaction) {
 	}
 	if len(t.rows) > 0 {
 		if slices.ContainsFunc(t.inserted, func(key string) bool { return s.rows[key] != nil }) {
-			s.write(t, "duplicate", t.inserted) // only the log can restore such a table
+			s.write(t, tableKey("duplicate")+"/1", []string{"1"}) // only the log can restore such a table
 		}
 		must(s.rowLog.Append(aionfiles.Commit, t.id, nil))
 		maps.Copy(s.rows, t.rows)
@@ -144,9 +156,12 @@ func (s *store) commitRows(t *transaction) {
 // checkpoint writes a snapshot. The caller holds mu.
 func (s *store) checkpoint() {
 	must(s.rowLog.Append(aionfiles.Checkpoint, 0, nil))
-	records := []aionfiles.Record{{LSN: 1, Kind: aionfiles.Row, Data: s.rows.text()}}
+	var records []aionfiles.Record
+	for _, key := range slices.Backward(slices.Sorted(maps.Keys(s.rows))) { // tables before their rows
+		records = append(records, rowRecord(key, s.rows[key]))
+	}
 	if s.labelled || s.staleEdges {
-		records = append(records, aionfiles.Record{LSN: 2, Kind: aionfiles.EdgeIndex, Data: []byte("{}")})
+		records = append(records, aionfiles.Record{Kind: aionfiles.EdgeIndex})
 	}
 	path := filepath.Join(s.dir, "wal", "base.snapshot")
 	must(os.WriteFile(path+".tmp", aionfiles.Snapshot(s.rowLog.LSN, records...), 0o600))

@@ -1,0 +1,207 @@
+package gate
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// journal has the statements that a server has run, between the marks and the undos of its gate.
+type journal struct {
+	mu     sync.Mutex
+	events []string
+	marks  uint64
+}
+
+func (j *journal) add(event string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	j.events = append(j.events, event)
+}
+
+func (j *journal) want(t *testing.T, want string) {
+	t.Helper()
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if got := strings.Join(j.events, ", "); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
+	}
+	j.events = nil
+}
+
+// server completes each statement with its first word, and fails those that contain "fail" or "refused".
+type server struct {
+	*journal
+	wire   *pgproto3.Backend
+	status byte
+}
+
+func (s *server) run(sql string) bool {
+	if sql == TransactionQuery {
+		s.wire.Send(&pgproto3.DataRow{Values: [][]byte{[]byte("5")}})
+	} else {
+		s.add(sql)
+	}
+	if strings.Contains(sql, "fail") || strings.Contains(sql, "refused") {
+		s.wire.Send(&pgproto3.ErrorResponse{Severity: "ERROR", Code: "22012"})
+		s.status = 'E'
+		return false
+	}
+	tag, _, _ := strings.Cut(sql, " ")
+	s.wire.Send(&pgproto3.CommandComplete{CommandTag: []byte(tag)})
+	s.status = map[bool]byte{false: 'T', true: 'I'}[tag == "COMMIT"]
+	return true
+}
+
+func (s *server) serve() {
+	_, _ = s.wire.ReceiveStartupMessage()
+	s.wire.Send(&pgproto3.AuthenticationOk{})
+	s.wire.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
+	texts, bound, skips := map[string]string{}, "", false
+	for s.wire.Flush() == nil {
+		message, err := s.wire.Receive()
+		if _, syncs := message.(*pgproto3.Sync); err != nil {
+			return
+		} else if skips = skips && !syncs; skips {
+			continue
+		}
+		switch m := message.(type) {
+		case *pgproto3.Query:
+			for sql := range strings.SplitSeq(strings.Trim(m.String, "; "), "; ") {
+				if !s.run(sql) {
+					break
+				}
+			}
+			s.wire.Send(&pgproto3.ReadyForQuery{TxStatus: s.status})
+		case *pgproto3.Parse:
+			texts[m.Name] = m.Query
+			s.wire.Send(&pgproto3.ParseComplete{})
+		case *pgproto3.Bind:
+			bound = texts[m.PreparedStatement]
+			s.wire.Send(&pgproto3.BindComplete{})
+		case *pgproto3.Describe:
+			s.wire.Send(&pgproto3.NoData{})
+		case *pgproto3.Execute:
+			skips = !s.run(bound)
+		case *pgproto3.Sync:
+			s.wire.Send(&pgproto3.ReadyForQuery{TxStatus: s.status})
+		}
+	}
+}
+
+func listen(t *testing.T) net.Listener {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// connect returns a session through a gate.
+func connect(t *testing.T) (*pgconn.PgConn, *journal) {
+	j, front, back := &journal{marks: 10}, listen(t), listen(t)
+	g := New(Config{ReservedUser: "node", Logger: hclog.NewNullLogger(), Confirm: func() error { return nil },
+		Dial: func(context.Context, net.Addr, bool) (net.Conn, error) { return net.Dial("tcp", back.Addr().String()) },
+		Mark: func() (uint64, error) {
+			j.marks++
+			j.add(fmt.Sprint("mark ", j.marks))
+			return j.marks, nil
+		},
+		Undo:    func(transaction, from, to uint64) { j.add(fmt.Sprint("undo ", transaction, from, to)) },
+		Forgets: func(what string) { j.add("forgets " + what) },
+	})
+	var tasks sync.WaitGroup
+	t.Cleanup(tasks.Wait)
+	tasks.Go(func() { g.Serve(t.Context(), front) })
+	tasks.Go(func() {
+		if conn, err := back.Accept(); err == nil {
+			defer conn.Close()
+			(&server{journal: j, wire: pgproto3.NewBackend(conn, conn)}).serve()
+		}
+	})
+	cfg, _ := pgconn.ParseConfig("postgres://u@" + front.Addr().String() + "?sslmode=disable")
+	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { j.add(n.Severity) }
+	conn, err := pgconn.ConnectConfig(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return conn, j
+}
+
+// ways send statements, and return the results.
+var ways = map[string]func(context.Context, *pgconn.PgConn, []string) ([]*pgconn.Result, error){
+	"one by one": func(ctx context.Context, c *pgconn.PgConn, statements []string) (all []*pgconn.Result, err error) {
+		for i := 0; i < len(statements) && err == nil; i++ {
+			var results []*pgconn.Result
+			results, err = c.Exec(ctx, statements[i]).ReadAll()
+			all = append(all, results...)
+		}
+		return all, err
+	},
+	"script": func(ctx context.Context, c *pgconn.PgConn, statements []string) ([]*pgconn.Result, error) {
+		return c.Exec(ctx, strings.Join(statements, "; ")).ReadAll()
+	},
+	"pipeline": func(ctx context.Context, c *pgconn.PgConn, statements []string) ([]*pgconn.Result, error) {
+		var batch pgconn.Batch
+		for _, sql := range statements {
+			batch.ExecParams(sql, nil, nil, nil, nil)
+		}
+		return c.ExecBatch(ctx, &batch).ReadAll()
+	},
+	"prepared": func(ctx context.Context, c *pgconn.PgConn, statements []string) ([]*pgconn.Result, error) {
+		var batch pgconn.Batch
+		for _, sql := range statements {
+			if _, err := c.Prepare(ctx, sql, sql, nil); err != nil {
+				return nil, err
+			}
+			batch.ExecPrepared(sql, nil, nil, nil)
+		}
+		return c.ExecBatch(ctx, &batch).ReadAll()
+	},
+}
+
+func TestRollbacksAreReportedBeforeTheNextStatement(t *testing.T) {
+	for name, send := range ways {
+		t.Run(name, func(t *testing.T) {
+			c, j := connect(t)
+			statements := []string{"BEGIN", "SAVEPOINT a", "one", "SAVEPOINT A", "two", "RELEASE a", "ROLLBACK TO a", "COMMIT"}
+			if results, err := send(t.Context(), c, statements); err != nil || len(results) != len(statements) {
+				t.Fatalf("%d results: %v", len(results), err)
+			}
+			got := strings.Replace(strings.Join(j.events, ", "), "mark 13, ", "", 1) // it overlaps the hidden query
+			j.events = []string{got}
+			j.want(t, "BEGIN, SAVEPOINT a, mark 11, one, SAVEPOINT A, mark 12, two, RELEASE a, ROLLBACK TO a, undo 5 11 13, COMMIT")
+
+			if _, err := send(t.Context(), c, []string{"BEGIN", "fail", "SAVEPOINT b", "never"}); err == nil {
+				t.Fatal("the error is lost")
+			}
+			if _, err := send(t.Context(), c, []string{"COMMIT"}); err != nil || c.TxStatus() != 'I' {
+				t.Fatal(err)
+			}
+			j.want(t, `BEGIN, fail, ROLLBACK TO "aiondb-ha: the transaction has failed", COMMIT`)
+		})
+	}
+}
+
+func TestRefusalAndWarning(t *testing.T) {
+	c, j := connect(t)
+	_, err := c.Exec(t.Context(), "BEGIN; DO 'BEGIN ROLLBACK TO s; END'; COMMIT").ReadAll()
+	if err == nil || !strings.Contains(err.Error(), refusedIndirect) {
+		t.Errorf("got %v", err)
+	}
+	j.want(t, refusedSQL)
+	for name, send := range ways {
+		if _, err := send(t.Context(), c, []string{"CREATE DATABASE d"}); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		j.want(t, "CREATE DATABASE d, forgets databases besides default, WARNING")
+	}
+}

@@ -1,0 +1,49 @@
+package aiondb
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
+)
+
+func TestBusyServerHasNoFault(t *testing.T) {
+	g := newGroup(t, 1)
+	var reports []chan error
+	for _, c := range []*aiontest.Client{g.begin(1), g.connect(), g.connect(), g.connect()} {
+		reports = append(reports, inBackground(c, "SELECT pg_sleep(4)"))
+	}
+	g.await("the warning", func() bool {
+		c := g.DBs[1].Condition()
+		if c.Fault != "" {
+			t.Fatal(c.Fault)
+		}
+		return strings.Contains(strings.Join(c.Warnings, ""), "all workers")
+	})
+	for _, report := range reports {
+		g.Must(<-report)
+	}
+}
+
+// The node's session takes no client's connection, and gets its own back when the server ends it.
+func TestClientsHoldEveryConnection(t *testing.T) {
+	g := newGroup(t, 1)
+	g.tune = func(c *Config) {
+		c.Environ = aiontest.Environ(maxConnections+"=3", "AIONDB_SECURITY_MAX_SESSION_LIFETIME_MS=1500")
+	}
+	g.Start(1)
+	g.promote(1)
+	g.connect()
+	g.connect()
+	control, sessions := g.DBs[1].server.control, map[*pgconn.PgConn]bool{}
+	g.await("two more sessions of the node", func() bool {
+		wantError(t, g.tryConnect("sslmode=disable", nil), "")
+		control.mu.Lock()
+		defer control.mu.Unlock()
+		sessions[control.conn] = true
+		return len(sessions) > 2
+	})
+	g.Must(control.awaitCommits(t.Context()))
+}
