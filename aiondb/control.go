@@ -32,6 +32,8 @@ const (
 	// age, and refuses work while it is overloaded.
 	controlAttempts = 50
 	controlPause    = 20 * time.Millisecond
+	// knockTimeout is how long a new client may keep the node from finding out that the server is silent.
+	knockTimeout = 2 * time.Second
 )
 
 // newLogin returns a role that does not exist yet, with a password that every policy accepts.
@@ -175,8 +177,8 @@ func (c *control) overloads(ctx context.Context, name string) (all []mirror.Over
 	return all, err
 }
 
-// silent reports whether the server leaves a new connection without any reaction for some time. That needs none of
-// its workers, so a busy server is not silent.
+// silent reports whether the server leaves a new connection without any reaction for some time. A busy server is
+// not silent.
 func (c *control) silent(limit time.Duration) bool {
 	c.knocking.Lock()
 	defer c.knocking.Unlock()
@@ -185,14 +187,12 @@ func (c *control) silent(limit time.Duration) bool {
 		return true
 	}
 	defer conn.Close()
-	request, _ := new(pgproto3.SSLRequest).Encode(nil) // cannot fail
 	_ = conn.SetDeadline(time.Now().Add(limit))
-	_, _ = conn.Write(request) // the read reports an error
-	if tcp, ok := conn.(*net.TCPConn); ok {
-		_ = tcp.CloseWrite()
+	err = knock(conn)
+	if tcp, ok := conn.(*net.TCPConn); ok && tcp.CloseWrite() == nil {
+		_, _ = io.Copy(io.Discard, conn) // until the server has freed the slot
 	}
-	n, err := io.Copy(io.Discard, conn) // until the server has freed the slot
-	return n == 0 && errors.Is(err, os.ErrDeadlineExceeded)
+	return errors.Is(err, os.ErrDeadlineExceeded)
 }
 
 func (c *control) close() {
@@ -210,14 +210,37 @@ func (c *control) close() {
 // server counts wrong passwords and connections by address. It counts a login that the end of an epoch has cut
 // short as a wrong password, so each epoch has other addresses.
 func (c *control) dialFor(ctx context.Context, client net.Addr, epoch protocol.Epoch, cancels bool) (net.Conn, error) {
-	if !cancels { // which must get through while the server is too busy for the node's statement
-		c.mu.RLock()
-		defer c.mu.RUnlock()
-		c.knocking.RLock()
-		defer c.knocking.RUnlock()
-	}
 	host, _, _ := net.SplitHostPort(client.String()) // of TCP
-	return c.dial(ctx, fmt.Appendln(nil, host, epoch))
+	key := fmt.Appendln(nil, host, epoch)
+	if cancels { // which must get through while the node's statement waits
+		return c.dial(ctx, key)
+	}
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	c.knocking.RLock()
+	defer c.knocking.RUnlock()
+	conn, err := c.dial(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	_ = conn.SetDeadline(time.Now().Add(knockTimeout))
+	if err := errors.Join(knock(conn), conn.SetDeadline(time.Time{})); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
+
+// knock returns when the server has given a connection one of its slots. That needs none of its workers.
+func knock(conn net.Conn) error {
+	request, _ := new(pgproto3.SSLRequest).Encode(nil) // cannot fail
+	_, _ = conn.Write(request)                         // the read reports an error
+	_, err := conn.Read(request[:1])
+	if err == nil && request[0] != 'N' { // an error message, after which it closes
+		return io.EOF
+	}
+	return err
 }
 
 // dial connects to the server from an address that follows from a key.

@@ -50,8 +50,9 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 		Logger:  db.logger,
 	})
 	shipping := mirror.Shipping{Append: t.append, QuietBytes: db.checkpointBytes, MaxLogBytes: db.cfg.maxLogBytes,
-		AwaitCommits: func() error { return t.server.control.awaitCommits(t.ctx) },
-		Overloads:    func(name string) ([]mirror.Overload, error) { return t.server.control.overloads(t.ctx, name) }}
+		AwaitCommits:     func() error { return t.server.control.awaitCommits(t.ctx) },
+		AwaitDefinitions: func() { t.gate.AwaitDefinitions(t.ctx) },
+		Overloads:        func(name string) ([]mirror.Overload, error) { return t.server.control.overloads(t.ctx, name) }}
 	t.rounds.run = func() error {
 		err := t.server.tail.Ship(shipping)
 		if err != nil {

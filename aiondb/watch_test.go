@@ -39,7 +39,7 @@ func TestClientsHoldEveryConnection(t *testing.T) {
 	g.connect()
 	control, sessions := g.DBs[1].server.control, map[*pgconn.PgConn]bool{}
 	g.await("two more sessions of the node", func() bool {
-		wantError(t, g.tryConnect("sslmode=disable", nil), "")
+		wantError(t, g.tryConnect("sslmode=disable", nil), "53300")
 		control.mu.Lock()
 		defer control.mu.Unlock()
 		sessions[control.conn] = true

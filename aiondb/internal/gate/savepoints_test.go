@@ -39,6 +39,7 @@ func (j *journal) want(t *testing.T, want string) {
 // server completes each statement with its first word, and fails those that contain "fail" or "refused".
 type server struct {
 	*journal
+	gate   *Gate
 	wire   *pgproto3.Backend
 	status byte
 }
@@ -46,6 +47,8 @@ type server struct {
 func (s *server) run(sql string) bool {
 	if sql == TransactionQuery {
 		s.wire.Send(&pgproto3.DataRow{Values: [][]byte{[]byte("5")}})
+	} else if strings.HasPrefix(sql, "DROP") && s.gate.definitions.zero() != nil {
+		s.add(sql + " while rounds wait")
 	} else {
 		s.add(sql)
 	}
@@ -108,8 +111,10 @@ func listen(t *testing.T) net.Listener {
 // connect returns a session through a gate.
 func connect(t *testing.T) (*pgconn.PgConn, *journal) {
 	j, front, back := &journal{marks: 10}, listen(t), listen(t)
-	g := New(Config{ReservedUser: "node", Logger: hclog.NewNullLogger(), Confirm: func() error { return nil },
-		Dial: func(context.Context, net.Addr, bool) (net.Conn, error) { return net.Dial("tcp", back.Addr().String()) },
+	var g *Gate
+	g = New(Config{ReservedUser: "node", Logger: hclog.NewNullLogger(),
+		Confirm: func() error { g.AwaitDefinitions(t.Context()); return nil },
+		Dial:    func(context.Context, net.Addr, bool) (net.Conn, error) { return net.Dial("tcp", back.Addr().String()) },
 		Mark: func() (uint64, error) {
 			j.marks++
 			j.add(fmt.Sprint("mark ", j.marks))
@@ -124,7 +129,7 @@ func connect(t *testing.T) (*pgconn.PgConn, *journal) {
 	tasks.Go(func() {
 		if conn, err := back.Accept(); err == nil {
 			defer conn.Close()
-			(&server{journal: j, wire: pgproto3.NewBackend(conn, conn)}).serve()
+			(&server{journal: j, gate: g, wire: pgproto3.NewBackend(conn, conn)}).serve()
 		}
 	})
 	cfg, _ := pgconn.ParseConfig("postgres://u@" + front.Addr().String() + "?sslmode=disable")
@@ -189,6 +194,15 @@ func TestRollbacksAreReportedBeforeTheNextStatement(t *testing.T) {
 			j.want(t, `BEGIN, fail, ROLLBACK TO "aiondb-ha: the transaction has failed", COMMIT`)
 		})
 	}
+}
+
+// A round that waits for a definition must not keep the gate from seeing its end.
+func TestDefinitionEndsWhileRoundsWait(t *testing.T) {
+	c, j := connect(t)
+	if _, err := ways["pipeline"](t.Context(), c, []string{"SELECT", "DROP a", "DROP b"}); err != nil {
+		t.Fatal(err)
+	}
+	j.want(t, "SELECT, DROP a while rounds wait, DROP b while rounds wait")
 }
 
 func TestRefusalAndWarning(t *testing.T) {

@@ -79,6 +79,9 @@ var largeObjectWriters = []string{"lo_create", "lo_creat", "lo_from_bytea", "lo_
 var savepointInBody = regexp.MustCompile(
 	`(?i)([;'$\n]|\b(as|begin|then|else|loop))\s*(rollback(\s+(work|transaction))*\s+to|(release\s+)?savepoint)\s`)
 
+// joint matches what stands between two texts that are concatenated.
+var joint = regexp.MustCompile(`'+\s*\|\|\s*'+`)
+
 // divide cuts a script after each statement about a savepoint. It returns at least one part. The function prepared
 // tells whether a prepared statement is about a savepoint.
 func divide(sql string, prepared func(name string) bool) (parts []part) {
@@ -143,7 +146,7 @@ func (e *effects) add(s *statement, text string, prepared func(name string) bool
 		if e.ends = true; prepared(identifier(s.tokens[1])) {
 			e.refusal = refusedIndirect
 		}
-	case s.hasBody() && savepointInBody.MatchString(text[strings.Index(text, s.tokens[0]):]):
+	case s.hasBody() && savepointInBody.MatchString(joint.ReplaceAllString(text[strings.Index(text, s.tokens[0]):], "")):
 		e.refusal = refusedIndirect
 	}
 	e.defines = e.defines || slices.ContainsFunc(defining, func(word string) bool { return s.is(word) })

@@ -20,6 +20,7 @@ func TestDivide(t *testing.T) {
 		"DO $$ BEGIN EXECUTE 'rollback to s'; END $$":                          "[ refused]",
 		"DO $$ BEGIN RAISE 'no rollback to speak of'; END $$":                  "[]",
 		"CREATE OR REPLACE FUNCTION f() AS 'BEGIN SAVEPOINT s;'":               "[ refused]",
+		"DO $$ BEGIN EXECUTE 'roll' || 'back to s'; END $$":                    "[ refused]",
 		"PREPARE p AS ROLLBACK TO s":                                           "[ refused]",
 		"SAVEPOINT s; EXECUTE undo; COMMIT":                                    "[ refused]",
 		"COPY t FROM STDIN; SAVEPOINT s; COMMIT":                               "[ refused]",

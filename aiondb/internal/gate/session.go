@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"syscall"
 	"time"
 )
 
@@ -71,6 +72,10 @@ func (s *session) start() (relays bool, err error) {
 		return false, io.EOF
 	}
 	server, err := s.gate.cfg.Dial(s.ctx, s.client.RemoteAddr(), cancels)
+	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
+		return false, s.refuse(stateFull, "AionDB has closed the connection, as it does when all are in use: close some, "+
+			"or raise AIONDB_PGWIRE_MAX_CONNECTIONS")
+	}
 	if err != nil {
 		return false, err
 	}

@@ -31,6 +31,7 @@ const (
 	stateAborted     = "25P02"
 	stateRefused     = "28000"
 	stateRolledBack  = "40000"
+	stateFull        = "53300"
 	stateLimit       = "54000"
 	stateShutdown    = "57P01"
 )
