@@ -99,15 +99,19 @@ func (db *DB) Condition() failover.Condition {
 		}
 	}
 	if db.fullSince.Load() != nil {
-		c.Fault = "the disk of " + db.cfg.Dir + " is full: free space on it"
+		c.Fault, c.Disconnected = "the disk of "+db.cfg.Dir+" is full: free space on it", false
 	}
-	c.Fault = cmp.Or(db.changed.Load(), c.Fault)
+	if changed := db.changed.Load(); changed != "" {
+		c.Fault, c.Disconnected = changed, false
+	}
 	warn("it cannot make a checkpoint: ", db.checkpointFailure.Load())
 	warn("", db.sizeWarning.Load())
 	if t == nil {
 		warn("a failover to it includes the whole start of a server, because its standby server has failed: ",
 			db.standby.failure.Load())
-		c.Fault = cmp.Or(c.Fault, db.standbyFault())
+		if own := db.standbyFault(); own != "" && (c.Fault == "" || c.Disconnected) {
+			c.Fault, c.Disconnected = own, false
+		}
 		return c
 	}
 	warn(startFailed, db.startFailure.Load())
