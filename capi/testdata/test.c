@@ -260,7 +260,8 @@ static void test_signals_during_switchovers(void)
 			fprintf(stderr, "switchover: %d %s\n", code, error.data);
 			abort();
 		} else {
-			usleep(100000); /* the target may not have caught up yet */
+			/* The target may not have caught up yet. Signals must not shorten the pause between tries. */
+			for (struct timespec left = {0, 100000000}; nanosleep(&left, &left) != 0;) {}
 		}
 		aha_free(&error);
 	}
