@@ -98,16 +98,12 @@ func (s *sessions) run(ctx context.Context, st step) ([]outcome, error) {
 	if conn.IsClosed() && !slices.ContainsFunc(outcomes, func(o outcome) bool { return o.refusal() != nil }) {
 		return outcomes, errors.New("the session has ended")
 	}
-	failed := slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil })
 	for _, conn := range s.conns {
-		if conn != nil && !conn.IsClosed() && (failed || conn.TxStatus() != 'I') {
-			// After some errors in the extended protocol, AionDB rejects all that the session sends.
-			if conn.Exec(ctx, "ROLLBACK").Close() != nil || conn.Exec(ctx, "SELECT 1").Close() != nil {
-				conn.Close(ctx)
-			}
+		if conn != nil && !conn.IsClosed() && conn.TxStatus() != 'I' {
+			err = cmp.Or(err, conn.Exec(ctx, "ROLLBACK").Close())
 		}
 	}
-	return outcomes, nil
+	return outcomes, err
 }
 
 func sendOne(ctx context.Context, conn *pgconn.PgConn, sql string) (err error) {
@@ -135,24 +131,24 @@ func sendScript(ctx context.Context, conn *pgconn.PgConn, st step, outcomes []ou
 	outcomes[last] = outcome{true, err}
 }
 
-// sendPipeline sends statements by the extended protocol. It reads the messages itself, because AionDB answers some
-// statements of a failed transaction in an order that pgconn rejects.
+// sendPipeline sends statements by the extended protocol. In a failed transaction AionDB answers each message with
+// ReadyForQuery, which pgconn cannot follow. So a Close marks the end of the answers to each Sync.
 func sendPipeline(ctx context.Context, conn *pgconn.PgConn, statements []statement, syncEach bool, outcomes []outcome) {
 	var ends []int // the statements before each Sync
 	for i, s := range statements {
 		conn.Frontend().SendParse(&pgproto3.Parse{Query: s.sql})
 		conn.Frontend().SendBind(&pgproto3.Bind{})
-		if s.kind != nil { // in a failed transaction AionDB describes nothing, not even a rollback
-			conn.Frontend().SendDescribe(&pgproto3.Describe{ObjectType: 'P'})
-		}
+		conn.Frontend().SendDescribe(&pgproto3.Describe{ObjectType: 'P'})
 		conn.Frontend().SendExecute(&pgproto3.Execute{})
 		if syncEach || i == len(statements)-1 {
+			conn.Frontend().SendSync(&pgproto3.Sync{})
+			conn.Frontend().SendClose(&pgproto3.Close{ObjectType: 'S', Name: "mark"})
 			conn.Frontend().SendSync(&pgproto3.Sync{})
 			ends = append(ends, i)
 		}
 	}
 	_ = conn.Frontend().Flush() // the next read reports it
-	for i := 0; len(ends) > 0; {
+	for i, marked := 0, false; len(ends) > 0; {
 		message, err := conn.ReceiveMessage(ctx)
 		current := &outcomes[min(i, ends[0])]
 		if err != nil {
@@ -161,8 +157,12 @@ func sendPipeline(ctx context.Context, conn *pgconn.PgConn, statements []stateme
 			return
 		}
 		switch message := message.(type) {
+		case *pgproto3.CloseComplete:
+			marked = true
 		case *pgproto3.ReadyForQuery:
-			i, ends = ends[0]+1, ends[1:]
+			if marked {
+				i, ends, marked = ends[0]+1, ends[1:], false
+			}
 		case *pgproto3.CommandComplete:
 			current.done = true
 			i++

@@ -95,6 +95,8 @@ DO $$ BEGIN INSERT INTO @heap (id, a) VALUES ({n}, 'd'); RAISE EXCEPTION 'no'; E
 -- kind: DO with EXCEPTION
 DO $$ BEGIN INSERT INTO @heap (id, a) VALUES ({n}, 'kept'); BEGIN DELETE FROM @r WHERE id = 1; INSERT INTO @r (id, n) VALUES ({n}, -1); EXCEPTION WHEN OTHERS THEN INSERT INTO @heap (id, a) VALUES ({n}, 'handled'); END; END $$
 -- kind: DO with a savepoint
+DO $$ BEGIN SAVEPOINT d; DELETE FROM @r WHERE id = 1; ROLLBACK TO d; INSERT INTO @heap (id, a) VALUES ({n}, 'kept'); END $$
+-- kind: DO with a computed savepoint
 DO $$ BEGIN EXECUTE 'SAVE' || 'POINT d'; DELETE FROM @r WHERE id = 1; EXECUTE 'ROLL' || 'BACK TO d'; INSERT INTO @heap (id, a) VALUES ({n}, 'kept'); END $$
 -- kind: function with EXCEPTION
 CREATE OR REPLACE FUNCTION @try(k INT) RETURNS INT AS $$ BEGIN INSERT INTO @heap (id, a) VALUES (k, 'tried'); INSERT INTO @r (id, n) VALUES (k, -1); RETURN 1; EXCEPTION WHEN OTHERS THEN RETURN 0; END $$ LANGUAGE plpgsql
