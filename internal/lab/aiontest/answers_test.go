@@ -53,6 +53,11 @@ type question struct {
 	sql  string
 }
 
+// unnamed returns the text with "@" in place of the program's prefix.
+func (q question) unnamed() string {
+	return strings.ReplaceAll(q.sql, fmt.Sprintf("p%d_", q.seed), "@")
+}
+
 // answers are sorted rows or errors.
 type answers map[question][]string
 

@@ -106,12 +106,30 @@ func (s *sessions) run(ctx context.Context, st step) ([]outcome, error) {
 	return outcomes, err
 }
 
-func sendOne(ctx context.Context, conn *pgconn.PgConn, sql string) (err error) {
-	if sql, rows, isCopy := strings.Cut(sql, copyData); isCopy {
-		_, err = conn.CopyFrom(ctx, strings.NewReader(strings.ReplaceAll(rows, "; ", "\n")+"\n"), sql)
-		return err
+// sendOne sends a simple query. It sends the data of COPY only when the server asks for it, because AionDB answers
+// each message of unexpected data.
+func sendOne(ctx context.Context, conn *pgconn.PgConn, sql string) (failure error) {
+	sql, rows, _ := strings.Cut(sql, copyData)
+	for out := []pgproto3.FrontendMessage{&pgproto3.Query{String: sql}}; ; {
+		for _, message := range out {
+			conn.Frontend().Send(message)
+		}
+		out, _ = nil, conn.Frontend().Flush() // the next read reports an error
+		message, err := conn.ReceiveMessage(ctx)
+		if err != nil {
+			conn.Close(ctx)
+			return err
+		}
+		switch message := message.(type) {
+		case *pgproto3.CopyInResponse:
+			out = append(out, &pgproto3.CopyData{Data: []byte(strings.ReplaceAll(rows, "; ", "\n") + "\n")},
+				&pgproto3.CopyDone{})
+		case *pgproto3.ErrorResponse:
+			failure = pgconn.ErrorResponseToPgError(message)
+		case *pgproto3.ReadyForQuery:
+			return failure
+		}
 	}
-	return conn.Exec(ctx, sql).Close()
 }
 
 // sendScript gives an error to the first statement without a result, although a later one may have caused it.

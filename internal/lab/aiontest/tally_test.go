@@ -10,16 +10,17 @@ import (
 // tally counts what became of statements, so that a run shows how much it has compared.
 type tally struct {
 	accepted, failed, answers int
-	corrected                 []question
+	corrected                 map[string]int            // by query
 	worked                    map[string]bool           // by kind: whether its last statement has ever worked
 	answered                  map[string]bool           // by query: whether it has ever had a row
 	errors                    map[string]error          // by kind: the server's last error
+	examples                  map[string]string         // by message: the first step that was refused
 	refused                   map[string]map[string]int // by message and kind
 }
 
 func newTally() *tally {
-	return &tally{worked: map[string]bool{}, answered: map[string]bool{}, errors: map[string]error{},
-		refused: map[string]map[string]int{}}
+	return &tally{corrected: map[string]int{}, worked: map[string]bool{}, answered: map[string]bool{},
+		errors: map[string]error{}, examples: map[string]string{}, refused: map[string]map[string]int{}}
 }
 
 func (t *tally) add(st step, outcomes []outcome) {
@@ -32,7 +33,7 @@ func (t *tally) add(st step, outcomes []outcome) {
 		switch refusal := o.refusal(); {
 		case refusal != nil:
 			if t.refused[refusal.Message] == nil {
-				t.refused[refusal.Message] = map[string]int{}
+				t.refused[refusal.Message], t.examples[refusal.Message] = map[string]int{}, transcript(st, outcomes)
 			}
 			t.refused[refusal.Message][name+", "+string(st.transport)]++
 		case o.err != nil:
@@ -51,11 +52,13 @@ func (t *tally) add(st step, outcomes []outcome) {
 
 // addAnswers notes the queries without any row, because their comparison proves little.
 func (t *tally) addAnswers(all answers, corrected []question) {
-	t.corrected = append(t.corrected, corrected...)
+	for _, q := range corrected {
+		t.corrected[q.unnamed()]++
+	}
 	t.answers += len(all)
 	for q, answer := range all {
 		if q.sql[0] == '?' && !strings.HasSuffix(q.sql, " END") && !strings.HasPrefix(q.sql, "? SELECT * FROM public.") {
-			sql := strings.ReplaceAll(q.sql, fmt.Sprintf("p%d_", q.seed), "@")
+			sql := q.unnamed()
 			t.answered[sql] = t.answered[sql] || len(answer) > 0 && !strings.HasPrefix(answer[0], "ERROR")
 		}
 	}
@@ -66,8 +69,8 @@ func (t *tally) String() string {
 	fmt.Fprintf(&b, "%d statements worked, the server rejected %d, and %d answers were compared\n", t.accepted,
 		t.failed, t.answers)
 	b.WriteString("lookups in which the old server contradicted its own tables, and its successor did not:\n")
-	for _, q := range t.corrected {
-		fmt.Fprintf(&b, "  %.100s\n", q.sql)
+	for _, sql := range slices.Sorted(maps.Keys(t.corrected)) {
+		fmt.Fprintf(&b, "  %3d %.100s\n", t.corrected[sql], sql)
 	}
 	b.WriteString("kinds that the server never completed, some of them on purpose:\n")
 	for _, name := range slices.Sorted(maps.Keys(t.errors)) {
@@ -87,6 +90,7 @@ func (t *tally) String() string {
 		for _, name := range slices.Sorted(maps.Keys(t.refused[message])) {
 			fmt.Fprintf(&b, "    %3d %s\n", t.refused[message][name], name)
 		}
+		fmt.Fprintf(&b, "    for example:\n%s", t.examples[message])
 	}
 	return b.String()
 }
