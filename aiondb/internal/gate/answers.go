@@ -50,6 +50,7 @@ type answers struct {
 
 	head   [keptBytes]byte
 	seen   int64 // bytes of the present message
+	adrift bool  // a COPY has broken off, and the server answers an unknown number of its messages
 	hiding bool  // the present message
 }
 
@@ -62,15 +63,6 @@ func (a *answers) expect(r *request) {
 		return
 	}
 	a.open, a.status = append(a.open, r), 0
-}
-
-// endCopy records that the client has ended its data for COPY.
-func (a *answers) endCopy() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if n := len(a.open); n > 0 {
-		a.open[n-1].copyEnded = true
-	}
 }
 
 // await waits until a condition holds, which it checks with mu held.
@@ -185,9 +177,12 @@ func (a *answers) end(r *request, kind byte, body []byte) error {
 			r.value = string(body[min(2+4, len(body)):])
 		}
 	case 'G':
-		r.copying = true
+		r.copying, r.copyEnded = true, false
+		a.finish(0)
 	case 'E':
-		a.fail(r, extended, bytes.Contains(body, []byte("\x00C"+stateAborted)))
+		has := func(state string) bool { return bytes.Contains(body, []byte("\x00C"+state)) }
+		a.adrift = a.adrift || r.kind == 'Q' && r.copying && (!r.copyEnded || has(stateProtocol))
+		a.fail(r, extended, has(stateAborted))
 		return nil
 	case 'Z':
 		a.status = a.head[headerBytes]

@@ -29,6 +29,7 @@ type requests struct {
 
 	statements, portals map[string]effects // only those with effects
 	savepoints          []savepoint
+	executing           *request // the last one with statements
 	unsettled           *request // a statement about a savepoint, whose result the gate has not looked at
 }
 
@@ -98,13 +99,21 @@ func (q *requests) send(r *request, message []byte) {
 		if r.tag != "" {
 			q.unsettled = r
 		}
+		if r.executes() {
+			q.executing = r
+		}
 		q.answers.expect(r)
 	}
 	_, _ = q.out.Write(message) // flush gets the error too
 }
 
-// await waits until the answers meet a condition.
+// await waits until the answers meet a condition. Before it waits, it sends what it has collected.
 func (q *requests) await(condition func() bool) error {
+	q.answers.mu.Lock()
+	met := condition()
+	if q.answers.mu.Unlock(); met {
+		return nil
+	}
 	if err := q.flush(); err != nil {
 		return err
 	}
@@ -124,12 +133,12 @@ func cut(b []byte) (text string, rest []byte) {
 
 func (q *requests) pass(message []byte) error {
 	kind := message[0]
-	if strings.IndexByte("HXpdcf", kind) >= 0 { // Flush, Terminate, a password, and the data of COPY
-		if kind == 'c' || kind == 'f' {
-			q.answers.endCopy()
-		}
+	switch kind {
+	case 'H', 'X', 'p': // Flush, Terminate and a password have no answer
 		q.send(nil, message)
 		return nil
+	case 'd', 'c', 'f':
+		return q.passData(message)
 	}
 	if !q.gate.work(q.session) {
 		return context.Cause(q.ctx)
@@ -146,6 +155,25 @@ func (q *requests) pass(message []byte) error {
 		return q.passScript(message)
 	}
 	return q.passExtended(message)
+}
+
+// passData sends a message with data for COPY if the server takes data. AionDB would answer any other with an error
+// that belongs to no request.
+func (q *requests) passData(message []byte) error {
+	r, takes := q.executing, false
+	if r == nil {
+		return nil
+	}
+	started := func() bool {
+		takes = r.copying && !r.copyEnded && !r.failed && !r.done
+		r.copyEnded = r.copyEnded || takes && message[0] != 'd' && q.answers.open[len(q.answers.open)-1] == r
+		return r.copying || r.failed || r.done
+	}
+	if err := q.await(started); err != nil || !takes {
+		return err
+	}
+	q.send(nil, message)
+	return nil
 }
 
 func (q *requests) divide(sql string) []part {

@@ -89,6 +89,8 @@ func (s *server) serve() {
 		case *pgproto3.Bind:
 			bound = texts[m.PreparedStatement]
 			s.wire.Send(&pgproto3.BindComplete{})
+		case *pgproto3.CopyData, *pgproto3.CopyDone, *pgproto3.CopyFail:
+			s.add("stray data")
 		case *pgproto3.Describe:
 			s.wire.Send(&pgproto3.NoData{})
 		case *pgproto3.Execute:
@@ -203,6 +205,18 @@ func TestDefinitionEndsWhileRoundsWait(t *testing.T) {
 		t.Fatal(err)
 	}
 	j.want(t, "SELECT, DROP a while rounds wait, DROP b while rounds wait")
+}
+
+// Some clients send their data before the server has asked for it.
+func TestDataOfAFailedCopyIsDropped(t *testing.T) {
+	c, j := connect(t)
+	if _, err := c.CopyFrom(t.Context(), strings.NewReader("1\n"), "COPY fail"); err == nil {
+		t.Error("the error is lost")
+	}
+	if _, err := c.Exec(t.Context(), "ROLLBACK").ReadAll(); err != nil {
+		t.Error(err)
+	}
+	j.want(t, "COPY fail, ROLLBACK")
 }
 
 func TestRefusalAndWarning(t *testing.T) {

@@ -115,7 +115,7 @@ func (s *session) passAnswers() {
 			return
 		}
 		s.gate.rest(s, s.answers.idle)
-		if _, err := s.client.Write(out); err != nil {
+		if _, err := s.client.Write(out); err != nil || s.answers.adrift {
 			return
 		}
 		out = out[:0]

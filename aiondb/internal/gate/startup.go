@@ -27,6 +27,7 @@ const (
 // SQLSTATEs.
 const (
 	stateWarning     = "01000"
+	stateProtocol    = "08P01"
 	stateUnsupported = "0A000"
 	stateAborted     = "25P02"
 	stateRefused     = "28000"
