@@ -97,7 +97,7 @@ func Open(cfg Config) (_ *DB, err error) {
 	}
 	db.log, err = replog.Open(replog.Config{
 		Dir: cfg.Dir, NodeID: cfg.NodeID, Machine: db.mirror, Listener: cfg.Listener, Dial: db.dial,
-		Logger: db.logger.Named("log"), Clock: clock.Boot, PeerTimeout: peerTimeout,
+		Logger: db.logger.Named("log"), Clock: clock.Boot, PeerTimeout: peerTimeout, SendEarly: true,
 		CompactBytes: min(compactBytes, cmp.Or(cfg.CheckpointBytes, compactBytes)),
 	})
 	if err != nil {

@@ -57,6 +57,9 @@ type Config struct {
 	PeerTimeout time.Duration
 	// CompactBytes is the least growth of the log between two compactions. Default 64 MiB.
 	CompactBytes int64
+	// SendEarly lets replicas flush a record while the primary does. A failed write then ends the primacy,
+	// because a replica may have that LSN. Default: only flushed records are sent, and a write may be tried again.
+	SendEarly bool
 
 	disk *disk // only for tests
 }

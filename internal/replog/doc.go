@@ -24,6 +24,8 @@
 //   - A record is committed when a quorum of the voters has flushed it and the
 //     begin record of the primary's own epoch. Records of older epochs are
 //     committed along with that one, never by counting their copies alone.
+//   - With Config.SendEarly, a replica may flush a record before the primary. It still
+//     commits only after the primary's own flush, and if that fails the primacy ends.
 //   - A write is acknowledged when it is committed and applied and the guard, asked
 //     after that, still allows it.
 //

@@ -44,6 +44,7 @@ type primacy struct {
 	unflushed int           // writes that have entered and are neither flushed nor refused
 	unended   int           // writes that have entered and have no answer
 	waiting   []*write      // flushed and not applied, by LSN
+	offered   []Record      // being flushed here, and already for the senders; see Config.SendEarly
 	acked     map[protocol.NodeID]protocol.LSN
 	sessions  map[protocol.NodeID]*session
 
@@ -210,9 +211,15 @@ func (p *primacy) flush(batch []*write) {
 	if len(taken) == 0 {
 		return
 	}
+	if db.cfg.SendEarly {
+		p.offer(records)
+	}
 	err = db.writeLog(records)
 	p.noteRoom(err)
 	db.mu.Lock()
+	if p.offered = nil; err != nil && db.cfg.SendEarly && db.primacy == p {
+		db.endPrimacy(err)
+	}
 	p.unflushed -= len(taken)
 	for _, w := range taken {
 		w.flushed = w.rec.lsn
@@ -228,6 +235,24 @@ func (p *primacy) flush(batch []*write) {
 	db.mu.Unlock()
 	p.idle.broadcast()
 	db.flushed.broadcast()
+}
+
+// offer gives the senders records that are not flushed yet.
+func (p *primacy) offer(records []Record) {
+	p.db.mu.Lock()
+	p.offered = records
+	p.db.mu.Unlock()
+	p.db.flushed.broadcast()
+}
+
+// offeredFrom returns the offered records if they begin at an LSN.
+func (p *primacy) offeredFrom(lsn protocol.LSN) []Record {
+	p.db.mu.Lock()
+	defer p.db.mu.Unlock()
+	if len(p.offered) == 0 || p.offered[0].lsn != lsn {
+		return nil
+	}
+	return p.offered
 }
 
 // roomInterval is how often a primary whose disk is full checks for space while there are

@@ -227,12 +227,15 @@ func (s *session) readAcks() error {
 // the log, or goes back.
 func (s *session) count(a ack) error {
 	db := s.primacy.db
+	db.mu.Lock()
+	defer db.mu.Unlock()
 	last, err := db.wal.position()
 	if err != nil {
 		return err
 	}
-	db.mu.Lock()
-	defer db.mu.Unlock()
+	if offered := s.primacy.offered; len(offered) > 0 {
+		last = offered[len(offered)-1].Position()
+	}
 	switch {
 	case !s.primacy.alive() || s.primacy.sessions[s.node] != s:
 		return errNotFollowing
@@ -250,7 +253,7 @@ func (s *session) count(a ack) error {
 	return nil
 }
 
-// stream sends flushed records in order, and keep-alives when there are none.
+// stream sends flushed and offered records in order, and keep-alives when there are none.
 func (s *session) stream() error {
 	db := s.primacy.db
 	tick := time.NewTicker(db.cfg.KeepAlive)
@@ -264,6 +267,9 @@ func (s *session) stream() error {
 			var err error
 			if records, err = db.wal.read(s.next, protocol.MaxLSN, maxBatchBytes); err != nil {
 				return err
+			}
+			if len(records) == 0 {
+				records = s.primacy.offeredFrom(s.next)
 			}
 		}
 		if len(records) > 0 || room && (idle || first) {
