@@ -36,19 +36,19 @@ func needRealServer(t *testing.T, linked bool) {
 func TestDifferential(t *testing.T) {
 	for _, name := range []string{"supervised", "linked"} {
 		t.Run(name, func(t *testing.T) {
-			linked, count, events := name == "linked", *seeds, []event{kill, checkpoint, switchover, killServer}
+			linked, divisor, events := name == "linked", 1, []event{kill, checkpoint, switchover, killServer}
 			needRealServer(t, linked)
 			if linked {
-				count, events = (count+3)/4, events[:3]
+				divisor, events = 4, events[:3] // the server is the node
 			}
-			compare(t, count, events, func(t *testing.T) subject { return startedCluster(t, linked) })
+			compare(t, divisor, events, func(t *testing.T) subject { return startedCluster(t, linked) })
 		})
 	}
 	for name, e := range map[string]event{"log": kill, "snapshot": checkpoint} {
 		if *alone {
 			t.Run(name, func(t *testing.T) {
 				needRealServer(t, false)
-				compare(t, *seeds, []event{e}, func(t *testing.T) subject { return startLoneServer(t) })
+				compare(t, 1, []event{e}, func(t *testing.T) subject { return startLoneServer(t) })
 			})
 		}
 	}
@@ -82,13 +82,13 @@ func chosenPrograms(t *testing.T, count int) (programs []*program) {
 	return programs
 }
 
-// compare runs the programs in groups. The members of a group share a new subject and its events.
-func compare(t *testing.T, count int, events []event, start func(*testing.T) subject) {
+// compare runs a part of the seeds in groups. The members of a group share a new subject and its events.
+func compare(t *testing.T, divisor int, events []event, start func(*testing.T) subject) {
 	counts, name := newTally(), t.Name()
-	for group := range slices.Chunk(chosenPrograms(t, count), *shared) {
+	for group := range slices.Chunk(chosenPrograms(t, (*seeds+divisor-1)/divisor), *shared) {
 		first := group[0].seed
 		t.Run(fmt.Sprint(first), func(t *testing.T) {
-			flags := fmt.Sprintf("-aiondb.seed=%d -aiondb.seeds=%d", first, len(group)*(*seeds+count-1)/count)
+			flags := fmt.Sprintf("-aiondb.seed=%d -aiondb.seeds=%d", first, len(group)*divisor)
 			if *singles != "" {
 				flags = fmt.Sprintf("-aiondb.kinds='%s' -aiondb.form='%s' -aiondb.transport='%s'", *singles, *form, *sentBy)
 			}

@@ -42,6 +42,15 @@ type step struct {
 	statements []statement
 }
 
+func (s step) kindNames() (names []string) {
+	for _, statement := range s.statements {
+		if statement.kind != nil {
+			names = append(names, statement.kind.name)
+		}
+	}
+	return slices.Compact(names)
+}
+
 // program is the steps of a seed. All its names begin with its prefix, so that many programs can share a database.
 type program struct {
 	seed   int

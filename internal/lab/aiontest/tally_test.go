@@ -30,6 +30,9 @@ func (t *tally) add(st step, outcomes []outcome) {
 		if s.kind != nil {
 			name = s.kind.name
 		}
+		if st.transport == script && o.refusal() != nil {
+			name = "a script with " + strings.Join(st.kindNames(), " and ")
+		}
 		switch refusal := o.refusal(); {
 		case refusal != nil:
 			if t.refused[refusal.Message] == nil {
