@@ -44,6 +44,7 @@ type answers struct {
 	changed  chan struct{} // closed when a request is done; nil if nobody waits
 	skipping bool          // the server ignores all messages up to the next Sync
 	status   byte          // of the last ReadyForQuery; 0 if the transaction may have changed since
+	begun    bool          // a transaction is certainly open
 	aborted  bool          // the server refuses all but the end of the transaction
 	passing  bool          // the result of filter has not reached the client yet
 	erred    bool          // a statement of the transaction has failed
@@ -186,7 +187,7 @@ func (a *answers) end(r *request, kind byte, body []byte) error {
 		return nil
 	case 'Z':
 		a.status = a.head[headerBytes]
-		a.aborted = a.status == 'E'
+		a.begun, a.aborted = a.status != 'I', a.status == 'E'
 		a.erred = a.erred && a.aborted
 	}
 	if r.kind == 0 || kind == 'Z' && !extended || bytes.IndexByte([]byte(last), kind) >= 0 {
@@ -197,6 +198,7 @@ func (a *answers) end(r *request, kind byte, body []byte) error {
 
 // complete takes the tag of a statement. It fails for a savepoint that the gate has not seen coming.
 func (a *answers) complete(r *request, tag []byte) error {
+	a.begun = string(tag) == "BEGIN" || a.begun && !r.ends
 	switch r.lastTag = ""; string(tag) {
 	case tagRollback:
 		if a.aborted, a.erred = false, false; r.ends && r.tag != tagRollback {

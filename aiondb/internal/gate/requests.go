@@ -250,8 +250,17 @@ func (q *requests) passExtended(message []byte) error {
 // its steps alone, so a round that has one waits for the rest; see Gate.AwaitDefinitions. No answer of this session
 // may wait for that round meanwhile.
 func (q *requests) define(r *request, message []byte) error {
-	if err := q.await(func() bool { return len(q.answers.open) == 0 && !q.answers.passing }); err != nil {
+	a, inTransaction := &q.answers, false
+	err := q.await(func() bool {
+		inTransaction = a.begun
+		return len(a.open) == 0 && !a.passing
+	})
+	if err != nil {
 		return err
+	}
+	if inTransaction {
+		q.send(r, message)
+		return nil
 	}
 	q.gate.definitions.add(1)
 	defer q.gate.definitions.add(-1)

@@ -201,10 +201,10 @@ func TestRollbacksAreReportedBeforeTheNextStatement(t *testing.T) {
 // A round that waits for a definition must not keep the gate from seeing its end.
 func TestDefinitionEndsWhileRoundsWait(t *testing.T) {
 	c, j := connect(t)
-	if _, err := ways["pipeline"](t.Context(), c, []string{"SELECT", "DROP a", "DROP b"}); err != nil {
+	if _, err := ways["pipeline"](t.Context(), c, []string{"SELECT", "DROP a", "BEGIN", "DROP b", "COMMIT", "DROP c"}); err != nil {
 		t.Fatal(err)
 	}
-	j.want(t, "SELECT, DROP a while rounds wait, DROP b while rounds wait")
+	j.want(t, "SELECT, DROP a while rounds wait, BEGIN, DROP b, COMMIT, DROP c while rounds wait")
 }
 
 // Some clients send their data before the server has asked for it.

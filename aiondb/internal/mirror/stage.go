@@ -89,9 +89,9 @@ func (s *staging) link(shorten func(*state) error) (rows, catalog *view, err err
 		os.MkdirAll(d.path(format.Rows.Dir()), 0o700), os.MkdirAll(d.path(format.Catalog.Dir()), 0o700))
 	linked := files
 	linked.Logs[format.Catalog] = nil
-	for name := range linked.files() {
+	for name, c := range linked.files() {
 		if err == nil {
-			err = os.Link(m.files.path(name), d.path(name))
+			err = linkOrCopy(d.path(name), m.files.path(name), c.Size)
 		}
 	}
 	if err == nil {
@@ -167,6 +167,19 @@ func (s *staging) seal() (*Tail, error) {
 		return nil, err
 	}
 	return newTail(s, [format.Logs]place{rows, catalog}), nil
+}
+
+// linkOrCopy copies a file only where it cannot have a second name, as on the disk to which a database is released.
+func linkOrCopy(to, from string, size int64) error {
+	if os.Link(from, to) == nil {
+		return nil
+	}
+	file, err := os.Open(from)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	return copyFile(to, file, size)
 }
 
 // copyFile replaces a file by the first bytes of another.

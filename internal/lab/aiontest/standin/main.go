@@ -22,8 +22,8 @@ func main() {
 	if role := "role " + os.Getenv("AIONDB_BOOTSTRAP_USER"); db.catalog[role] == nil && role != "role " {
 		db.commit(&transaction{catalog: entries{role: {os.Getenv("AIONDB_BOOTSTRAP_PASSWORD")}}})
 	}
-	l, err := net.Listen("tcp", os.Getenv("AIONDB_PGWIRE_LISTEN_ADDR"))
 	slots := make(chan struct{}, setting("AIONDB_PGWIRE_MAX_CONNECTIONS", 128))
+	l, err := net.Listen("tcp", os.Getenv("AIONDB_PGWIRE_LISTEN_ADDR"))
 	for must(err); ; {
 		conn, err := l.Accept()
 		must(err)
