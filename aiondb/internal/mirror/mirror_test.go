@@ -197,7 +197,7 @@ func TestCheckpointDividesNoTransaction(t *testing.T) {
 		r := newRig(t)
 		r.write(r.rows, "W1 W2 C1")
 		r.ship()
-		r.shipping.QuietBytes = func(Summary) int64 { return 1 }
+		r.shipping.QuietBytes = func(s Summary) int64 { return s.UnquietBytes + 1 } // due within the transaction
 		r.write(r.rows, "C2")
 		r.ship()
 		r.shipping.QuietBytes = func(Summary) int64 { return 1 << 30 }
