@@ -81,8 +81,13 @@ func (db *DB) noteApplied(lsn protocol.LSN) {
 	if lsn >= p.begin && !p.isReady() {
 		close(p.ready)
 	}
+	p.wakeApplied()
+}
+
+// wakeApplied ends the wait of the writes that are applied. The caller holds mu.
+func (p *primacy) wakeApplied() {
 	n := 0
-	for n < len(p.waiting) && p.waiting[n].flushed <= lsn {
+	for n < len(p.waiting) && p.waiting[n].flushed <= p.db.applied {
 		close(p.waiting[n].done)
 		n++
 	}

@@ -55,3 +55,22 @@ func TestSendEarly(t *testing.T) {
 		}
 	}
 }
+
+// A record may be committed and applied before the primary's writer has seen the end of its own flush.
+func TestWriteThatIsAppliedFirstIsAnswered(t *testing.T) {
+	g := newGroup(t, 1)
+	g.start(1)
+	g.promote(1, 1)
+	db, before := g.dbs[1], g.put(1, "k", "v").LSN
+	w := &write{rec: Record{change: changeOf("k", "w")}, done: make(chan struct{})}
+	db.mu.Lock()
+	p := db.primacy
+	db.applied, p.unflushed = before+1, 1 // as if the applier had run in between
+	db.mu.Unlock()
+	p.flush([]*write{w})
+	select {
+	case <-w.done:
+	default:
+		t.Error("the write waits although it is applied")
+	}
+}

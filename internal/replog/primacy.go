@@ -230,6 +230,7 @@ func (p *primacy) flush(batch []*write) {
 	}
 	if err == nil {
 		p.waiting = append(p.waiting, taken...)
+		p.wakeApplied() // an ack may have committed them since the flush
 		db.advanceCommit(p)
 	}
 	db.mu.Unlock()
