@@ -121,6 +121,7 @@ func (f *follower) session() error {
 	if err != nil {
 		return fmt.Errorf("connect to node %d at %s: %w", f.primary, f.address, err)
 	}
+	conn = paced(conn)
 	defer hangUp(conn)
 	if err := isNode(conn, f.primary); err != nil {
 		return err

@@ -48,11 +48,20 @@ func (db *DB) listen() {
 		}
 		db.wg.Go(func() {
 			defer db.drop(conn)
-			if err := db.serve(conn); err != nil {
+			if err := db.serve(paced(conn)); err != nil {
 				db.log.Debug("stream to a replica ended", "remote", conn.RemoteAddr(), "error", err)
 			}
 		})
 	}
+}
+
+// paced returns conn with deadlines that follow progress, if it offers them. A frame may need longer than
+// PeerTimeout on a slow link.
+func paced(conn net.Conn) net.Conn {
+	if c, offers := conn.(interface{ Paced() net.Conn }); offers {
+		return c.Paced()
+	}
+	return conn
 }
 
 func (db *DB) keep(conn net.Conn) bool {

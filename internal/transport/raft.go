@@ -32,7 +32,7 @@ type RaftConfig struct {
 	Logger      hclog.Logger
 	MaxPool     int           // idle connections kept for each peer
 	MaxInFlight int           // AppendEntries requests in a pipeline
-	Timeout     time.Duration // for connecting and for a message
+	Timeout     time.Duration // for connecting, and for a message that makes no progress
 }
 
 // RaftTransport is the hashicorp/raft transport over the HA port. If nodes have
@@ -292,5 +292,9 @@ func (l *raftLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net
 	if err != nil {
 		return nil, err
 	}
-	return l.t.mux.DialNode(ctx, node, l.t.config.Lookup(node), ALPNRaft)
+	conn, err := l.t.mux.DialNode(ctx, node, l.t.config.Lookup(node), ALPNRaft)
+	if err != nil {
+		return nil, err
+	}
+	return conn.(*peerConn).Paced(), nil
 }
