@@ -78,6 +78,9 @@ func Register(fs *flag.FlagSet) *Flags {
 func Nearest(name string, candidates []string) string {
 	best, at := "", max(2, len(name)/3)+1
 	for _, c := range candidates {
+		if len(name)-len(c) >= at { // the distance is at least that, and takes long to compute for a long name
+			continue
+		}
 		if d := distance(name, c); d < at {
 			best, at = c, d
 		}
