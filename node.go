@@ -47,6 +47,7 @@ type Prepared struct {
 	mux      *transport.Mux
 	files    *statedir.Files
 	nodes    *addressBook
+	timed    bool // the caller has chosen timeouts or a profile
 }
 
 // Prepare checks cfg, opens the HA port, checks that the running nodes have the same secret,
@@ -60,7 +61,8 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, fmt.Errorf("settings: %w", err)
 	}
-	p := &Prepared{config: cfg.withDefaults()}
+	p := &Prepared{config: cfg.withDefaults(),
+		timed: cfg.HealthCheckTimeout != 0 || cfg.ElectionTimeout != 0 || cfg.Profile != ""}
 	p.nodes = newAddressBook(p.config.Nodes)
 	p.settings = core.Settings{
 		CheckInterval:   p.config.HealthCheckInterval,
@@ -254,6 +256,7 @@ type QuorumError = failover.QuorumError
 // Close they return ErrClosed.
 type Node struct {
 	config    Config
+	timed     bool // see Prepared
 	started   time.Time
 	core      *core.Node // Raft, the replicated state and the failover driver
 	mux       *transport.Mux
@@ -311,7 +314,7 @@ func (p *Prepared) Open(ctx context.Context, db Database) (*Node, error) {
 func (p *Prepared) construct(db Database) (*Node, error) {
 	n := &Node{
 		config: p.config, started: time.Now(), mux: p.mux, files: p.files, access: p.access, credentials: p.keeper,
-		addresses: p.nodes,
+		addresses: p.nodes, timed: p.timed,
 	}
 	n.describer, _ = db.(Describer)
 	n.life, n.end = context.WithCancel(context.Background())

@@ -50,14 +50,41 @@ func (n *Node) SetTiming(ctx context.Context, t Timing, reason string) error {
 // ResetTiming makes all nodes that answer use a timing at once. It needs no quorum, and is the way back from a
 // timing with which no leader lasts. Writes wait for the election that follows, and then the nodes commit the
 // timing. The lease of an earlier primary keeps its length, and its successor waits for it.
+//
+// Beside a working primary it does what SetTiming does, and writes go on.
 func (n *Node) ResetTiming(ctx context.Context, t Timing, reason string) (api.TimingReset, error) {
 	wanted, err := n.completeTiming(ctx, t, reason)
 	if err != nil {
 		return api.TimingReset{}, err
 	}
+	reset := api.TimingReset{Timing: timing(wanted.CheckTimeout, wanted.CheckInterval, wanted.ElectionTimeout),
+		Missed: []protocol.NodeID{}, Gradual: n.setInsteadOfReset(ctx, wanted)}
+	if reset.Gradual {
+		return reset, nil
+	}
 	missed, err := n.core.Timing.Reset(ctx, wanted)
-	return api.TimingReset{Timing: timing(wanted.CheckTimeout, wanted.CheckInterval, wanted.ElectionTimeout),
-		Missed: append([]protocol.NodeID{}, missed...)}, err
+	reset.Missed = append(reset.Missed, missed...)
+	return reset, err
+}
+
+// setTimeoutInReset bounds the attempt to do without a reset.
+const setTimeoutInReset = 2 * time.Second
+
+// setInsteadOfReset commits a timing if there is a primary, and reports whether it has. It does not while an earlier
+// change has not reached this node, so a second reset is a real one if no primary lasts for the first.
+func (n *Node) setInsteadOfReset(ctx context.Context, wanted fsm.Timing) bool {
+	leader, _ := n.core.Consensus.Leader()
+	if _, _, adopted := n.core.Timing.Committed(); !adopted || leader == protocol.NoNode ||
+		n.core.Driver.Status().Primary != leader {
+		return false
+	}
+	limit := setTimeoutInReset
+	if deadline, has := ctx.Deadline(); has {
+		limit = min(limit, time.Until(deadline)/3)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	return n.core.Timing.Set(ctx, wanted) == nil
 }
 
 // completeTiming derives what t leaves out, and validates the result.
@@ -93,7 +120,8 @@ func (n *Node) completeTiming(ctx context.Context, t Timing, reason string) (non
 }
 
 // unfitTiming returns the way back if a quorum runs without a primary, and the timeout is the likely cause.
-func unfitTiming(s Status, nodes []NodeInfo, timeout time.Duration) string {
+// needed is what the other warnings advise.
+func unfitTiming(s Status, nodes []NodeInfo, timeout, needed time.Duration) string {
 	slowest := time.Duration(s.FsyncUS) * time.Microsecond
 	for _, n := range nodes {
 		if n.Voter && n.Alive {
@@ -101,7 +129,7 @@ func unfitTiming(s Status, nodes []NodeInfo, timeout time.Duration) string {
 		}
 	}
 	const begin = "the timing may prevent a primary: "
-	advised := min(max(plan.Advised(slowest), time.Second), plan.MaxUnattended)
+	advised := min(max(plan.Advised(slowest), needed, time.Second), plan.MaxUnattended)
 	switch {
 	case s.Primary != protocol.NoNode && s.Leader != protocol.NoNode || s.Quorum.Reachable < s.Quorum.Needed:
 	case timeout < plan.TripsPerTimeout*slowest:
@@ -123,7 +151,7 @@ func (n *Node) timingWarnings() (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("this node still uses a health check timeout of %v instead of %v: "+
 			"the primary changes one node after the other", now.CheckTimeout, committed.CheckTimeout))
 	}
-	if differs := settingsDiffer(n.config, committed); differs != "" {
+	if differs := settingsDiffer(n.config, committed); differs != "" && n.timed {
 		warnings = append(warnings, differs)
 	}
 	return warnings
@@ -135,6 +163,7 @@ func settingsDiffer(c Config, cluster fsm.Timing) string {
 		return ""
 	}
 	return fmt.Sprintf("the settings of this node have a health check timeout of %v and an election timeout of %v, but "+
-		"the cluster uses %v and %v: the settings count only when a cluster begins; change it with `aiondb-ha timing set`",
+		"the cluster uses %v and %v: the settings count only when a cluster begins, so remove them; to change the "+
+		"cluster, use `aiondb-ha timing set`",
 		c.HealthCheckTimeout, c.ElectionTimeout, cluster.CheckTimeout, cluster.ElectionTimeout)
 }

@@ -48,7 +48,7 @@ var warnings = []struct {
 		func(n *Node, _ Status) []string { return n.timingWarnings() }},
 	{[]string{"the timing may prevent a primary"},
 		func(n *Node, s Status) []string {
-			return some(unfitTiming(s, n.Nodes(), n.core.Timing.Settings().CheckTimeout))
+			return some(unfitTiming(s, n.Nodes(), n.core.Timing.Settings().CheckTimeout, n.core.Reports.AdvisedTimeout()))
 		}},
 	{[]string{"node … has no vote yet", "node … is being removed"},
 		func(n *Node, _ Status) []string { return n.core.Members.Pending() }},

@@ -45,7 +45,9 @@ func (a *app) clusterCommands() []*cobra.Command {
 		a.remote(&cobra.Command{
 			Use: "switchover", Short: "make another node primary, without losing writes",
 			Long: "You can use any node. The command returns when the new primary has been promoted. If another node has a\n" +
-				"higher priority, the cluster soon hands over to that one; `aiondb-ha node drain ID` prevents it.",
+				"higher priority, the cluster soon hands over to that one; `aiondb-ha node drain ID` prevents it.\n" +
+				"\n" +
+				"While no target is ready to serve, the primary stays and the command waits, for most of --timeout.",
 			Example: "aiondb-ha switchover --to 2",
 		}, setupSwitchover),
 		a.remote(&cobra.Command{
@@ -87,8 +89,8 @@ func (a *app) clusterCommands() []*cobra.Command {
 			a.remote(&cobra.Command{
 				Use: "reset [TIMEOUT|PROFILE]", Short: "leave a timing with which the cluster finds no primary",
 				Long: "The command needs no quorum. All nodes that answer use the timing at once, by default the profile\n" +
-					"calm, and commit it after the next election. Writes wait for that election: while there is a\n" +
-					"primary, use `aiondb-ha timing set`.",
+					"calm, and commit it after the next election. Writes wait for that election. Beside a working\n" +
+					"primary, the command does what `aiondb-ha timing set` does.",
 				Example: "aiondb-ha timing reset\naiondb-ha timing reset 2s --reason 'a slow link'",
 			}, setupTimingReset),
 		),

@@ -63,6 +63,10 @@ func setupTimingReset(fs *pflag.FlagSet) runner {
 		}
 		call := func(c *api.Client) (api.TimingReset, error) { return c.ResetTiming(a.ctx, wanted, *reason) }
 		return requestLine(a, in, call, func(reset api.TimingReset) string {
+			if reset.Gradual {
+				return fmt.Sprintf("there is a primary, so the nodes adopt the health check timeout %s one after the other",
+					millis(reset.HealthCheckTimeoutMS))
+			}
 			if len(reset.Missed) > 0 {
 				fmt.Fprintf(a.stderr, "these nodes have not confirmed it, and follow when there is a primary: %s\n",
 					protocol.ListNodes(reset.Missed))

@@ -213,14 +213,23 @@ func (d *Disk) Full() string {
 
 // SpeedWarning returns a warning if the disk is too slow for the health check timeout,
 // with the remedy. It is "" if the disk is fast enough.
-func (d *Disk) SpeedWarning() string { return tooSlow(d.P99(), d.times.Load().Heartbeat) }
+func (d *Disk) SpeedWarning() string { return tooSlow(d.P99(), d.times.Load().Heartbeat, d.advised()) }
 
-func tooSlow(p99, timeout time.Duration) string {
+// timeoutForDisk returns the health check timeout that a disk needs, 0 if the present one is enough.
+func timeoutForDisk(p99, timeout time.Duration) time.Duration {
 	if p99*syncsPerTimeout <= timeout {
+		return 0
+	}
+	return plan.RoundUp(syncsPerTimeout * p99)
+}
+
+func tooSlow(p99, timeout, advised time.Duration) string {
+	needed := timeoutForDisk(p99, timeout)
+	if needed == 0 {
 		return ""
 	}
 	return fmt.Sprintf("the disk takes up to %v to make a write durable, and the health check timeout is %v, "+
 		"less than %d times that: the cluster may fail over for no other reason; run `aiondb-ha timing set %v`, "+
 		"or use a faster disk",
-		p99.Round(100*time.Microsecond), timeout, syncsPerTimeout, plan.RoundUp(syncsPerTimeout*p99))
+		p99.Round(100*time.Microsecond), timeout, syncsPerTimeout, max(needed, advised))
 }

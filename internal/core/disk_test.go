@@ -34,17 +34,17 @@ func TestDiskTimer(t *testing.T) {
 		{51 * time.Millisecond, 250 * time.Millisecond, true},
 		{0, time.Millisecond, false},
 	} {
-		if got := tooSlow(test.p99, test.timeout); (got != "") != test.slow {
+		if got := tooSlow(test.p99, test.timeout, 0); (got != "") != test.slow {
 			t.Errorf("%v and %v: %q", test.p99, test.timeout, got)
 		}
 	}
 }
 
 func TestSilenceWarning(t *testing.T) {
-	if got := tooSilent(125*time.Millisecond, 250*time.Millisecond); got != "" {
+	if got := tooSilent(125*time.Millisecond, 250*time.Millisecond, time.Second); got != "" {
 		t.Error(got)
 	}
-	if got := tooSilent(126*time.Millisecond, 250*time.Millisecond); !strings.Contains(got, "timing set 550ms") {
+	if got := tooSilent(126*time.Millisecond, 250*time.Millisecond, 0); !strings.Contains(got, "timing set 550ms") {
 		t.Error(got)
 	}
 }

@@ -26,6 +26,8 @@ type env struct {
 	dir    *directory
 	leader router
 	times  atomic.Pointer[times] // only Timekeeper changes it
+
+	advised func() time.Duration // Reports.AdvisedTimeout
 }
 
 // state returns the replicated state as far as this node has it. Later commands do not change the result.

@@ -71,7 +71,7 @@ func Construct(cfg Config) *Parts {
 		marks: map[protocol.NodeID]custody.Mark{}, strangers: map[protocol.NodeID]string{}}
 	n.Reports = &Reports{env: e, roster: n.Roster, custodian: n.Custodian, disk: n.Disk,
 		others: map[protocol.NodeID]*reported{}}
-	n.Roster.custodian, n.Roster.reports = n.Custodian, n.Reports
+	n.Roster.custodian, n.Roster.reports, e.advised = n.Custodian, n.Reports, n.Reports.AdvisedTimeout
 	n.tenure = &tenure{env: e, roster: n.Roster, custodian: n.Custodian}
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer}
 	n.Handovers = &Handovers{env: e, roster: n.Roster, reports: n.Reports}

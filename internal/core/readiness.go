@@ -38,6 +38,8 @@ type Readiness struct {
 	Applied uint64 `json:"applied"` // the index in Raft's log of its last command
 	// Resigned has how long ago the node gave up a primacy that could not commit, within plan.ResignWindow.
 	Resigned []time.Duration `json:"resigned,omitempty"`
+	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
+	NeededTimeout time.Duration `json:"needed_timeout,omitempty"`
 
 	// The receiver adds these.
 	At, Since time.Time `json:"-"` // the arrival of this report, and of the first in an unbroken series
@@ -106,7 +108,8 @@ func describeCopy(p failover.CopyProgress) string {
 // own returns the readiness of this node.
 func (r *Reports) own() Readiness {
 	now := time.Now()
-	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(), At: now}
+	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
+		NeededTimeout: r.neededTimeout(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}
@@ -206,6 +209,25 @@ func (r *Reports) standInForGossip() {
 		})
 		cancel()
 	}
+}
+
+func (r *Reports) neededTimeout() time.Duration {
+	timeout := r.times.Load().Heartbeat
+	return max(timeoutForDisk(r.disk.P99(), timeout), timeoutForSilence(r.raft.LongestSilence(), timeout))
+}
+
+// AdvisedTimeout returns the one health check timeout that all warnings of all nodes advise: the longest that any
+// node needs. It is 0 if the present one is enough.
+func (r *Reports) AdvisedTimeout() time.Duration {
+	advised := r.neededTimeout()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, other := range r.others {
+		if time.Since(other.At) <= maxReadinessAge {
+			advised = max(advised, other.NeededTimeout)
+		}
+	}
+	return advised
 }
 
 // noteResignation records that this node has given up a primacy that could not commit.

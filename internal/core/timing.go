@@ -96,17 +96,27 @@ const silencesPerTimeout = 2
 // SilenceWarning returns a warning if leaders are silent for so long that they are nearly
 // replaced, with the remedy. It is "" if they are not.
 func (k *Timekeeper) SilenceWarning() string {
-	return tooSilent(k.raft.LongestSilence(), k.times.Load().Heartbeat)
+	return tooSilent(k.raft.LongestSilence(), k.times.Load().Heartbeat, k.advised())
 }
 
-func tooSilent(silence, timeout time.Duration) string {
+// timeoutForSilence returns the health check timeout that a silence of the leader calls for, 0 if the present one
+// is enough.
+func timeoutForSilence(silence, timeout time.Duration) time.Duration {
 	if silence*silencesPerTimeout <= timeout {
-		return ""
+		return 0
 	}
 	// A silence beyond the timeout is an outage, and no measure of the load.
+	return plan.RoundUp(2 * silencesPerTimeout * min(silence, timeout))
+}
+
+func tooSilent(silence, timeout, advised time.Duration) string {
+	needed := timeoutForSilence(silence, timeout)
+	if needed == 0 {
+		return ""
+	}
 	return fmt.Sprintf("the leader was silent for %v recently, and is replaced after %v: the machines or the network are "+
 		"overloaded, and the cluster may fail over for no other reason; run `aiondb-ha timing set %v`",
-		silence.Round(time.Millisecond), timeout, plan.RoundUp(2*silencesPerTimeout*min(silence, timeout)))
+		silence.Round(time.Millisecond), timeout, max(needed, advised))
 }
 
 // inTurn changes the timing of this node when no other change runs. The change goes on if ctx ends.
