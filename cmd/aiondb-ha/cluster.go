@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -224,17 +225,43 @@ func setupResume(fs *pflag.FlagSet) runner {
 func setupFailover(fs *pflag.FlagSet) runner {
 	to := fs.Uint64("to", 0, "`ID` of the node that may take over")
 	reason := fs.String("reason", "", "reason as `TEXT`, for the records")
+	yes := fs.Bool("yes", false, "accept that an empty node takes over, which loses all data")
 	return func(a *app, in *input) error {
 		if *to == 0 {
 			return misused("--to is missing: name the node that may take over")
 		}
+		var empty bool
 		return requestLine(a, in, func(c *api.Client) (api.Rules, error) {
+			var err error
+			if empty, err = a.losesAllData(c, protocol.NodeID(*to)); err != nil {
+				return api.Rules{}, err
+			}
+			if empty && !*yes {
+				return api.Rules{}, fmt.Errorf("node %d reports an empty database, so all data of the cluster would be "+
+					"lost: start a node that has the data, or repeat the command with --yes", *to)
+			}
 			return c.PermitFailover(a.ctx, protocol.NodeID(*to), *reason)
 		}, func(rules api.Rules) (loss string) {
-			if p := rules.Permit; p != nil && !p.Expires.IsZero() { // an older node does not report the position
+			if empty {
+				loss = fmt.Sprintf("node %d is empty: all data of the cluster will be lost\n", *to)
+			} else if p := rules.Permit; p != nil && !p.Expires.IsZero() { // an older node does not report the position
 				loss = fmt.Sprintf("acknowledged writes after %s may be lost\n", describePosition(&p.Position))
 			}
 			return fmt.Sprintf("%snode %d may take over: see aiondb-ha status and aiondb-ha events", loss, *to)
 		})
 	}
+}
+
+// losesAllData reports whether a node has an empty database, although the cluster has had data. The node itself
+// refuses a permit beside a primary, and one for a node that does not answer.
+func (a *app) losesAllData(c *api.Client, id protocol.NodeID) (bool, error) {
+	s, err := c.Status(a.ctx)
+	if err != nil || s.Primary != protocol.NoNode {
+		return false, err
+	}
+	nodes, err := c.Nodes(a.ctx)
+	hadData := s.DatabaseID != "" || slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.LSN > 0 })
+	return hadData && slices.ContainsFunc(nodes, func(n api.NodeInfo) bool {
+		return n.NodeID == id && n.Alive && !n.Witness && n.LSN == 0
+	}), err
 }

@@ -71,8 +71,12 @@ func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
 	if c.Rewind > confirmed.Timeline || c.Position.Compare(owed) >= 0 {
 		return nil
 	}
+	loss := ""
+	if c.Empty() {
+		loss = ". This node is empty, so a failover to it loses all data"
+	}
 	return fmt.Errorf("node %s lacks writes that it has confirmed: its database is at %v, and counts again at %v. "+
-		"It catches up from a primary. If there is none, %s", id, c.Position, owed, wayOut(id))
+		"It catches up from a primary. If there is none, %s%s", id, c.Position, owed, wayOut(id), loss)
 }
 
 func wayOut(id protocol.NodeID) string {

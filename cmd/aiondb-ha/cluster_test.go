@@ -1,0 +1,32 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func TestFailoverToAnEmptyNodeNeedsYes(t *testing.T) {
+	f := fakenode.New()
+	f.Current.Primary, f.Known[1].LSN = protocol.NoNode, 0
+	c := newCLI(t, f)
+	if code, _, stderr := c.run("", "failover", "--to", "2"); code != 1 || !strings.Contains(stderr, "all data") ||
+		f.Rules().Permit != nil {
+		t.Errorf("exit %d: %s", code, stderr)
+	}
+	if code, stdout, stderr := c.run("", "failover", "--to", "2", "--yes"); code != 0 ||
+		!strings.Contains(stdout, "all data") {
+		t.Errorf("exit %d: %s%s", code, stdout, stderr)
+	}
+}
+
+func TestSwitchoverSaysWhatItWaitsFor(t *testing.T) {
+	f := fakenode.New()
+	f.Known[1].NotReady = "it is loading"
+	if _, _, stderr := newCLI(t, f).run("", "switchover", "--to", "2"); stderr !=
+		"waiting for node 2, which is not ready: it is loading\n" {
+		t.Error(stderr)
+	}
+}
