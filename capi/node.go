@@ -19,6 +19,7 @@ static inline void call_log(const aha_config *c, int level, const char *text, si
 import "C"
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -141,7 +142,7 @@ func open(given C.const_config) (C.aha_node, error) {
 	var db ha.Database
 	if !cfg.Witness {
 		db = newDatabase(d)
-		cfg.DatabaseAddr = databaseAddr(s)
+		cfg.DatabaseAddr = cmp.Or(cfg.DatabaseAddr, databaseAddr(s))
 		cfg.LeaseMirror = newMirror(d.config.lease)
 	}
 	n := &node{db: d}

@@ -50,7 +50,7 @@ func OpenAionDB(host aiondb.Host) func(context.Context, Node, string) (Opened, e
 		if err != nil {
 			return Opened{}, err
 		}
-		cfg.Addr, n.Config.DatabaseAddr = port.Addr().String(), n.Settings.Advertise(port.Addr())
+		cfg.Addr, n.Config.DatabaseAddr = port.Addr().String(), n.Settings.AdvertiseData(port.Addr())
 		port.Close()
 		prepared, err := n.Prepare(ctx, n.Config)
 		if err != nil {

@@ -28,7 +28,7 @@ func openDemo(ctx context.Context, n Node, dir string) (_ Opened, err error) {
 			port.Close()
 		}
 	}()
-	n.Config.DatabaseAddr = n.Settings.Advertise(port.Addr())
+	n.Config.DatabaseAddr = n.Settings.AdvertiseData(port.Addr())
 	prepared, err := n.Prepare(ctx, n.Config)
 	if err != nil {
 		return Opened{}, err

@@ -42,7 +42,7 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 	if err != nil {
 		return Opened{}, listenError("data", "data-addr", n.Settings.DataAddr, err)
 	}
-	cfg.DatabaseAddr = n.Settings.Advertise(addr)
+	cfg.DatabaseAddr = n.Settings.AdvertiseData(addr)
 	dir, err = filepath.Abs(dir)
 	if err != nil {
 		return Opened{}, err

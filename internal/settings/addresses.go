@@ -48,6 +48,12 @@ func (l *loader) addresses(out *Settings) {
 		_, where := l.setting("data-addr")
 		l.faults.add("%s: the API listens at %s too: choose another port", where, out.DataAddr)
 	}
+	if h, p, err := net.SplitHostPort(c.DatabaseAddr); err == nil { // Config.Validate reports the rest
+		if n, err := strconv.ParseUint(p, 10, 16); err != nil || n == 0 || h == "" || net.ParseIP(h).IsUnspecified() {
+			l.explain("DatabaseAddr", fmt.Errorf("others cannot dial %q: name a host, and a port from 1 to 65535",
+				c.DatabaseAddr))
+		}
+	}
 }
 
 // bind reads the address and port that the HA port listens on. host and port are

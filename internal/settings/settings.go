@@ -18,8 +18,8 @@ type Settings struct {
 	// Enabled is false if the operator has switched this node off. Then nothing
 	// else is set or checked.
 	Enabled bool
-	// Node configures the node. The caller sets Version, Logger, DatabaseAddr and
-	// APIAddr, the last two with Advertise when their ports are bound.
+	// Node configures the node. The caller sets Version and Logger. When the ports are
+	// bound, it sets DatabaseAddr with AdvertiseData, and APIAddr with Advertise.
 	Node ha.Config
 	// Engine is the database of the node. The others are for EnginePostgres, "" for the
 	// default.
@@ -134,6 +134,14 @@ func (s Settings) Advertise(actual net.Addr) string {
 		return actual.String()
 	}
 	return net.JoinHostPort(host, port)
+}
+
+// AdvertiseData returns the address by which others reach a database that listens at actual.
+func (s Settings) AdvertiseData(actual net.Addr) string {
+	if s.Node.DatabaseAddr != "" {
+		return s.Node.DatabaseAddr
+	}
+	return s.Advertise(actual)
 }
 
 // loader reads settings into fields of ha.Config and remembers where each value
