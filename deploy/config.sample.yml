@@ -87,6 +87,9 @@ data_dir: /var/lib/aiondb-ha
 # address of this node's database, for replicas and SQL clients (default: HA host, HA port + 200)
 #data_addr: HOST:PORT
 
+# address at which others reach this node's database, as behind NAT (default: the data address)
+#data_advertise_addr: HOST:PORT
+
 # database of this node: demo, a small key-value store, postgres or aiondb (default: demo)
 #engine: NAME
 
