@@ -118,6 +118,7 @@ func (db *DB) Condition() failover.Condition {
 	if c.Fault = cmp.Or(c.Fault, t.fault()); !t.serving.Load() {
 		return c
 	}
+	c.CannotCommit = c.CannotCommit || t.stuck.Load() && t.waited() > probeFault
 	warn("", t.server.warning)
 	if t.busy.Load() && t.waited() > probeFault {
 		warn("", "all workers of its AionDB server are busy, so new statements wait")

@@ -33,6 +33,7 @@ type tenure struct {
 	serving  atomic.Bool // the gate is open; server is set
 	readOnly atomic.Bool
 	busy     atomic.Bool               // the probe waits for the work of clients
+	stuck    atomic.Bool               // it waits neither for them nor for a quorum
 	asked    atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
 }
 

@@ -1,8 +1,11 @@
 package aiondb
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"os"
+	"strconv"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -21,6 +24,8 @@ const (
 	silentLooks = 8
 	// stuckLooks end a server that accepts connections and answers nobody: 2 minutes after its statements time out.
 	stuckLooks = 480
+	// computingTicks is the CPU time between two looks, in hundredths of a second, of a server that computes.
+	computingTicks = 5
 )
 
 // every calls f at intervals until ctx ends.
@@ -62,12 +67,15 @@ func (t *tenure) waited() time.Duration {
 // server's few workers, so it also waits while clients' statements have them all.
 func (t *tenure) watch() {
 	var silent, stuck int
-	var answered uint64
+	var answered, ticks uint64
 	var committed protocol.LSN
 	allowed := int(t.db.env.statementTimeout() / watchInterval)
 	every(t.ctx, watchInterval, func() {
 		answers, clients := t.gate.Activity()
-		log, busy := t.db.log.Status(), false
+		log, busy, before := t.db.log.Status(), false, ticks
+		if t.waited() >= watchInterval {
+			ticks, _ = usage(strconv.Itoa(cmp.Or(t.server.pid, os.Getpid())))
+		}
 		switch {
 		case t.waited() < watchInterval:
 			silent, stuck = 0, 0
@@ -76,13 +84,14 @@ func (t *tenure) watch() {
 		case t.server.control.silent(watchInterval):
 			silent++
 		case log.CommitLSN != log.Position.LSN: // the probe waits for a quorum
-		case answers != answered, clients && allowed == 0:
+		case answers != answered, clients && (allowed == 0 || ticks >= before+computingTicks):
 			silent, stuck, busy = 0, 0, true
 		default:
 			silent, stuck = 0, stuck+1
 			busy = clients && stuck <= allowed
 		}
 		answered, committed = answers, log.CommitLSN
+		t.stuck.Store(!busy && stuck > 0 && log.CommitLSN == log.Position.LSN)
 		if t.busy.Store(busy); silent >= silentLooks || stuck >= allowed+stuckLooks {
 			t.fail(fmt.Errorf("the server has not answered for %v", t.waited().Round(watchInterval)))
 		}

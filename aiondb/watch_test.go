@@ -27,6 +27,16 @@ func TestBusyServerHasNoFault(t *testing.T) {
 	}
 }
 
+// Statements whose clients have left are no work that a primary must stay for.
+func TestServerThatWorksForNobodyCannotCommit(t *testing.T) {
+	g := newGroup(t, 1)
+	for _, c := range []*aiontest.Client{g.begin(1), g.connect(), g.connect(), g.connect()} {
+		c.Exec(t.Context(), "SELECT pg_sleep(20)")
+		c.Conn().Close()
+	}
+	g.await("the report", func() bool { return g.DBs[1].Condition().CannotCommit })
+}
+
 // The node's session takes no client's connection, and gets its own back when the server ends it.
 func TestClientsHoldEveryConnection(t *testing.T) {
 	g := newGroup(t, 1)
