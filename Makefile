@@ -110,7 +110,9 @@ TEST_TIMEOUT := 30m
 # Packages whose tests use the clock of testing/synctest. The race detector may crash when two
 # goroutines of such a test read timers at once (golang/go issue 78156), so they get one processor.
 SYNCTEST := $(GO) list -f '{{.ImportPath}} {{.Imports}} {{.TestImports}} {{.XTestImports}}' work | \
-	awk '/testing\/synctest/ { print $$1 }'
+	awk '/testing\/synctest|lab\/replay/ { print $$1 }'
+# The flags of go test with which a seed determines such a test; see internal/lab/replay.
+REPLAY = $$($(GO) run ./internal/lab/replay/overlay bin/replay)
 
 # REPORT runs go test, and remembers what each run has left out.
 RESULTS := $(CURDIR)/bin/test-results.jsonl
@@ -153,9 +155,13 @@ test-oldest: IMAGES = 20000
 test-oldest:
 	GOWORK=$(CURDIR)/oldest.work CRASH_IMAGES=$(IMAGES) $(GOTEST) $(MODULES:%=./%/...)
 
+# Replayed tests use one processor, so two processes share those of the simulator. The line before compiles them.
+test-models: SIM_HALF = '^Test(Failovers|Mutants|Defences)$$'
 test-models:
 	$(GOTEST) ./failover/machine
-	$(GOTEST) ./internal/lab/sim -sim.failovers=2000
+	$(GOTEST) $(REPLAY) -run '^TestSeedDetermines' ./internal/lab/replay ./internal/lab/sim
+	$(GOTEST) $(REPLAY) -run $(SIM_HALF) ./internal/lab/sim -sim.failovers=2000 & \
+		$(GOTEST) $(REPLAY) -skip $(SIM_HALF) ./internal/lab/sim; failed=$$?; wait $$! && exit $$failed
 
 test-nested:
 	@for m in $(NESTED); do (cd $$m && GOWORK=off $(GOTEST) ./...) || exit 1; done
@@ -173,14 +179,15 @@ mutants: ## remove each safety condition of failover/consensus and internal/core
 
 .PHONY: sim-day
 sim-day: ## simulate 24 hours of five nodes with mixed faults; takes about ten minutes
-	$(GO) test -count=1 -timeout 3h -v -run TestDay ./internal/lab/sim $(TESTFLAGS) -sim.day=24h
+	$(GO) test $(REPLAY) -count=1 -timeout 3h -v -run TestDay ./internal/lab/sim $(TESTFLAGS) -sim.day=24h
 
 SEEDS ?= 10000
 
 .PHONY: sim-operator
 sim-operator: ## simulate the mistakes of an operator with 10,000 seeds (SEEDS=n); takes about a quarter of an hour
 	$(GO) test -count=1 -v -run TestModelOfCopies ./internal/custody -model.records=3
-	$(GO) test -count=1 -timeout 3h -v -run '^TestOperator' ./internal/lab/sim $(TESTFLAGS) -sim.operators=$(SEEDS)
+	$(GO) test $(REPLAY) -count=1 -timeout 3h -v -run '^TestOperator' ./internal/lab/sim $(TESTFLAGS) \
+		-sim.operators=$(SEEDS)
 
 .PHONY: crash-images
 crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the number)

@@ -2,13 +2,15 @@ package sim
 
 import (
 	"slices"
+	"sync"
+	"sync/atomic"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/lab/replay"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -34,7 +36,7 @@ func withCluster(t *testing.T, n int, f func(t *testing.T, s *testCluster, first
 // withClusterOf runs f with a cluster of n nodes that is starting.
 func withClusterOf(t *testing.T, n int, o Options, f func(t *testing.T, s *testCluster)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) {
+	replay.Test(t, nextSeed(t), func(t *testing.T) {
 		o.Bound = 24 * time.Hour
 		s := &testCluster{cluster: newCluster(Script{Nodes: n, Seed: 1}, o), t: t}
 		done := make(chan struct{})
@@ -44,6 +46,9 @@ func withClusterOf(t *testing.T, n int, o Options, f func(t *testing.T, s *testC
 			for _, v := range s.ledger.found() {
 				t.Error(v)
 			}
+			if t.Failed() {
+				t.Log(repeatTest(t))
+			}
 		}()
 		for _, m := range s.machines {
 			s.tasks.Go(func() { s.begin(m) })
@@ -51,6 +56,16 @@ func withClusterOf(t *testing.T, n int, o Options, f func(t *testing.T, s *testC
 		s.tasks.Go(func() { s.look(done) })
 		f(t, s)
 	})
+}
+
+// clusterCounts has how many clusters each *testing.T has run.
+var clusterCounts sync.Map
+
+// nextSeed returns another seed for each cluster of a test, and none that a script has. Clusters with the same seed
+// have the same identities and the same order of events.
+func nextSeed(t *testing.T) uint64 {
+	count, _ := clusterCounts.LoadOrStore(t, new(atomic.Uint64))
+	return ^(*orderSeed<<32 + count.(*atomic.Uint64).Add(1))
 }
 
 // node returns the process that runs on a machine now.

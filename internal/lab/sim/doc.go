@@ -45,8 +45,8 @@
 // # Faults
 //
 // The table kinds lists them. Every fault ends by itself, so each can be left out of a
-// script; Minimise does that when a run fails. A run is not exactly reproducible, because Raft
-// and the scheduler have random sources of their own. So a script is run several times.
+// script; Minimise does that when a run fails. Under tools/replay a script and its seed
+// determine the whole run; see package replay. Result.Command repeats it.
 //
 // A pause stops every goroutine of a process at its next message, disk write, log line or
 // call between parts, and timers continue, as with SIGSTOP; see gate. After a crash, the disk

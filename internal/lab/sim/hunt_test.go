@@ -9,7 +9,7 @@ import (
 
 // TestHunt searches for a script that reveals a mutant, and minimises it:
 //
-//	SIM_HUNT='lease runs from' go test ./internal/lab/sim -run Hunt -v
+//	SIM_HUNT='lease runs from' tools/replay ./internal/lab/sim -run Hunt -v
 func TestHunt(t *testing.T) {
 	name := os.Getenv("SIM_HUNT")
 	if name == "" {
@@ -19,14 +19,6 @@ func TestHunt(t *testing.T) {
 		if m.invariant == "" || !strings.Contains(m.rule, name) {
 			continue
 		}
-		fails := func(s Script, times int) *Result {
-			for range times {
-				if r := Run(t, s, m.options()); m.seen(r) != "" {
-					return r
-				}
-			}
-			return nil
-		}
 		began, found := time.Now(), false
 		for seed := uint64(1); time.Since(began) < time.Minute && !found; seed++ {
 			mix := m.mix
@@ -35,20 +27,22 @@ func TestHunt(t *testing.T) {
 			}
 			s := Generate(seed, mix)
 			s.Quiet = m.invariant == "I7"
-			r := fails(s, 1)
-			if r == nil {
+			r := Run(t, s, m.options())
+			if m.seen(r) == "" {
 				continue
 			}
 			found = true
 			t.Logf("%s: seed %d after %v: %v", m.rule, seed, time.Since(began), m.seen(r))
-			small := Minimise(r.Script, 200, func(s Script) bool { return fails(s, 5) != nil })
+			r.Violations = []string{m.seen(r)}
+			r = reduce(t, r, m.options(), 200)
+			small := r.Script
 			times := 0
 			for range 20 {
-				if fails(small, 1) != nil {
+				if small.Seed++; m.seen(Run(t, small, m.options())) != "" {
 					times++
 				}
 			}
-			t.Logf("seen %d times of 20: %s", times, small)
+			t.Logf("seen with %d of 20 other seeds: %s", times, r.Command)
 		}
 		if !found {
 			t.Errorf("%s: nothing found", m.rule)

@@ -6,8 +6,8 @@ import (
 )
 
 // Minimise returns a script that fails like s with as few faults as possible. It removes
-// groups of faults (delta debugging) and then simplifies the rest. Runs are not exactly
-// reproducible, so fails should run a script several times. It is called at most most
+// groups of faults (delta debugging) and then simplifies the rest. Each change gives
+// the rest another order of events, so fails should try several seeds. It is called at most most
 // times.
 func Minimise(s Script, most int, fails func(Script) bool) Script {
 	try := func(candidate Script) bool {

@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -153,20 +154,23 @@ var mutants = []mutant{
 	{rule: "a promotion is committed to the history first", explored: "fork not committed"},
 }
 
-func (m mutant) options() Options { return Options{broken: m.broken} }
+func (m mutant) options() Options { return Options{broken: m.broken, mutant: m.rule} }
 
 // seen returns the violation that reveals the mutant in a run, "" if there is none.
-func (m mutant) seen(r *Result) string {
-	for _, v := range r.Violations {
-		if strings.HasPrefix(v, m.invariant+" ") {
-			return v
-		}
+func (m mutant) seen(r *Result) string { return r.violation(m.invariant) }
+
+// mutantOf returns the mutant of a rule.
+func mutantOf(t *testing.T, rule string) mutant {
+	t.Helper()
+	at := slices.IndexFunc(mutants, func(m mutant) bool { return m.rule == rule })
+	if at < 0 {
+		t.Fatalf("the table mutants has no rule %q", rule)
 	}
-	return ""
+	return mutants[at]
 }
 
-// Raft and the scheduler have random sources of their own, so a mutant is tried several
-// times. Its script reveals it in one of a few runs, and random scripts in one of about
+// Any change of the product gives a seed another order of events, so a mutant is tried with several
+// seeds. Its script reveals it in one of a few runs, and random scripts in one of about
 // thirty. The probability of missing a mutant is below 10^-5.
 const (
 	scriptTries = 60
@@ -193,12 +197,12 @@ func TestMutants(t *testing.T) {
 				if s.Seed++; m.script == "" {
 					s = Generate(uint64(try), m.mix)
 				}
-				if v := m.seen(Run(t, s, m.options())); v != "" {
-					t.Logf("noticed in try %d: %s", try, v)
+				if r := Run(t, s, m.options()); m.seen(r) != "" {
+					t.Logf("noticed in try %d: %s\n%s", try, m.seen(r), r.Command)
 					return
 				}
 			}
-			t.Errorf("not noticed in %d tries; the last was SIM_SCRIPT='%s'", tries, s)
+			t.Errorf("not noticed in %d tries; the last was %s", tries, repeatRun(t, s, m.options()))
 		})
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/lab/replay"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -170,8 +170,9 @@ func (o *operator) audit(primary protocol.NodeID, v *verdict) {
 func operate(t *testing.T, seed uint64, without int, foreign []contents) (v verdict) {
 	t.Helper()
 	v.excused = map[string]int{}
-	defer watch(&Result{Script: Script{Seed: seed}}, 0)()
-	synctest.Test(t, func(*testing.T) {
+	command := repeatTest(t, fmt.Sprintf("-sim.seed=%d", seed), "-sim.operators=1")
+	defer watch(command, 0)()
+	replay.Test(t, seed, func(*testing.T) {
 		o := &operator{rng: rand.New(rand.NewPCG(seed, 4)), without: without, foreign: foreign,
 			refused: map[protocol.NodeID]error{}, kept: map[protocol.NodeID]wal{}, lost: map[protocol.NodeID]bool{},
 			repairs: map[protocol.NodeID]func(){}, ordered: map[protocol.NodeID]bool{}}
@@ -200,7 +201,8 @@ func operate(t *testing.T, seed uint64, without int, foreign []contents) (v verd
 		}
 		if found := o.ledger.found(); len(found) > 0 {
 			v.violation = found[0]
-			v.history = fmt.Sprintf("%v, identities: %v\n%s", s, o.identified, strings.Join(o.ledger.soFar().History, "\n"))
+			v.history = fmt.Sprintf("%v, identities: %v\n%s\n\n%s", s, o.identified,
+				strings.Join(o.ledger.soFar().History, "\n"), command)
 		}
 	})
 	return v

@@ -17,7 +17,7 @@ import (
 // Every fault ends by itself, so each can be left out.
 type Script struct {
 	Nodes     int
-	Seed      uint64 // of all random decisions except those of Raft
+	Seed      uint64 // of all random decisions; see package replay
 	Rates     []int  // of the nodes' clocks, in ‰
 	Snapshots bool   // Raft takes snapshots often
 	Limited   bool   // nodes have a MaxFailoverLag, so primaries commit how far they have written

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/replay"
 )
 
 func TestScriptsReadAsTheyAreWritten(t *testing.T) {
@@ -56,19 +58,18 @@ func TestMinimise(t *testing.T) {
 func TestMinimiseRun(t *testing.T) {
 	s := Generate(1, Mix{Nodes: 3, Faults: 30, Pace: 300 * time.Millisecond, Only: []string{"isolate", "cut", "switch"}})
 	o := Options{broken: defects{ackTooSmall: true}}
-	fails := func(s Script) bool {
-		for range 4 {
-			if len(Run(t, s, o).Violations) > 0 {
-				return true
-			}
+	r := Run(t, s, o)
+	for ; len(r.Violations) == 0; r = Run(t, s, o) {
+		if s.Seed++; s.Seed > reduceSeeds {
+			t.Fatal("the script shows nothing")
 		}
-		return false
 	}
-	if !fails(s) {
-		t.Fatal("the script shows nothing")
+	// The order of goroutines varies with the script, so sometimes an unnecessary fault remains.
+	small := reduce(t, r, o, 100)
+	if len(small.Script.Faults) > len(s.Faults)/4 {
+		t.Errorf("%d faults shrunk to %s", len(s.Faults), small.Script)
 	}
-	// The order of goroutines varies, so sometimes an unnecessary fault remains.
-	if small := Minimise(s, 100, fails); len(small.Faults) > len(s.Faults)/4 {
-		t.Errorf("%d faults shrunk to %s", len(s.Faults), small)
+	if replay.Exact && !slices.Equal(Run(t, small.Script, o).Violations, small.Violations) {
+		t.Errorf("the smallest script does not repeat its violations: %v", small)
 	}
 }

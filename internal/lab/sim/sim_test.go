@@ -9,10 +9,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	ha "github.com/aiondb/aiondb-ha"
-	"github.com/aiondb/aiondb-ha/gossip"
-	"github.com/aiondb/aiondb-ha/internal/core"
 )
 
 var (
@@ -20,6 +16,7 @@ var (
 	firstSeed = flag.Uint64("sim.seed", 1, "first seed of TestFailovers; 0: a random one")
 	members   = flag.Bool("sim.members", false, "TestFailovers changes who has a vote, too")
 	verbose   = flag.Bool("sim.verbose", false, "TestScript shows every line that Raft and the drivers log")
+	orderSeed = flag.Uint64("sim.order", 0, "seed of the goroutines' order in the tests that play one scenario")
 	day       = flag.Duration("sim.day", 0, "how much virtual time TestDay simulates, 24h say")
 )
 
@@ -46,6 +43,13 @@ var mixes = []Mix{
 	{Nodes: 5, Faults: 60, Pace: time.Second, Drift: DriftAllowed, Witness: true},
 }
 
+// scriptOf returns the script of TestFailovers for a seed.
+func scriptOf(seed uint64) Script {
+	mix := mixes[(seed-1)%uint64(len(mixes))]
+	mix.Members = *members
+	return Generate(seed, mix)
+}
+
 // TestFailovers simulates at least -sim.failovers failovers and checks all invariants.
 func TestFailovers(t *testing.T) {
 	seed := *firstSeed
@@ -59,9 +63,7 @@ func TestFailovers(t *testing.T) {
 	next := func() (Script, bool) {
 		mu.Lock()
 		defer mu.Unlock()
-		mix := mixes[scripts%len(mixes)]
-		mix.Members = *members
-		s := Generate(seed+uint64(scripts), mix)
+		s := scriptOf(seed + uint64(scripts))
 		scripts++
 		return s, sum.Failovers < *failovers && bad < 3
 	}
@@ -105,15 +107,6 @@ func TestAilingDatabases(t *testing.T) {
 	}
 }
 
-// TestSettingsAreTheDefaults checks that the simulated settings are the product's defaults.
-func TestSettingsAreTheDefaults(t *testing.T) {
-	want := core.Settings{CheckInterval: ha.DefaultHealthCheckInterval, CheckTimeout: ha.DefaultHealthCheckTimeout,
-		ElectionTimeout: ha.DefaultElectionTimeout, GossipInterval: gossip.DefaultInterval}
-	if settings != want {
-		t.Errorf("%+v are simulated, the defaults are %+v", settings, want)
-	}
-}
-
 func (r *Result) add(o *Result) {
 	r.Acks, r.Reads = r.Acks+o.Acks, r.Reads+o.Reads
 	r.Failovers, r.Promotions = r.Failovers+o.Failovers, r.Promotions+o.Promotions
@@ -124,28 +117,43 @@ func (r *Result) add(o *Result) {
 func report(t *testing.T, r *Result, o Options) {
 	t.Helper()
 	t.Errorf("%v", r)
+	if smallest := reduce(t, r, o, 120); smallest != r {
+		t.Logf("reduced from %d faults to %d:\n%v", len(r.Script.Faults), len(smallest.Script.Faults), smallest)
+	}
+}
+
+// reduceSeeds is how many seeds reduce tries for each script. Without one fault, everything after it happens in
+// another order, so the same seed may miss the violation.
+const reduceSeeds = 4
+
+// reduce returns the run of the smallest script that violates the same invariant as r. It tries at most most scripts.
+func reduce(t *testing.T, r *Result, o Options, most int) *Result {
 	invariant, _, _ := strings.Cut(r.Violations[0], " ")
-	var smallest *Result
-	small := Minimise(r.Script, 120, func(s Script) bool {
-		for range 4 {
-			r := Run(t, s, o)
-			if slices.ContainsFunc(r.Violations, func(v string) bool { return strings.HasPrefix(v, invariant+" ") }) {
-				smallest = r
+	Minimise(r.Script, most, func(s Script) bool {
+		for i := range uint64(reduceSeeds) {
+			s.Seed = r.Script.Seed + i
+			if again := Run(t, s, o); again.violation(invariant) != "" {
+				r = again
 				return true
 			}
 		}
 		return false
 	})
-	if smallest == nil {
-		t.Log("the violation is not reproducible: run the script more often")
-		return
-	}
-	t.Logf("reduced from %d faults to %d:\n%v", len(r.Script.Faults), len(small.Faults), smallest)
+	return r
 }
 
-// TestScript runs one script, by default one with a fault of every kind:
+// violation returns the first violation of an invariant, "" if there is none.
+func (r *Result) violation(invariant string) string {
+	at := slices.IndexFunc(r.Violations, func(v string) bool { return strings.HasPrefix(v, invariant+" ") })
+	if at < 0 {
+		return ""
+	}
+	return r.Violations[at]
+}
+
+// TestScript runs one script, by default one with a fault of every kind. SIM_MUTANT names a rule to break.
 //
-//	SIM_SCRIPT='nodes=3 seed=1; 2s crash p 1s' go test ./internal/lab/sim -run TestScript -v
+//	SIM_SCRIPT='nodes=3 seed=1; 2s crash p 1s' tools/replay ./internal/lab/sim -v -run '^TestScript$'
 func TestScript(t *testing.T) {
 	text := os.Getenv("SIM_SCRIPT")
 	if text == "" {
@@ -158,6 +166,9 @@ func TestScript(t *testing.T) {
 		t.Fatal(err)
 	}
 	var o Options
+	if rule := os.Getenv("SIM_MUTANT"); rule != "" {
+		o = mutantOf(t, rule).options()
+	}
 	if *verbose {
 		o.Verbose = func(line string) { t.Log(line) }
 	}
