@@ -21,9 +21,9 @@ func (d distantPipeline) AppendEntries(args *raft.AppendEntriesRequest,
 }
 
 func TestEntriesGatherUntilTheAnswerOrTheLimit(t *testing.T) {
-	inSettled(t, func(t *testing.T, leader, _ *member, _ []*member) {
+	inSettled(t, func(t *testing.T, leader, follower *member, _ []*member) {
 		p := &pipeline{r: leader.trans.replication, sent: map[*raft.AppendEntriesRequest]time.Duration{},
-			drained: make(chan struct{}, 1)}
+			id: ServerID(follower.trans.local), drained: make(chan struct{}, 1)}
 		for _, c := range []struct {
 			request    *raft.AppendEntriesRequest
 			trip, want time.Duration

@@ -50,6 +50,9 @@ func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest,
 		return nil, err
 	}
 	p.r.fill(args)
+	if err := p.r.withhold(p.id, args); err != nil {
+		return nil, err
+	}
 	p.mu.Lock()
 	p.sent[args] = p.r.clock()
 	select {

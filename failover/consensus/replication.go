@@ -30,6 +30,9 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 		args = r.withFreshness(id, args)
 	}
 	r.fill(args)
+	if err := r.withhold(id, args); err != nil {
+		return err
+	}
 	sent := r.clock()
 	if err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp); err != nil {
 		r.absences.missed(id)
