@@ -60,6 +60,8 @@ type Config struct {
 	// SendEarly lets replicas flush a record while the primary does. A failed write then ends the primacy,
 	// because a replica may have that LSN. Default: only flushed records are sent, and a write may be tried again.
 	SendEarly bool
+	// Storage replaces the files in Dir; nil means real files.
+	Storage Storage
 
 	disk *disk // only for tests
 }
@@ -161,7 +163,7 @@ func Open(cfg Config) (*DB, error) {
 		cfg.Clock = func() time.Duration { return time.Since(start) }
 	}
 	if cfg.disk == nil {
-		cfg.disk = &realDisk
+		cfg.disk = diskOf(cfg.Storage)
 	}
 	db := &DB{
 		cfg:     cfg,
@@ -194,7 +196,7 @@ func (db *DB) load() (err error) {
 			err = errors.Join(err, db.wal.close())
 		}
 	}()
-	identity, err := readIdentity(db.cfg.Dir)
+	identity, err := db.cfg.readIdentity()
 	if err != nil {
 		return err
 	}

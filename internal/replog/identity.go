@@ -39,7 +39,7 @@ func readIdentity(dir string) (string, error) {
 
 // setIdentity stores the identity. The caller holds the append lock.
 func (db *DB) setIdentity(id string) error {
-	if err := WriteIdentity(db.cfg.Dir, id); err != nil {
+	if err := db.cfg.writeIdentity(id); err != nil {
 		return err
 	}
 	db.mu.Lock()
