@@ -104,6 +104,15 @@ func (n *Node) others() []protocol.NodeID {
 	return slices.DeleteFunc(slices.Compact(ids), func(id protocol.NodeID) bool { return id == n.config.NodeID })
 }
 
+// locate lets messages and gossip use the addresses in Raft's configuration.
+func (n *Node) locate(members map[protocol.NodeID]string) {
+	if core.Relocated(n.config.Nodes, members) { // clones must not find their originals
+		return
+	}
+	n.addresses.learn(members)
+	n.gossip.SetMembers(slices.Collect(maps.Values(members)))
+}
+
 // addressBook finds the HA addresses of nodes.
 type addressBook struct {
 	configured []string // by ID, from 1

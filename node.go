@@ -354,6 +354,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Nodes:          n.config.Nodes,
 		Address:        n.config.AdvertiseAddr,
 		Others:         n.others,
+		Locate:         n.locate,
 		DatabaseAddr:   n.config.DatabaseAddr,
 		Identity:       p.files.Identity,
 		SaveIdentity:   p.files.SaveIdentity,
@@ -402,14 +403,7 @@ func (n *Node) start(ctx context.Context) error {
 	if differs := n.listWarning(); differs != "" {
 		n.config.Logger.Warn(differs)
 	}
-	members := n.core.Consensus.Addresses()
-	if core.Relocated(n.config.Nodes, members) { // clones must not find their originals
-		members = nil
-	}
-	n.addresses.learn(members)
-	for _, addr := range members {
-		n.gossip.AddPeer(addr)
-	}
+	n.locate(n.core.Consensus.Addresses())
 	n.messenger.Serve(n.handleMessage)
 	if err := n.gossip.Start(); err != nil {
 		return err

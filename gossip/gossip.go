@@ -159,6 +159,7 @@ type Gossip struct {
 	logger hclog.Logger
 	list   atomic.Pointer[memberlist.Memberlist] // set by Start
 	more   []string                              // see AddPeer
+	wanted atomic.Pointer[[]string]              // see SetMembers
 	ring   *memberlist.Keyring
 	view   *view
 	meta   atomic.Pointer[[]byte] // encoded

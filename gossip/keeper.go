@@ -61,7 +61,25 @@ func (g *Gossip) keep() {
 	}
 }
 
-// whole reports whether at least as many nodes are alive as are configured.
+// SetMembers replaces the addresses, host:port, of the cluster's current members, including this node. While fewer
+// nodes are alive, they are tried like those in Config.Peers. SetMembers may be called at any time.
+func (g *Gossip) SetMembers(addrs []string) {
+	g.wanted.Store(new(slices.Clone(addrs)))
+	select {
+	case g.kick <- struct{}{}:
+	default:
+	}
+}
+
+// memberAddrs returns the addresses of the last SetMembers.
+func (g *Gossip) memberAddrs() []string {
+	if addrs := g.wanted.Load(); addrs != nil {
+		return *addrs
+	}
+	return nil
+}
+
+// whole reports whether at least as many nodes are alive as are configured, and as the cluster has members.
 func (g *Gossip) whole() bool {
 	want := 1
 	for _, p := range g.config.Peers {
@@ -69,15 +87,15 @@ func (g *Gossip) whole() bool {
 			want++
 		}
 	}
-	return g.view.alive() >= want
+	return g.view.alive() >= max(want, len(g.memberAddrs()))
 }
 
-// absent returns the addresses to try, as IP:port: the configured ones, those of AddPeer, the
+// absent returns the addresses to try, as IP:port: the configured ones, those of AddPeer and SetMembers, the
 // second and the last known addresses, without this node and the members that are alive.
 func (g *Gossip) absent() []string {
 	skip := g.view.endpoints()
 	var out []string
-	for _, p := range slices.Concat(g.config.Peers, g.more, g.view.claimed(), g.view.lastEndpoints()) {
+	for _, p := range slices.Concat(g.config.Peers, g.more, g.memberAddrs(), g.view.claimed(), g.view.lastEndpoints()) {
 		ips, err := g.resolveAddr(p)
 		if err != nil {
 			g.logger.Debug("cannot resolve the host name of a node", "addr", p, "error", err)

@@ -26,6 +26,9 @@ type Port interface {
 	SetCluster(id string)
 	// Expected reports whether a member of any cluster has connected to this node by its ID.
 	Expected() bool
+	// Claimant returns another cluster that has called this node as one of its members since the last call of
+	// Claimant, "" if none has.
+	Claimant() string
 	// Twin reports whether another process with the ID and the cluster of this node answers at an address.
 	Twin(ctx context.Context, address string) bool
 }

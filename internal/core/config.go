@@ -13,7 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness and
+// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, Locate and
 // MaxFailoverLag.
 // The caller has validated the settings. It closes what it passes here after the node; the
 // node closes only Wire.
@@ -25,6 +25,8 @@ type Config struct {
 	Address      string                   // Raft address of this node
 	Others       func() []protocol.NodeID // all other nodes whose address is known
 	DatabaseAddr string                   // registered for clients and replicas
+	// Locate is told the addresses in Raft's configuration whenever they change.
+	Locate func(members map[protocol.NodeID]string)
 
 	Identity     Identity // of the state directory, as last saved; NewIdentity() for a new one
 	SaveIdentity func(Identity) error

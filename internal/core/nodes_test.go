@@ -211,6 +211,7 @@ func (h *host) Call(ctx context.Context, to protocol.NodeID, m protocol.Message)
 
 func (h *host) SetCluster(string)                 {}
 func (h *host) Expected() bool                    { return h.twin }
+func (h *host) Claimant() string                  { return "" }
 func (h *host) Twin(context.Context, string) bool { return h.twin }
 
 func (h *host) Fence(context.Context, protocol.Epoch) error     { return nil }

@@ -119,6 +119,7 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 			return nil, errOtherNode
 		}
 		if m.foreign(clusterOf(asked)) {
+			m.noteClaim(asked)
 			return nil, errOtherCluster
 		}
 		member = k.node != protocol.NoNode && (clusterOf(asked) != "" || slices.Contains(asked, ALPNRaft))

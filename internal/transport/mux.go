@@ -65,6 +65,7 @@ type Mux struct {
 	node     atomic.Uint64      // this node's ID; 0 until a Messenger sets it
 	cluster  atomic.Value       // a string; see SetCluster
 	expected atomic.Bool        // see Expected
+	claimant atomic.Value       // a string; see Claimant
 
 	gate  gate
 	quiet *logonce.Limiter

@@ -28,6 +28,8 @@ func (p *port) SetCluster(id string) { p.cluster.Store(id) }
 // Expected returns false, because no message reaches a simulated node before its Raft runs.
 func (p *port) Expected() bool { return false }
 
+func (p *port) Claimant() string { return "" }
+
 func (p *port) Twin(_ context.Context, address string) bool { return p.twin != nil && p.twin(address) }
 
 func (p *port) accept(from *port) error {

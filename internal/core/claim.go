@@ -1,0 +1,29 @@
+package core
+
+import "fmt"
+
+// watchClaims ends the part that this node takes in a cluster that it has founded by mistake.
+//
+// The first node of a cluster that has grown may lose its disk, and start with its first settings while the others
+// are down. It then founds a second cluster, and acknowledges writes that its real cluster never gets.
+func (t *tenure) watchClaims() {
+	for len(t.dir.own().Founders) == 1 && pause(t.life, joinInterval) {
+		if err := t.checkClaim(); err != nil && t.dir.waits() == "" {
+			t.leave(err)
+			return
+		}
+	}
+}
+
+// checkClaim returns an error if another cluster counts this node as a member, while its own has never had a second
+// one. A cluster that an operator has added nodes to is no mistake.
+func (t *tenure) checkClaim() error {
+	other := t.cfg.Port.Claimant()
+	if other == "" || len(t.raft.Addresses()) > 1 || len(t.state().MemberChanges()) > 0 {
+		return nil
+	}
+	return fmt.Errorf("node %s has founded a cluster alone, but cluster %s counts it as a member. If the node has lost "+
+		"its disk, save the writes that it has acknowledged since, start it with empty directories, and run `aiondb-ha "+
+		"node replace %s` on another node. If the other cluster is obsolete, stop its nodes and restart this one",
+		t.cfg.Local, other, t.cfg.Local)
+}
