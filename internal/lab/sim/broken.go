@@ -31,6 +31,7 @@ type defects struct {
 	floorForgotten       bool          // the floor's file is lost in a crash
 	fenceIgnored         bool          // the database accepts records below the fence
 	ackTooSmall          bool          // one copy less than a quorum suffices
+	ackTooLarge          bool          // one copy more than a quorum is needed
 	ackUnguarded         bool          // the guard is not asked
 	ackUnflushed         bool          // replicas confirm what they have not flushed
 	noTruncation         bool          // a log that differs from the primary's is not truncated
@@ -45,7 +46,10 @@ type defects struct {
 	lackingEligible      bool          // a node that may lack acknowledged writes becomes primary
 	confirmedEarly       bool          // a database confirms an epoch before the write quorum has it
 	freshAlone           bool          // a leader does not need a quorum to call a state current
+	stallUnreported      bool          // a primary does not report that it cannot commit
+	addressesAtStart     bool          // a node reads the addresses in Raft's configuration only when it starts
 
+	claimsIgnored      bool // a node does not notice that another cluster counts it as a member
 	clusterIgnored     bool // nodes do not compare the identities of their clusters
 	anyDatabaseFollows bool // a database is given its primary whatever it holds
 	positionsForgotten bool // no node remembers how far a database has come

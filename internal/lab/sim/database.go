@@ -17,6 +17,7 @@ import (
 var (
 	errNotPrimary = errors.New("not primary")
 	errHeld       = errors.New("writes are held back")
+	errNoStart    = errors.New("the server does not start")
 	errFenced     = errors.New("fenced")
 	errUnknown    = errors.New("no quorum in time: the record may be written")
 )
@@ -45,6 +46,8 @@ type database struct {
 	promotion *failover.Promotion // nil: replica
 	begun     int                 // LSN of the first record of the own epoch
 	confirmed map[protocol.NodeID]int
+	promoted  time.Time
+	pulled    map[protocol.NodeID]time.Time // the last request of each replica
 	held      bool
 	unfenced  bool  // it has restarted, and accepts no stream before the next Fence
 	cuts      int   // how often the log was truncated
@@ -199,7 +202,7 @@ func (db *database) Promote(ctx context.Context, p failover.Promotion) error {
 	if err := db.p.sleep(time.Millisecond); err != nil {
 		return err
 	}
-	if err := db.awaitFlush(ctx); err != nil {
+	if err := cmp.Or(db.awaitFlush(ctx), db.startAsPrimary(ctx)); err != nil {
 		return err
 	}
 	if err := db.p.pass(); err != nil {
@@ -223,7 +226,7 @@ func (db *database) Promote(ctx context.Context, p failover.Promotion) error {
 		return fmt.Errorf("the log has the lineage %v, but the timeline has %v", db.log.lineage, p.Lineage)
 	}
 	db.promotion, db.following, db.held = &p, failover.Demotion{}, false
-	db.confirmed = map[protocol.NodeID]int{}
+	db.confirmed, db.pulled, db.promoted = map[protocol.NodeID]int{}, map[protocol.NodeID]time.Time{}, time.Now()
 	db.p.c.ledger.promoted(db.p, p.Epoch, db.log.upTo(db.log.end()))
 	db.log.write(p.Epoch, 0) // every timeline begins with such a record
 	db.begun = db.log.end()
@@ -235,6 +238,20 @@ func (db *database) Promote(ctx context.Context, p failover.Promotion) error {
 		})
 	}
 	return nil
+}
+
+// startAsPrimary replays the backlog, and returns an error if a fault keeps the server from starting.
+func (db *database) startAsPrimary(ctx context.Context) error {
+	m := db.p.m
+	for began := time.Now(); time.Since(began) < time.Duration(m.backlog.Load()); {
+		if err := cmp.Or(db.p.sleep(pullRetry), context.Cause(ctx)); err != nil {
+			return err
+		}
+	}
+	if m.unstartable.Load() > 0 {
+		return errNoStart
+	}
+	return m.dataVolume.room()
 }
 
 func (db *database) Demote(_ context.Context, d failover.Demotion) error {
@@ -342,11 +359,11 @@ func (db *database) pullOnce(d failover.Demotion) error {
 	cuts := db.cuts
 	db.mu.Unlock()
 	over, stop := db.watch(func() bool { return !db.follows(d) })
-	news, err := callUntil(over, db.p, d.Primary, pullTimeout, func(there *process) ([]record, error) {
+	news, err := callUntil(over, db.p, d.Primary, databaseService, pullTimeout, func(there *process) ([]record, error) {
 		return there.db.serve(w)
 	})
 	stop()
-	if err != nil {
+	if err = cmp.Or(err, db.p.m.dataVolume.room()); err != nil {
 		return err
 	}
 	db.mu.Lock()
@@ -384,6 +401,7 @@ func (db *database) serve(w want) ([]record, error) {
 		db.mu.Unlock()
 		return nil, errors.New("the logs have diverged")
 	}
+	db.pulled[w.node] = time.Now()
 	if w.flushed > db.confirmed[w.node] {
 		db.confirmed[w.node] = w.flushed
 		db.changed()
@@ -408,6 +426,9 @@ func (db *database) durable() int {
 	quorum := db.promotion.Quorum
 	if db.p.c.broken.ackTooSmall {
 		quorum.Copies--
+	}
+	if db.p.c.broken.ackTooLarge {
+		quorum.Copies++
 	}
 	return int(quorum.Durable(func(id protocol.NodeID) protocol.LSN {
 		if id == db.p.id {
@@ -438,7 +459,7 @@ func (db *database) write(what uint64) error {
 	if err == nil && db.held {
 		err = errHeld
 	}
-	if err != nil {
+	if err = cmp.Or(err, db.p.m.dataVolume.room()); err != nil {
 		db.mu.Unlock()
 		return err
 	}

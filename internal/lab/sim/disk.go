@@ -2,11 +2,13 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -88,6 +90,21 @@ func (d *disk) fine() bool {
 	return d.stuck == nil && d.slow == 0
 }
 
+// volume is a file system that faults can fill.
+type volume struct{ fillers atomic.Int32 }
+
+// room returns an error if no file can grow.
+func (v *volume) room() error {
+	if v.fillers.Load() > 0 {
+		return syscall.ENOSPC
+	}
+	return nil
+}
+
+// room passes the gate, and returns an error if no file of the state directory can grow. Terms, votes and the floor
+// have reserved space.
+func (p *process) room() error { return cmp.Or(p.pass(), p.m.stateVolume.room()) }
+
 // logs is the reference store on a simulated disk.
 type logs struct {
 	*logstore.Memory
@@ -121,6 +138,9 @@ func (s *logs) write(do func() error) (err error) {
 }
 
 func (s *logs) StoreLogs(entries []*raft.Log) error {
+	if err := s.p.m.stateVolume.room(); err != nil {
+		return err
+	}
 	return s.write(func() error { return s.Memory.StoreLogs(entries) })
 }
 func (s *logs) StoreLog(entry *raft.Log) error { return s.StoreLogs([]*raft.Log{entry}) }

@@ -20,6 +20,8 @@
 // command for it. At most one node is without a vote at a time, because the model database
 // counts a quorum of all nodes.
 //
+// With Script.Replog the databases are the real internal/replog; see replogDatabase.
+//
 // # What is checked
 //
 // The ledger checks the following at every acknowledgement, read, promotion, answer to a
@@ -39,7 +41,8 @@
 //	stale    a read shows everything that was acknowledged before it started
 //	age      a stale read of the replicated state has everything that was committed longer ago than its age
 //	state    in the end, the replicated state of every node has all keys that were acknowledged
-//	history  the log of a replica is a prefix of its primary's
+//	history  the log of a replica is a prefix of its primary's; all nodes apply the same records
+//	liveness with only the permanent faults of a minority left, writes are acknowledged within DefaultBound
 //	order    the parts of a node start in their order: the driver uses no Raft that does not run
 //
 // # Faults

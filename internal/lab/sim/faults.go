@@ -47,12 +47,19 @@ func (c *cluster) inject(f Fault) {
 	case "switch":
 		c.switchover(f)
 		return
+	case "grow":
+		c.grow(f)
+		return
 	case "timing":
 		c.fault(f, f.D, func() { c.setTiming(time.Duration(f.N) * time.Millisecond) },
 			func() { c.setTiming(settings.CheckTimeout) })
 		return
 	}
-	if m == nil {
+	victims := []*host{m}
+	if f.Kind == "split" {
+		victims = append(victims, other)
+	}
+	if m == nil || f.permanent() && !c.afflict(victims...) {
 		return
 	}
 	switch f.Kind {
@@ -86,11 +93,30 @@ func (c *cluster) inject(f Fault) {
 			in := func(id protocol.NodeID) bool { return id == m.id || id == other.id }
 			c.cutting(f, func(a, b protocol.NodeID) bool { return in(a) != in(b) })
 		}
+	case "deaf", "mute":
+		b := barrier{m.id, service(f.N) % services, f.Kind == "deaf"}
+		c.fault(f, f.D, func() { c.net.block(b, 1) }, func() { c.net.block(b, -1) })
+	case "lag":
+		c.fault(f, f.E, func() { c.net.slowBy(m.id, f.D) }, func() { c.net.slowBy(m.id, -f.D) })
+	case "full":
+		volumes := [][]*volume{{&m.stateVolume}, {&m.dataVolume}, {&m.stateVolume, &m.dataVolume}}[f.N%3]
+		c.promotionFault(f, m, func(by int32) {
+			for _, v := range volumes {
+				v.fillers.Add(by)
+			}
+		})
+	case "backlog":
+		c.promotionFault(f, m, func(by int32) { m.backlog.Add(int64(by) * int64(f.D)) })
+	case "nostart":
+		c.promotionFault(f, m, func(by int32) { m.unstartable.Add(by) })
 	case "slow":
 		c.fault(f, f.E, func() { m.disk.slowBy(f.D) }, func() { m.disk.slowBy(-f.D) })
 	case "stick":
 		c.fault(f, f.D, m.disk.stick, m.disk.release)
 	case "ail":
+		if c.replog { // only the model has ailments
+			return
+		}
 		ailment := ailments[f.N%len(ailments)]
 		begin, end := func() { m.ailment.Store(ailment) }, func() { m.ailment.Store(0) }
 		if p := c.running(m.id); ailment == restarting && p != nil {
@@ -147,7 +173,7 @@ func (c *cluster) lasting(f Fault, d time.Duration, begin, end func()) {
 	c.ledger.faultChanged()
 	begin()
 	c.tasks.Go(func() {
-		time.Sleep(d)
+		c.outlast(d)
 		end()
 		c.ledger.logf("over: %v", f)
 		c.ledger.faultChanged()
@@ -163,7 +189,7 @@ func (c *cluster) down(f Fault, m *host, end func(*process)) {
 	c.ledger.logf("%v (node %d)", f, m.id)
 	c.tasks.Go(func() {
 		end(p)
-		time.Sleep(f.D)
+		c.outlast(f.D)
 		c.begin(m)
 	})
 }
@@ -202,7 +228,7 @@ func (c *cluster) cutting(f Fault, chosen func(from, to protocol.NodeID) bool) {
 	c.ledger.logf("%v: %v", f, ways)
 	change(1)
 	c.tasks.Go(func() {
-		time.Sleep(f.D)
+		c.outlast(f.D)
 		change(-1)
 		c.ledger.logf("over: %v", f)
 	})

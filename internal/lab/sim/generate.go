@@ -19,7 +19,11 @@ type Mix struct {
 	Members bool          // nodes lose their vote and regain it
 	Ailing  bool          // databases fail, recover for long, hang, or restart
 	Witness bool          // the last node has no data
+	Replog  bool          // the databases are the real internal/replog
 	Only    []string      // kinds of faults; nil: all
+	// Permanent has the kinds of faults that may last forever, and "absence"; see drawPermanent. With nil there is
+	// no liveness phase.
+	Permanent []string
 }
 
 // DriftAllowed is the largest clock error that a lease tolerates, in parts per thousand,
@@ -51,7 +55,8 @@ var ailingWeights = []struct {
 // Generate returns a random script for a seed.
 func Generate(seed uint64, mix Mix) Script {
 	rng := rand.New(rand.NewPCG(seed, 1))
-	s := Script{Nodes: mix.Nodes, Seed: seed, Snapshots: rng.IntN(3) == 0, Limited: rng.IntN(3) == 0, Witness: mix.Witness}
+	s := Script{Nodes: mix.Nodes, Seed: seed, Snapshots: rng.IntN(3) == 0, Limited: rng.IntN(3) == 0, Witness: mix.Witness,
+		Replog: mix.Replog}
 	if mix.Drift > 0 {
 		for range mix.Nodes {
 			rate := exactRate
@@ -96,8 +101,41 @@ func Generate(seed uint64, mix Mix) Script {
 			}
 		}
 	}
+	if mix.Permanent != nil {
+		s.Faults = append(s.Faults, drawPermanent(rng, at, mix)...)
+		s.Joining = true
+	}
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return s
+}
+
+// drawPermanent returns the faults that last forever. They begin among the other faults, which go on until end, or
+// soon afterwards. A run leaves out those that would spare no majority.
+//
+// An absence is a combination: a follower is away while two voters are added, and then two other founders are lost.
+func drawPermanent(rng *rand.Rand, end time.Duration, mix Mix) (faults []Fault) {
+	for range 1 + rng.IntN(mix.Nodes/2+1) {
+		kind := mix.Permanent[rng.IntN(len(mix.Permanent))]
+		if kind == "absence" {
+			return drawAbsence(rng, end+5*time.Second, mix)
+		}
+		at := end/2 + time.Duration(rng.Int64N(int64(end/2+5*time.Second))).Round(time.Millisecond)
+		f := drawOne(rng, kind, at, mix)
+		*f.length() = Forever
+		faults = append(faults, f)
+	}
+	return faults
+}
+
+func drawAbsence(rng *rand.Rand, at time.Duration, mix Mix) []Fault {
+	const away = 8 * time.Second
+	ids := rng.Perm(mix.Nodes)
+	leave := func(i int, at, d time.Duration) Fault {
+		return Fault{At: at, Kind: []string{"crash", "isolate", "pause"}[rng.IntN(3)], A: Who(strconv.Itoa(1 + ids[i])), D: d}
+	}
+	added, lost := at+3*time.Second, at+away-time.Duration(rng.IntN(4000))*time.Millisecond
+	return []Fault{leave(0, at, away), {At: added, Kind: "grow"}, {At: added, Kind: "grow"},
+		leave(1, lost, Forever), leave(2, lost, Forever)}
 }
 
 // draw returns the faults of a kind. Some kinds are combinations at moments that would be
@@ -163,6 +201,14 @@ func drawOne(rng *rand.Rand, kind string, at time.Duration, mix Mix) Fault {
 		f.D += time.Duration(rng.IntN(1000)) * time.Millisecond
 	case "slow":
 		f.D, f.E = time.Duration(1+rng.IntN(60))*time.Millisecond, f.D+time.Second
+	case "deaf", "mute":
+		f.N = rng.IntN(int(services))
+	case "full":
+		f.N = rng.IntN(3)
+	case "lag":
+		f.D, f.E = time.Duration(1+rng.IntN(400))*time.Millisecond, f.D+time.Second
+	case "backlog":
+		f.D, f.E = time.Duration(1+rng.IntN(120))*time.Second, f.D+time.Second
 	case "stick":
 		f.D += time.Duration(rng.IntN(3000)) * time.Millisecond
 	case "rough":

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -95,6 +96,7 @@ type contents struct {
 	snap     *snapshot
 	floor    *memfs.FS
 	wal      wal
+	replog   replogFiles
 	identity core.Identity
 	memo     core.Memo
 
@@ -109,9 +111,9 @@ func (c *cluster) swap(id protocol.NodeID, next contents) (before contents) {
 	defer m.mu.Unlock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	before = contents{m.logs, m.snap, m.floor, m.wal, m.identity, m.memo, l.promised[id], l.floors[id]}
+	before = contents{m.logs, m.snap, m.floor, m.wal, m.replog, m.identity, m.memo, l.promised[id], l.floors[id]}
 	m.logs, m.snap, m.floor, m.wal, m.identity = next.logs, next.snap, next.floor, next.wal, next.identity
-	m.memo = next.memo
+	m.memo, m.replog = next.memo, next.replog
 	l.promised[id], l.floors[id] = next.promised, next.epoch
 	return before
 }
@@ -146,6 +148,7 @@ func (c *cluster) loseDisk(f Fault, m *host) {
 	c.tasks.Go(func() {
 		p.kill()
 		c.wipe(m.id)
+		m.wiped.Store(true)
 		time.Sleep(f.D)
 		c.begin(m)
 		c.untilDone(func() bool {
@@ -154,6 +157,7 @@ func (c *cluster) loseDisk(f Fault, m *host) {
 			})
 			return c.votes(m.id)
 		})
+		m.wiped.Store(false)
 		c.faults.Add(-1)
 		c.diskLost.Store(false)
 		c.ledger.logf("over: %v (node %d)", f, m.id)
@@ -161,25 +165,69 @@ func (c *cluster) loseDisk(f Fault, m *host) {
 	})
 }
 
+// spare returns a host that has never belonged to the cluster, nil if there is none.
+func (c *cluster) spare() *host {
+	for _, m := range c.machines {
+		if !m.member.Load() && !m.removed.Load() {
+			return m
+		}
+	}
+	return nil
+}
+
+// enlist prepares a spare host for its first start. Its settings name one member, the primary if there is one.
+func (c *cluster) enlist(fresh *host) {
+	fresh.join = cmp.Or(c.who(Primary), c.members()[0]).id
+	fresh.member.Store(true)
+}
+
+// add orders the primary to add a node, and reports whether it has accepted that.
+func (c *cluster) add(fresh *host, o core.MemberOptions) bool {
+	return c.asPrimary(func(ctx context.Context, p *process) error {
+		p.addresses.learn(fresh.id) // the command names the address
+		return p.Members.Add(ctx, fresh.id, o)
+	})
+}
+
+// grow adds a new voter.
+func (c *cluster) grow(f Fault) {
+	fresh := c.spare()
+	if fresh == nil {
+		return
+	}
+	c.enlist(fresh)
+	c.faults.Add(1)
+	c.growing.Add(1)
+	c.ledger.logf("%v (node %d)", f, fresh.id)
+	c.tasks.Go(func() {
+		c.begin(fresh)
+		c.untilDone(func() bool {
+			c.add(fresh, core.MemberOptions{AcceptRisk: true})
+			return c.votes(fresh.id)
+		})
+		c.growing.Add(-1)
+		c.faults.Add(-1)
+		c.ledger.logf("over: %v (node %d)", f, fresh.id)
+		c.ledger.faultChanged()
+	})
+}
+
 // swapNodes adds a new node, and removes m for good, in the same way as an operator. As for loseDisk,
 // no other node may be without a vote meanwhile.
 func (c *cluster) swapNodes(f Fault, m *host) {
-	next := slices.IndexFunc(c.machines, func(m *host) bool { return !m.member.Load() && !m.removed.Load() })
-	if next < 0 || !m.member.Load() || !c.diskLost.CompareAndSwap(false, true) {
+	fresh := c.spare()
+	if fresh == nil || !m.member.Load() || !c.diskLost.CompareAndSwap(false, true) {
 		return
 	}
 	if c.voteless.Load() > 0 {
 		c.diskLost.Store(false)
 		return
 	}
-	fresh := c.machines[next]
+	c.enlist(fresh)
 	c.faults.Add(1)
 	c.ledger.logf("%v (node %d for node %d)", f, fresh.id, m.id)
 	c.tasks.Go(func() {
-		add := func(o core.MemberOptions) bool {
-			return c.asPrimary(func(ctx context.Context, p *process) error { return p.Members.Add(ctx, fresh.id, o) })
-		}
-		fresh.member.Store(true)
+		add := func(o core.MemberOptions) bool { return c.add(fresh, o) }
 		c.begin(fresh)
 		if f.Kind == "replica" {
 			c.untilDone(func() bool { return add(core.MemberOptions{AcceptRisk: true, Replica: true}) })

@@ -56,7 +56,9 @@ func simpler(s Script, try func(Script) bool) Script {
 	change(func(c *Script) { c.Snapshots = false })
 	change(func(c *Script) { c.Limited = false })
 	for i := range s.Faults {
-		change(func(c *Script) { c.Faults[i].D = c.Faults[i].D.Round(100 * time.Millisecond) })
+		if s.Faults[i].D != Forever {
+			change(func(c *Script) { c.Faults[i].D = c.Faults[i].D.Round(100 * time.Millisecond) })
+		}
 	}
 	if n := len(s.Faults); n > 0 { // start earlier
 		early := s.Faults[0].At - time.Second

@@ -11,8 +11,9 @@ import (
 
 // port compares the identities of clusters, as the HA port does.
 type port struct {
-	cluster atomic.Value // a string
-	twin    func(address string) bool
+	cluster  atomic.Value // a string
+	claimant atomic.Value // a string
+	twin     func(address string) bool
 }
 
 var _ core.Port = (*port)(nil)
@@ -28,7 +29,17 @@ func (p *port) SetCluster(id string) { p.cluster.Store(id) }
 // Expected returns false, because no message reaches a simulated node before its Raft runs.
 func (p *port) Expected() bool { return false }
 
-func (p *port) Claimant() string { return "" }
+func (p *port) Claimant() string {
+	cluster, _ := p.claimant.Swap("").(string)
+	return cluster
+}
+
+// claim notes a message of Raft, which goes only to members, if it is from another cluster.
+func (p *port) claim(from *port) {
+	if p.accept(from) != nil {
+		p.claimant.Store(from.cluster.Load())
+	}
+}
 
 func (p *port) Twin(_ context.Context, address string) bool { return p.twin != nil && p.twin(address) }
 
@@ -42,7 +53,7 @@ func (p *port) accept(from *port) error {
 
 // saveMemo stores the memo on the host's disk.
 func (p *process) saveMemo(memo core.Memo) error {
-	if err := p.pass(); err != nil {
+	if err := p.room(); err != nil {
 		return err
 	}
 	p.m.mu.Lock()

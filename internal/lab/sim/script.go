@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -14,7 +15,7 @@ import (
 //
 //	nodes=3 seed=7 rates=951,1000,1049 snapshots; 1.2s crash p 800ms; 3s cut 1 2 1s; 4s rough 20 20 50ms 2s
 //
-// Every fault ends by itself, so each can be left out.
+// Every fault ends by itself, so each can be left out. A script with faults that last "forever" has a liveness phase.
 type Script struct {
 	Nodes     int
 	Seed      uint64 // of all random decisions; see package replay
@@ -23,8 +24,14 @@ type Script struct {
 	Limited   bool   // nodes have a MaxFailoverLag, so primaries commit how far they have written
 	Quiet     bool   // no fault in it may depose a primary
 	Witness   bool   // the last node has no data
+	Replog    bool   // the databases are the real internal/replog, not the model
+	Early     bool   // with Replog: primaries send records before they have flushed them
+	Joining   bool   // the settings list only the founders, or for a new node one member
 	Faults    []Fault
 }
+
+// Forever is the length of a permanent fault, which ends only after the liveness phase.
+const Forever time.Duration = math.MaxInt64
 
 // Fault is one fault.
 type Fault struct {
@@ -56,6 +63,12 @@ var kinds = map[string]struct{ args, what string }{
 	"cut":     {"wwd", "two nodes are cut off from each other"},
 	"cutone":  {"wwd", "no messages pass from the first node to the second"},
 	"split":   {"wwd", "two nodes reach only each other"},
+	"deaf":    {"wnd", "a node accepts no connections: any (0), to its HA port (1), its database (2), or gossip (3)"},
+	"mute":    {"wnd", "a node opens no connections; the number is as for deaf"},
+	"lag":     {"wdd", "messages from and to a node take this much longer for a while"},
+	"full":    {"wnd", "a node has no room for its state directory (0), its database (1), or both (2)"},
+	"backlog": {"wdd", "a node's database needs this long to replay its log before a promotion, for a while"},
+	"nostart": {"wd", "a node's database follows a primary, but does not start as one"},
 	"slow":    {"wdd", "syncs of a node's disk take this much longer for a while"},
 	"ail":     {"wnd", "a node's database fails (0), recovers (1), hangs in Demote (2), or restarts (3)"},
 	"stick":   {"wd", "a node's disk hangs for a while"},
@@ -68,10 +81,15 @@ var kinds = map[string]struct{ args, what string }{
 	"remove":  {"wd", "a node is removed from the cluster, and added again after a while"},
 	"wipe":    {"wd", "a node loses its disk, starts again after a while, and is replaced"},
 	"swap":    {"wd", "a new node is added, and after a while a node is removed for good"},
+	"grow":    {"", "a new node is added"},
 	"replica": {"wd", "the same, but the new node has no vote for a while"},
 	"drain":   {"wd", "a node is in maintenance for a while"},
 	"rogue":   {"ww", "a follower tells another node to stand for election"},
 }
+
+// permanentKinds lists the kinds of faults that can last forever.
+var permanentKinds = []string{"crash", "pause", "isolate", "cut", "cutone", "split", "deaf", "mute", "lag", "full",
+	"backlog", "nostart", "slow", "ail", "stick"}
 
 // maxSpares bounds the nodes that one script adds.
 const maxSpares = 8
@@ -79,7 +97,7 @@ const maxSpares = 8
 // spares returns how many nodes the script adds.
 func (s Script) spares() (n int) {
 	for _, f := range s.Faults {
-		if f.Kind == "swap" || f.Kind == "replica" {
+		if f.Kind == "swap" || f.Kind == "replica" || f.Kind == "grow" {
 			n++
 		}
 	}
@@ -114,6 +132,12 @@ func ParseScript(text string) (Script, error) {
 			s.Quiet = true
 		case "witness":
 			s.Witness = true
+		case "replog":
+			s.Replog = true
+		case "early":
+			s.Early = true
+		case "joining":
+			s.Joining = true
 		default:
 			err = fmt.Errorf("unknown")
 		}
@@ -175,6 +199,9 @@ func (s Script) parseFault(words []string) (f Fault, err error) {
 			}
 		case 'd':
 			d, bad := time.ParseDuration(arg)
+			if arg == "forever" && i == len(kind.args)-1 && slices.Contains(permanentKinds, f.Kind) {
+				d, bad = Forever, nil
+			}
 			if bad != nil || d < 0 {
 				return f, fmt.Errorf("%q is not a duration", arg)
 			}
@@ -203,13 +230,40 @@ func (f Fault) String() string {
 		case arg == 'n':
 			text += fmt.Sprintf(" %d", f.M)
 		case !seen[arg]:
-			text += " " + f.D.String()
+			text += " " + durationText(f.D)
 		default:
-			text += " " + f.E.String()
+			text += " " + durationText(f.E)
 		}
 		seen[arg] = true
 	}
 	return text
+}
+
+func durationText(d time.Duration) string {
+	if d == Forever {
+		return "forever"
+	}
+	return d.String()
+}
+
+// length returns the field that says how long the fault lasts.
+func (f *Fault) length() *time.Duration {
+	if strings.HasSuffix(kinds[f.Kind].args, "dd") {
+		return &f.E
+	}
+	return &f.D
+}
+
+func (f Fault) permanent() bool { return *f.length() == Forever }
+
+// healed returns when all faults have begun, and only the permanent ones are left.
+func (s Script) healed() (at time.Duration) {
+	for _, f := range s.Faults {
+		if at = max(at, f.At); !f.permanent() {
+			at = max(at, f.At+*f.length())
+		}
+	}
+	return at
 }
 
 // String returns the script on one line.
@@ -233,6 +287,15 @@ func (s Script) String() string {
 	}
 	if s.Witness {
 		text += " witness"
+	}
+	if s.Replog {
+		text += " replog"
+	}
+	if s.Early {
+		text += " early"
+	}
+	if s.Joining {
+		text += " joining"
 	}
 	for _, f := range s.Faults {
 		text += "; " + f.String()

@@ -10,7 +10,8 @@ import (
 
 func TestScriptsReadAsTheyAreWritten(t *testing.T) {
 	for seed := range uint64(200) {
-		s := Generate(seed, Mix{Nodes: 3 + 2*int(seed%3), Faults: 40, Pace: time.Second, Drift: DriftAllowed})
+		s := Generate(seed, Mix{Nodes: 3 + 2*int(seed%3), Faults: 40, Pace: time.Second, Drift: DriftAllowed,
+			Permanent: append([]string{"absence"}, permanentKinds...)})
 		again, err := ParseScript(s.String())
 		if err != nil || again.String() != s.String() {
 			t.Fatalf("%s\nis read as\n%s\n%v", s, again, err)
@@ -19,7 +20,8 @@ func TestScriptsReadAsTheyAreWritten(t *testing.T) {
 	for _, text := range []string{"", "nodes=0", "nodes=10", "nodes=3 seed=x", "nodes=3 rates=0", "nodes=3 speed=1",
 		"nodes=3; 1s", "nodes=3; x crash p 1s",
 		"nodes=3; 1s fall p 1s", "nodes=3; 1s crash", "nodes=3; 1s crash 4 1s", "nodes=3; 1s crash q 1s",
-		"nodes=3; 1s crash p -1s", "nodes=3; 1s rough a 1 1s 1s"} {
+		"nodes=3; 1s crash p -1s", "nodes=3; 1s rough a 1 1s 1s", "nodes=3; 1s wipe p forever",
+		"nodes=3; 1s slow p forever 1s"} {
 		if s, err := ParseScript(text); err == nil {
 			t.Errorf("%q is read as %q", text, s)
 		}

@@ -108,7 +108,7 @@ func TestAilingDatabases(t *testing.T) {
 }
 
 func (r *Result) add(o *Result) {
-	r.Acks, r.Reads = r.Acks+o.Acks, r.Reads+o.Reads
+	r.Acks, r.Reads, r.Copies = r.Acks+o.Acks, r.Reads+o.Reads, r.Copies+o.Copies
 	r.Failovers, r.Promotions = r.Failovers+o.Failovers, r.Promotions+o.Promotions
 	r.Virtual, r.Longest = r.Virtual+o.Virtual, max(r.Longest, o.Longest)
 }

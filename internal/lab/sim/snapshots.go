@@ -65,6 +65,9 @@ func (k *sink) ID() string    { return k.meta.ID }
 func (k *sink) Cancel() error { k.ended = true; return nil }
 
 func (k *sink) Write(p []byte) (int, error) {
+	if err := k.s.p.m.stateVolume.room(); err != nil {
+		return 0, err
+	}
 	k.data = append(k.data, p...)
 	k.meta.Size += int64(len(p))
 	return len(p), nil
