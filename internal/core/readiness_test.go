@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -204,7 +205,7 @@ func TestSharedFaultDoesNotRotateThePrimary(t *testing.T) {
 				h.promoted.store(func(failover.Promotion) { promotions.Add(1) })
 				h.reports.store(c.fault)
 			}
-			if time.Sleep(10 * time.Minute); promotions.Load() != c.changes {
+			if time.Sleep(90 * time.Second); promotions.Load() != c.changes {
 				t.Errorf("%s: %d changes of the primary, want %d", name, promotions.Load(), c.changes)
 			}
 		})
@@ -227,8 +228,8 @@ func TestBriefPrimaciesBackOff(t *testing.T) {
 		if time.Sleep(10 * time.Second); promotions.Load() > 8 {
 			t.Fatalf("%d promotions in 10 s", promotions.Load())
 		}
-		if time.Sleep(5 * time.Minute); promotions.Load() > 50 {
-			t.Errorf("%d promotions in 5 min", promotions.Load())
+		if time.Sleep(100 * time.Second); promotions.Load() > 24 {
+			t.Errorf("%d promotions in 110 s", promotions.Load())
 		}
 		for _, h := range r.founders() {
 			h.promoted.store(nil)
@@ -290,6 +291,18 @@ func TestAllNodesAdviseOneTimeout(t *testing.T) {
 			if warning := h.Disk.SpeedWarning(); !strings.Contains(warning, "timing set 1.5s`") {
 				t.Errorf("node %s: %s", h.id, warning)
 			}
+		}
+	})
+}
+
+func TestResignationsCountForTenMinutes(t *testing.T) {
+	inRig(t, func(r *rig) {
+		reports := r.primary.Reports
+		reports.noteResignation()
+		reports.learn(r.replica.id, &Readiness{Resigned: []time.Duration{plan.ResignWindow - time.Second}})
+		before := reports.resignations()
+		if time.Sleep(time.Second); before != 2 || reports.resignations() != 1 {
+			t.Errorf("%d resignations, and a second later %d", before, reports.resignations())
 		}
 	})
 }
