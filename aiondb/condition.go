@@ -106,6 +106,9 @@ func (db *DB) Condition() failover.Condition {
 	}
 	warn("it cannot make a checkpoint: ", db.checkpointFailure.Load())
 	warn("", db.sizeWarning.Load())
+	if db.tls != nil {
+		warn("", db.tls.warning.Load())
+	}
 	if t == nil {
 		warn("a failover to it includes the whole start of a server, because its standby server has failed: ",
 			db.standby.failure.Load())
@@ -143,6 +146,8 @@ func (db *DB) standbyFault() string {
 	switch failure := db.startFailure.Load(); {
 	case failure != "":
 		return startFailed + failure
+	case db.portFailure.Load() != "":
+		return db.portFailure.Load()
 	case db.hasServer.Load() || db.mirror.Summary().Empty():
 		return ""
 	case db.standby.loaded.Load():

@@ -3,7 +3,6 @@ package aiondb
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -49,7 +48,7 @@ var (
 type DB struct {
 	cfg        Config
 	env        environment
-	tls        *tls.Config
+	tls        *certificates
 	requireTLS bool
 	logger     hclog.Logger
 	log        *replog.DB
@@ -65,7 +64,7 @@ type DB struct {
 	unproven  atomic.Bool // only a trial start can show that a server starts from the mirror
 	aside     sync.Mutex  // held while a second server runs, so that there is no third
 
-	changed, startFailure, checkpointFailure, sizeWarning note
+	changed, startFailure, checkpointFailure, sizeWarning, portFailure note
 
 	// roles is held while the role changes. A tenure that runs owns server and hosted.
 	roles           sync.Mutex
@@ -130,6 +129,7 @@ func (db *DB) startMaintenance() {
 	tasks.Go(func() { db.makeTrialStarts(ctx) })
 	tasks.Go(func() { db.standby.run(ctx) })
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.retire) })
+	tasks.Go(func() { every(ctx, inspectInterval, db.checkEntrance) })
 	tasks.Go(func() { db.scrub(ctx) })
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.watchSpace) })
 	db.stopMaintenance = func() { cancel(); tasks.Wait() }

@@ -220,7 +220,12 @@ func TestSwitchoverLetsTransactionsEnd(t *testing.T) {
 func TestAlteredRoleOfTheNode(t *testing.T) {
 	g := newGroup(t, 1)
 	c := g.begin(1)
-	c.Do("ALTER ROLE " + g.DBs[1].mirror.Summary().Login.User + " PASSWORD 'An0ther-password'")
+	alter := "ALTER ROLE " + g.DBs[1].mirror.Summary().Login.User + " PASSWORD 'An0ther-password'"
+	_, err := c.Try(alter)
+	wantError(t, err, "the nodes log in with this role")
+	_, err = g.DBs[1].server.control.query(t.Context(), alter) // as a procedure could
+	g.Must(err)
+	c.Do(insert(9, 1))
 	g.Stop(1)
 	g.Start(1)
 	g.Promote(1)

@@ -41,7 +41,8 @@ func survives(t *testing.T, statements []string, queries ...string) *aiontest.Cl
 }
 
 func TestDroppedColumnSurvives(t *testing.T) {
-	survives(t, []string{"CREATE TABLE u (id INT PRIMARY KEY, a TEXT, b TEXT)", "INSERT INTO u (id, a, b) VALUES (1, 'a', 'b')",
+	survives(t, []string{"CREATE TABLE u (id INT PRIMARY KEY, a TEXT, b TEXT)",
+		"INSERT INTO u (id, a, b) VALUES (1, 'a', 'b')",
 		"ALTER TABLE u DROP COLUMN a", "INSERT INTO u (id, b) VALUES (2, 'c')"}, "SELECT id, b FROM u").
 		Want("SELECT id, b FROM u", "1|b", "2|c")
 }
@@ -67,7 +68,8 @@ func TestCatalogSurvives(t *testing.T) {
 		"BEGIN; ALTER TABLE u DROP CONSTRAINT once; ALTER TABLE u ADD CONSTRAINT once UNIQUE (a); COMMIT",
 		"ALTER TABLE u DROP CONSTRAINT once", "INSERT INTO u VALUES (1), (1)",
 		"CREATE FUNCTION f(x INT)" + body, "CREATE FUNCTION f(x TEXT)" + body, "DROP FUNCTION f(TEXT)"},
-		"SELECT a FROM u WHERE a = 1", "SELECT indexname FROM pg_indexes", "SELECT proargtypes FROM pg_proc WHERE proname = 'f'",
+		"SELECT a FROM u WHERE a = 1", "SELECT indexname FROM pg_indexes",
+		"SELECT proargtypes FROM pg_proc WHERE proname = 'f'",
 		"SELECT f(1)").Do("INSERT INTO u VALUES (1)")
 }
 

@@ -134,7 +134,8 @@ func (s *standby) start() (w *warm, err error) {
 		return nil, err
 	}
 	if w.feed, err = db.mirror.NewFeed(w.dir); err == nil {
-		w.process, err = spawn(db.cfg.Bin, db.env.keptIn(db.home()), db.home(), w.dir, w.feed.Login(), db.logger.Named("server"))
+		w.process, err = spawn(db.cfg.Bin, db.env.keptIn(db.home()), db.home(), w.dir, w.feed.Login(),
+			db.logger.Named("server"))
 	}
 	if err != nil {
 		db.removeWorkingFiles(w.dir)

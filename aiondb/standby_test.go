@@ -2,6 +2,7 @@ package aiondb
 
 import (
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -32,8 +33,8 @@ func (g *group) awaitWarm(id protocol.NodeID) (pid int) {
 func (g *group) breakable(cold bool) (broken string) {
 	dir := g.T.TempDir()
 	broken, script := filepath.Join(dir, "broken"), filepath.Join(dir, "server")
-	g.Must(os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\n[ -e %q ] && { echo out of order; exit 1; }\nexec %q \"$@\"\n",
-		broken, aiontest.Server(g.T)), 0o700))
+	const text = "#!/bin/sh\n[ -e %q ] && { echo out of order; exit 1; }\nexec %q \"$@\"\n"
+	g.Must(os.WriteFile(script, fmt.Appendf(nil, text, broken, aiontest.Server(g.T)), 0o700))
 	g.tune = func(c *Config) { c.Bin, c.ColdStandby = script, cold }
 	return broken
 }
@@ -99,6 +100,16 @@ func TestStandbyThatCannotStartIsNotReady(t *testing.T) {
 			t.Error("a cold standby keeps a server")
 		}
 	}
+}
+
+func TestStandbyWhosePortIsTakenIsNotReady(t *testing.T) {
+	g := newGroup(t, 1)
+	g.begin(1, 2)
+	other, err := net.Listen("tcp", g.addrs[1])
+	g.Must(err)
+	g.awaitCondition(2, "another program listens at "+g.addrs[1])
+	other.Close()
+	g.awaitWarm(2)
 }
 
 func TestServerIsKeptUntilItsSuccessorHasStarted(t *testing.T) {

@@ -41,10 +41,11 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 	t := &tenure{db: db, Promotion: p, done: make(chan struct{})}
 	t.ctx, t.end = context.WithCancelCause(context.Background())
 	t.gate = gate.New(gate.Config{
-		Epoch: p.Epoch, TLS: db.tls, RequireTLS: db.requireTLS, ReservedUser: rolePrefix, Confirm: t.confirm,
+		Epoch: p.Epoch, TLS: db.tls.config(), RequireTLS: db.requireTLS, ReservedUser: rolePrefix, Confirm: t.confirm,
 		Dial: func(ctx context.Context, client net.Addr, cancels bool) (net.Conn, error) {
 			return t.server.control.dialFor(ctx, client, t.Epoch, cancels)
 		},
+		OwnUser: func() string { return t.server.control.login.User },
 		Mark:    func() (uint64, error) { return t.server.control.mark(t.ctx) },
 		Undo:    func(transaction, from, to uint64) { t.server.tail.Undo(transaction, from, to) },
 		Forgets: func(what string) { t.server.forgets.Store(what, nil) },

@@ -10,13 +10,15 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/textinput"
 )
 
 // clientTLS returns how the gate at addr encrypts. It reads the server's variables, and makes the demands that the
 // server would make at that address.
-func (e environment) clientTLS(addr string) (conf *tls.Config, required bool, err error) {
+func (e environment) clientTLS(addr string) (c *certificates, required bool, err error) {
 	mode := strings.ToLower(cmp.Or(e[tlsPrefix+"MODE"], "prefer"))
 	cert, key, ca := e[tlsPrefix+"CERT_PATH"], e[tlsPrefix+"KEY_PATH"], e[tlsPrefix+"CLIENT_CA_PATH"]
 	required = mode == "require"
@@ -29,12 +31,44 @@ func (e environment) clientTLS(addr string) (conf *tls.Config, required bool, er
 	if err := e.checkExposure(addr, required); err != nil || cert == "" || mode == "disable" {
 		return nil, false, err
 	}
-	if _, err := loadTLS(cert, key, ca); err != nil {
+	c = &certificates{cert: cert, key: key, clientCA: ca}
+	if err := c.reload(); err != nil {
 		return nil, false, err
 	}
-	// Each client reads the files, so a renewed certificate needs no restart.
-	load := func(*tls.ClientHelloInfo) (*tls.Config, error) { return loadTLS(cert, key, ca) }
-	return &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: load}, required, nil
+	return c, required, nil
+}
+
+// certificates is the files with which the gate encrypts. nil means no encryption.
+type certificates struct {
+	cert, key, clientCA string
+
+	last    atomic.Pointer[tls.Config] // from the last files that were usable
+	warning note
+}
+
+func (c *certificates) reload() error {
+	conf, err := loadTLS(c.cert, c.key, c.clientCA)
+	if err != nil {
+		c.warning.Store(fmt.Sprintf("SQL clients get the earlier certificate, and the node could not start again: %v", err))
+		return err
+	}
+	c.last.Store(conf)
+	c.warning.Store("")
+	if leaf := conf.Certificates[0].Leaf; leaf != nil && time.Now().After(leaf.NotAfter) {
+		c.warning.Store("the certificate for SQL clients has expired: renew " + c.cert)
+	}
+	return nil
+}
+
+// config reads the files for each client, so a renewed certificate needs no restart.
+func (c *certificates) config() *tls.Config {
+	if c == nil {
+		return nil
+	}
+	return &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+		_ = c.reload() // a failed renewal keeps no client out
+		return c.last.Load(), nil
+	}}
 }
 
 // checkExposure refuses plain text and logins without a password at an address that other machines can reach.

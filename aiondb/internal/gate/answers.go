@@ -134,6 +134,9 @@ func (a *answers) defining() bool {
 	return len(a.open) > 0 && a.open[0].kind == 'E' && a.open[0].defines
 }
 
+// delivered reports whether the client has the answers to all requests. The caller holds mu.
+func (a *answers) delivered() bool { return len(a.open) == 0 && !a.passing }
+
 // passed records that the result of filter has reached the client.
 func (a *answers) passed() {
 	a.mu.Lock()

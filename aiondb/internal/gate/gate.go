@@ -34,6 +34,8 @@ type Config struct {
 	RequireTLS bool
 	// ReservedUser is the prefix of the roles that clients may not use.
 	ReservedUser string
+	// OwnUser returns the role of the nodes, which clients may not alter or drop.
+	OwnUser func() string
 	// Dial connects to the server on behalf of a client, for a session or for a cancel request.
 	Dial func(ctx context.Context, client net.Addr, cancels bool) (net.Conn, error)
 	// Confirm returns nil when everything that the server has answered so far may reach clients.

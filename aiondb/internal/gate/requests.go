@@ -134,7 +134,11 @@ func cut(b []byte) (text string, rest []byte) {
 func (q *requests) pass(message []byte) error {
 	kind := message[0]
 	switch kind {
-	case 'H', 'X', 'p': // Flush, Terminate and a password have no answer
+	case 'X': // Terminate: the client may close its side next, which ends the session
+		err := q.await(q.answers.delivered)
+		q.send(nil, message)
+		return err
+	case 'H', 'p': // Flush and a password have no answer
 		q.send(nil, message)
 		return nil
 	case 'd', 'c', 'f':
@@ -177,7 +181,13 @@ func (q *requests) passData(message []byte) error {
 }
 
 func (q *requests) divide(sql string) []part {
-	return divide(sql, func(name string) bool { return q.statements[name].tag != "" })
+	parts := divide(sql, func(name string) bool { return q.statements[name].tag != "" })
+	for _, p := range parts {
+		if p.roles && strings.Contains(strings.ToLower(p.sql), q.gate.cfg.OwnUser()) {
+			return []part{{sql, effects{refusal: refusedRole}}}
+		}
+	}
+	return parts
 }
 
 // passScript sends a script in parts, so that the gate gets a turn after each statement about a savepoint.
@@ -253,7 +263,7 @@ func (q *requests) define(r *request, message []byte) error {
 	a, inTransaction := &q.answers, false
 	err := q.await(func() bool {
 		inTransaction = a.begun
-		return len(a.open) == 0 && !a.passing
+		return a.delivered()
 	})
 	if err != nil {
 		return err

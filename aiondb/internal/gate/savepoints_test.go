@@ -1,8 +1,10 @@
 package gate
 
 import (
+	"bytes"
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"strings"
 	"sync"
@@ -179,13 +181,15 @@ func TestRollbacksAreReportedBeforeTheNextStatement(t *testing.T) {
 	for name, send := range ways {
 		t.Run(name, func(t *testing.T) {
 			c, j := connect(t)
-			statements := []string{"BEGIN", "SAVEPOINT a", "one", "SAVEPOINT A", "two", "RELEASE a", "ROLLBACK TO a", "COMMIT"}
+			statements := []string{"BEGIN", "SAVEPOINT a", "one", "SAVEPOINT A", "two", "RELEASE a",
+				"ROLLBACK TO a", "COMMIT"}
 			if results, err := send(t.Context(), c, statements); err != nil || len(results) != len(statements) {
 				t.Fatalf("%d results: %v", len(results), err)
 			}
 			got := strings.Replace(strings.Join(j.events, ", "), "mark 13, ", "", 1) // it overlaps the hidden query
 			j.events = []string{got}
-			j.want(t, "BEGIN, SAVEPOINT a, mark 11, one, SAVEPOINT A, mark 12, two, RELEASE a, ROLLBACK TO a, undo 5 11 13, COMMIT")
+			j.want(t, "BEGIN, SAVEPOINT a, mark 11, one, SAVEPOINT A, mark 12, two, "+
+				"RELEASE a, ROLLBACK TO a, undo 5 11 13, COMMIT")
 
 			if _, err := send(t.Context(), c, []string{"BEGIN", "fail", "SAVEPOINT b", "never"}); err == nil {
 				t.Fatal("the error is lost")
@@ -201,7 +205,8 @@ func TestRollbacksAreReportedBeforeTheNextStatement(t *testing.T) {
 // A round that waits for a definition must not keep the gate from seeing its end.
 func TestDefinitionEndsWhileRoundsWait(t *testing.T) {
 	c, j := connect(t)
-	if _, err := ways["pipeline"](t.Context(), c, []string{"SELECT", "DROP a", "BEGIN", "DROP b", "COMMIT", "DROP c"}); err != nil {
+	statements := []string{"SELECT", "DROP a", "BEGIN", "DROP b", "COMMIT", "DROP c"}
+	if _, err := ways["pipeline"](t.Context(), c, statements); err != nil {
 		t.Fatal(err)
 	}
 	j.want(t, "SELECT, DROP a while rounds wait, BEGIN, DROP b, COMMIT, DROP c while rounds wait")
@@ -217,6 +222,17 @@ func TestDataOfAFailedCopyIsDropped(t *testing.T) {
 		t.Error(err)
 	}
 	j.want(t, "COPY fail, ROLLBACK")
+}
+
+func TestClientThatClosesItsSideGetsAllAnswers(t *testing.T) {
+	c, j := connect(t)
+	goodbye, _ := new(pgproto3.Terminate).Encode(query("BEGIN; SAVEPOINT s; COMMIT"))
+	c.Conn().Write(goodbye)
+	c.Conn().(*net.TCPConn).CloseWrite()
+	if got, _ := io.ReadAll(c.Conn()); !bytes.Contains(got, messages("C:COMMIT| Z:I")) {
+		t.Errorf("got %q", got)
+	}
+	j.want(t, "BEGIN, SAVEPOINT s, mark 11, COMMIT")
 }
 
 func TestRefusalAndWarning(t *testing.T) {

@@ -17,6 +17,8 @@ const (
 const (
 	refusedIndirect = "a savepoint inside DO, a function or a statement that EXECUTE runs would not survive a failover, " +
 		"because AionDB does not log a rollback to it: send SAVEPOINT and ROLLBACK TO as statements of their own"
+	refusedRole = "the nodes log in with this role, and changing it would cause a failover: drop only the roles of " +
+		"former clusters, which `aiondb-ha release` names"
 	refusedCopy = "a rollback in a script with COPY would not survive a failover, because AionDB does not log it: " +
 		"send COPY as a statement of its own"
 )
@@ -32,6 +34,7 @@ type effects struct {
 	tag, savepoint string // of a last statement that is about a savepoint
 	ends, commits  bool   // a statement may end the transaction, or commit it
 	copies         bool
+	roles          bool   // a statement alters or drops roles
 	defines        bool   // a statement changes the catalog
 	forgotten      string // what a statement creates and a start forgets
 	refusal        string
@@ -140,6 +143,8 @@ func (e *effects) add(s *statement, text string, prepared func(name string) bool
 		e.ends = true
 	case s.is("commit"), s.is("end"), s.is("prepare", "transaction"):
 		e.ends, e.commits = true, true
+	case (s.is("drop") || s.is("alter")) && (s.is("", "role") || s.is("", "user")):
+		e.roles = true
 	case s.is("copy"):
 		e.copies = true
 	case s.is("execute"):

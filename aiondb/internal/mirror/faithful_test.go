@@ -108,7 +108,8 @@ func history() [][]record {
 	}
 }
 
-const rebuilt = "kind 9 of 8; row 2 [other]; kind 7 of 1; table 1 [1 3]; kind 8 of 7; row 1 [1 b]; row 1 [3 f]; row 1 [4 g]"
+const rebuilt = "kind 9 of 8; row 2 [other]; kind 7 of 1; table 1 [1 3]; kind 8 of 7; " +
+	"row 1 [1 b]; row 1 [3 f]; row 1 [4 g]"
 
 func TestAlteredTableIsWrittenAgain(t *testing.T) {
 	for _, checkpoint := range []bool{false, true} {
@@ -200,21 +201,24 @@ func TestCatalogKeepsTheLastValueOfASequence(t *testing.T) {
 	r := newRig(t)
 	r.commit(r.catalog, 1, aionfiles.SerialTable(1)...)
 	for value := range uint64(6) {
-		if r.commit(r.catalog, 2+value, record{Kind: aionfiles.SequenceValue, Data: aionfiles.UsedValue(1, value)}); value == 2 {
+		r.commit(r.catalog, 2+value, record{Kind: aionfiles.SequenceValue, Data: aionfiles.UsedValue(1, value)})
+		if value == 2 {
 			r.commit(r.catalog, 9, numbers(aionfiles.ForgetIndex, 1))
 		}
 	}
 	r.ship()
 	plain := filepath.Join(t.TempDir(), "plain")
 	_, err := r.mirror.WritePlain(plain)
-	if got := r.changesIn(plain, format.Catalog); err != nil || got != "descriptor; descriptor; value 2; kind 34 of 1; value 5" {
+	const want = "descriptor; descriptor; value 2; kind 34 of 1; value 5"
+	if got := r.changesIn(plain, format.Catalog); err != nil || got != want {
 		t.Errorf("%s, %v", got, err)
 	}
 }
 
 func TestIndexOfADroppedConstraintLeavesTheCatalog(t *testing.T) {
 	r := newRig(t)
-	r.commit(r.rows, 1, numbers(aionfiles.DropIndex, 5), numbers(aionfiles.DropIndex, 6), numbers(aionfiles.CreateIndex, 6, 1))
+	r.commit(r.rows, 1, numbers(aionfiles.DropIndex, 5), numbers(aionfiles.DropIndex, 6),
+		numbers(aionfiles.CreateIndex, 6, 1))
 	r.commit(r.catalog, 1, aionfiles.SerialTable(1)[0])
 	r.ship()
 	if got := r.changesIn(string(r.mirror.files), format.Catalog); got != "kind 34 of 5; descriptor" {
@@ -223,7 +227,8 @@ func TestIndexOfADroppedConstraintLeavesTheCatalog(t *testing.T) {
 }
 
 func TestOtherOverloadsSurviveADrop(t *testing.T) {
-	const number, text = `{"name":"f","body":"b","params":[{"data_type":"Int"}]}`, `{"name":"f","body":"b","params":[{"data_type":"Text"}]}`
+	const number = `{"name":"f","body":"b","params":[{"data_type":"Int"}]}`
+	const text = `{"name":"f","body":"b","params":[{"data_type":"Text"}]}`
 	const grant = `{"target":{"Function":{"name":{"schema":"public","name":"f"}}}}`
 	r := newRig(t)
 	with := func(kind byte, text string) record { return record{Kind: kind, Data: aionfiles.Text("%s", text)} }

@@ -112,8 +112,8 @@ func (fs functions) named(name string) []function {
 // keep replaces the overloads of a name. The privileges end with the last one.
 func (fs functions) keep(name string, left []function) {
 	all := fs.of(name)
-	all.overloads = append(slices.DeleteFunc(all.overloads, func(f function) bool { return strings.EqualFold(f.Name, name) }),
-		left...)
+	named := func(f function) bool { return strings.EqualFold(f.Name, name) }
+	all.overloads = append(slices.DeleteFunc(all.overloads, named), left...)
 	if len(left) == 0 {
 		all.privileges = slices.DeleteFunc(all.privileges, func(p format.Payload) bool { return concerns(p, name) })
 	}

@@ -85,8 +85,9 @@ func (s *staging) link(shorten func(*state) error) (rows, catalog *view, err err
 		}
 	}
 	s.generation, s.began = m.generation, files
-	err = errors.Join(m.files.check(m.state, m.state), remove(d.path(format.Storage)), remove(d.path(format.Storage+".tmp")),
-		os.MkdirAll(d.path(format.Rows.Dir()), 0o700), os.MkdirAll(d.path(format.Catalog.Dir()), 0o700))
+	err = errors.Join(m.files.check(m.state, m.state), remove(d.path(format.Storage)),
+		remove(d.path(format.Storage+".tmp")), os.MkdirAll(d.path(format.Rows.Dir()), 0o700),
+		os.MkdirAll(d.path(format.Catalog.Dir()), 0o700))
 	linked := files
 	linked.Logs[format.Catalog] = nil
 	for name, c := range linked.files() {

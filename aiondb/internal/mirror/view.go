@@ -102,7 +102,8 @@ func (v *view) read(at *cursor, visit func(format.Payload) error) (err error) {
 
 // replay calls visit for what a recovery from a view of all rows applies: first the snapshot, then the committed
 // transactions after it. It returns those that stay open.
-func (v *view) replay(snapshot func(format.Payload) error, visit func(*transaction) error) (map[uint64]*transaction, error) {
+func (v *view) replay(snapshot func(format.Payload) error,
+	visit func(*transaction) error) (map[uint64]*transaction, error) {
 	if v.snapshot != nil {
 		err := format.ReadSnapshot(v.snapshot, v.snapshotSize, func(r format.Record) error {
 			p, err := payloadOf(format.Rows, r)

@@ -20,7 +20,8 @@ var statements = map[string]*regexp.Regexp{
 	"role":   regexp.MustCompile(`^(?:CREATE|ALTER) ROLE (\w+) .*PASSWORD (.*)$`),
 	"label":  regexp.MustCompile(`^CREATE \w+ LABEL (\w+) ON (\w+)`),
 	"match":  regexp.MustCompile(`^MATCH .*\[:(\w+)\]`),
-	"roles":  regexp.MustCompile(`^SELECT rolname FROM pg_catalog.pg_roles WHERE (?:lower\(rolname\) = '(.*)'|rolcanlogin .*) LIMIT 1$`),
+	"roles": regexp.MustCompile(`^SELECT rolname FROM pg_catalog.pg_roles WHERE ` +
+		`(?:lower\(rolname\) = '(.*)'|rolcanlogin .*) LIMIT 1$`),
 	"id":     regexp.MustCompile(`^SELECT pg_catalog\.txid_current\(\)$`),
 	"setval": regexp.MustCompile(`^SELECT setval\('(\w+)_id_seq', (\d+)\)$`),
 	"control": regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK TO|ROLLBACK|SAVEPOINT|RELEASE|CHECKPOINT|CREATE EXTENSION|` +
