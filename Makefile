@@ -18,10 +18,6 @@ nested  = @for m in $(NESTED); do echo "cd $$m && $(1)"; (cd $$m && GOWORK=off $
 
 .DEFAULT_GOAL := help
 
-.PHONY: help
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## /{printf "  make %-15s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-
 # Without data for debuggers, the first build takes a tenth less CPU time. BUILDFLAGS= adds that data.
 BUILDFLAGS ?= -gcflags=all=-dwarf=false
 
@@ -80,7 +76,7 @@ rust-demo: build lib ## kill and stop the primary of a Rust database under load,
 
 # The short one keeps its data in memory, so that a busy disk does not fail the test.
 .PHONY: test-rust-demo
-test-rust-demo: ## run a short rust-demo; says so if Rust is not installed
+test-rust-demo:
 	@if command -v $(CARGO) >/dev/null; then $(MAKE) --no-print-directory rust-demo \
 			TOUR="-kills 1 -stops 1 -cuts 1" TOURDIR=$(firstword $(wildcard /dev/shm) /tmp); \
 		else echo "cargo is not installed: the Rust database is not tested"; fi
@@ -228,15 +224,15 @@ TRIALS  = $(BIN) torture --minutes 60 --target primary --profile "$(PROFILE)"
 torture: build ## run real nodes with every kind of fault for MINUTES=1 (ENGINE=postgres or aiondb), with a report
 	@$(BIN) torture --minutes $(MINUTES) --engine $(ENGINE) --report bin/torture.html
 
-.PHONY: failover-times
-failover-times: build ## measure 50 kills, 50 switchovers and 50 clean stops of the primary
-	@$(TRIALS) --faults kill --steps 50
-	@$(TRIALS) --faults switchover --steps 50
-	@$(TRIALS) --faults terminate --steps 50
+FAULTS ?= kill switchover terminate
+STEPS  ?= 50
 
-.PHONY: pause-trials
-pause-trials: build ## stop the primary 100 times for 0.1 to 20 s, and check that it acknowledges nothing late
-	@$(TRIALS) --faults pause --steps 100
+.PHONY: failover-times pause-trials
+failover-times: build ## measure STEPS=50 of each of FAULTS="kill switchover terminate" on the primary; or pause
+	@for fault in $(FAULTS); do $(TRIALS) --faults $$fault --steps $(STEPS) || exit 1; done
+
+pause-trials:
+	@$(MAKE) --no-print-directory failover-times FAULTS=pause STEPS=100
 
 .PHONY: flap-test
 flap-test: build ## run ten minutes with six busy processes per core (PROFILE=calm); fail if the primary changes
@@ -291,14 +287,17 @@ fuzz: ## run every fuzz target for a minute (FUZZTIME=10m changes the time)
 		done; \
 	done
 
-.PHONY: bench
-bench: ## compare the store with raft-wal and raft-boltdb; takes about a minute
-	cd bench && GOWORK=off $(GO) run . -quick
-
-.PHONY: bench-full
-bench-full: ## compare them with a million entries, and write docs/benchmarks.md
+.PHONY: bench bench-full
+bench: ## compare the store with raft-wal and raft-boltdb in a minute; FULL=1 writes docs/benchmarks.md
+ifeq ($(FULL),1)
 	cd bench && GOWORK=off $(GO) run . -full -markdown > ../docs/benchmarks.md.tmp
 	mv docs/benchmarks.md.tmp docs/benchmarks.md
+else
+	cd bench && GOWORK=off $(GO) run . -quick
+endif
+
+bench-full:
+	@$(MAKE) --no-print-directory bench FULL=1
 
 ETCD    ?= etcd
 

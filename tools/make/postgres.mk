@@ -17,13 +17,14 @@ postgres-adoptions: ## adopt a PostgreSQL server ADOPTIONS=100 times, with a kil
 PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
 
 .PHONY: postgres-versions postgres-short
-postgres-versions: bin/testreport ## run the tests of the PostgreSQL engine with each directory of programs in PGBINS
+postgres-versions: bin/testreport ## the same with each directory of programs in PGBINS; PGTESTS=regexp chooses
 	@test -n "$(PGBINS)" || { echo "name the directories of PostgreSQL's programs with PGBINS=..." >&2; exit 1; }
 	@for bin in $(PGBINS); do $$bin/postgres --version && \
 		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres || exit 1; done
 
+# The tests that depend most on the version.
 postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|MajorUpgrade
-postgres-short: postgres-versions ## the same for the tests that depend most on the version
+postgres-short: postgres-versions
 
 PGMAJORS ?= 15 16 17 18
 # The user postgres must be able to enter it.
@@ -36,7 +37,7 @@ $(PGPREFIX)/postgresql-%/bin/postgres:
 	micromamba create -q -y -p $(PGPREFIX)/postgresql-$* -c conda-forge postgresql=$*
 
 .PHONY: postgres-all
-postgres-all: $(foreach v,$(PGMAJORS),$(call pgbin,$v)postgres) ## run those tests on 15 to 18; fetches missing versions
+postgres-all: $(foreach v,$(PGMAJORS),$(call pgbin,$v)postgres) ## test the engine on 15 to 18; fetches missing ones
 	@$(MAKE) --no-print-directory postgres-versions PGBINS="$(^D)"
 
 .PHONY: postgres-regress
