@@ -14,8 +14,18 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
+// trackFiles tells go test where relative paths begin. It misses the change of directory in TestMain, and would
+// repeat a cached result after a document has changed.
+func trackFiles(t *testing.T) {
+	t.Helper()
+	if err := os.Chdir("."); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func readFile(t *testing.T, path string) string {
 	t.Helper()
+	trackFiles(t)
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)

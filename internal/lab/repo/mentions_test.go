@@ -244,6 +244,7 @@ func (known inventory) checkCommand(args []string) error {
 
 // files returns the paths of the repository's files, without what a build has made.
 func files(t *testing.T) (all []string) {
+	trackFiles(t)
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:

@@ -29,6 +29,7 @@ var modal = regexp.MustCompile(`(?i)\b(to|must|can|cannot|could|may|might|will|w
 // TestProse keeps long lines and the worst constructions out of code, comments and
 // documents. Tables in Markdown may have long lines.
 func TestProse(t *testing.T) {
+	trackFiles(t)
 	err := filepath.WalkDir(".", func(file string, d fs.DirEntry, err error) error {
 		switch name := d.Name(); {
 		case err != nil:
