@@ -21,8 +21,8 @@ const (
 // collector reads the committed transactions from the logs of a running server.
 //
 // A commit writes its rows first and its part of the catalog second, and holds the server's commit lock for both.
-// After collect, ready has both halves or neither. The same holds for the two statements that commit in steps, without
-// that lock: a single INSERT with a sequence, and a definition in the extended protocol.
+// When collect returns, c.ready holds both parts of a commit or neither. Two statements commit in steps without that
+// lock: a single INSERT with a sequence, and a definition in the extended protocol. They too are collected whole.
 type collector struct {
 	source
 	at           [format.Logs]place
