@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -52,13 +53,13 @@ func (u DiskUse) kept(entries uint64) uint64 {
 // boundSize measures the state directory, and shortens the log when it is too long.
 func (d *Disk) boundSize(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
-	failing := false
+	failing, first := false, true
 	for ok := true; ok; ok = pause(ctx, sizeInterval) {
 		use, err := d.cfg.DiskUse()
 		if err == nil {
 			d.use.store(use)
-			if use.Log >= use.compactAt() {
-				err = d.compact(use)
+			if use.Log >= use.compactAt() || first && d.manyEntries() {
+				err, first = d.compact(use), false
 			}
 		}
 		if err != nil && !failing && !errors.Is(err, raft.ErrRaftShutdown) {
@@ -66,6 +67,14 @@ func (d *Disk) boundSize(ctx context.Context) {
 		}
 		failing = err != nil
 	}
+}
+
+// manyEntries reports whether Raft would take a snapshot at its next look. Its timer begins anew at every start, so
+// a node that restarts every few minutes would never take one, and it and every new node would replay the whole log.
+func (d *Disk) manyEntries() bool {
+	r := d.raft.Raft()
+	snapshot, err := strconv.ParseUint(r.Stats()["last_snapshot_index"], 10, 64)
+	return err == nil && r.AppliedIndex() >= snapshot+r.ReloadableConfig().SnapshotThreshold
 }
 
 func (d *Disk) compact(use DiskUse) error {

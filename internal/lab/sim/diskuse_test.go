@@ -1,8 +1,11 @@
 package sim
 
 import (
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/fsm/command"
 )
@@ -43,6 +46,32 @@ func TestLogIsBoundedByItsSize(t *testing.T) {
 		for _, p := range s.all() {
 			if got := p.entries(); got < maxEntries/5 {
 				t.Errorf("the log of node %d has only %d entries", p.id, got)
+			}
+		}
+	})
+}
+
+// Raft looks at its log only after two minutes of a run.
+func TestNodeThatRestartsOftenTakesSnapshots(t *testing.T) {
+	withClusterOf(t, 3, Options{entryBytes: 100}, func(t *testing.T, s *testCluster) {
+		first := s.primaryAfter(0, 10*time.Second)
+		s.settledOn(first)
+		var writers sync.WaitGroup
+		for range 64 {
+			writers.Go(func() {
+				for range raft.DefaultConfig().SnapshotThreshold / 64 {
+					if _, err := first.Propose(t.Context(), command.KvWrite{Key: []byte("key"), Value: []byte{1}}); err != nil {
+						t.Error(err)
+						return
+					}
+				}
+			})
+		}
+		writers.Wait()
+		time.Sleep(5 * time.Second)
+		for _, p := range s.all() {
+			if taken, err := p.snaps.List(); len(taken) != 1 {
+				t.Errorf("node %d has %d snapshots (%v), want one", p.id, len(taken), err)
 			}
 		}
 	})
