@@ -95,6 +95,9 @@ func (c *Conn) Close() error {
 // Broken reports whether the connection is unusable.
 func (c *Conn) Broken() bool { return c.broken }
 
+// NetConn returns the connection of the session.
+func (c *Conn) NetConn() net.Conn { return c.conn }
+
 // Query runs one or more statements, and returns the rows of all results as text. NULL is
 // an empty text. After an error that is not an *Error, the outcome is unknown and the
 // connection is broken.

@@ -25,6 +25,8 @@ const (
 	aiondbUser = "admin"
 	// aiondbSessions limits the sessions with a node. A login costs as much as hundreds of statements.
 	aiondbSessions = 8
+	// sharedTable has the shared keys. An UPDATE in AionDB takes time in proportion to its table, and sqlTable grows.
+	sharedTable = "shared"
 )
 
 // aiondbEnviron lets AionDB run with throwaway data on this machine, and keeps it from the user's own database.
@@ -99,8 +101,9 @@ type sending struct {
 	epoch protocol.Epoch
 }
 
-// query returns the rows of a statement. It creates the table if that is missing.
-func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]byte, sent sending, err error) {
+// query returns the result of a statement on a table. It creates the table if that is missing.
+func (a *aiondbRows) query(ctx context.Context, node Node, table, sql string) (_ *pgconn.Result, sent sending,
+	err error) {
 	var conn *pgconn.PgConn
 	pool := a.pool(node.ID)
 	select {
@@ -108,7 +111,7 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 		err = ctx.Err()
 	case conn = <-pool:
 		defer func() { pool <- conn }()
-		if conn == nil || conn.IsClosed() {
+		if conn == nil || conn.IsClosed() || closeIfEnded(conn.Conn()) {
 			conn, err = pgconn.Connect(ctx, a.cluster.AionDBConnString(node))
 		}
 	}
@@ -118,7 +121,7 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 	sent.at = time.Now()
 	results, err := conn.Exec(ctx, sql).ReadAll()
 	if reported, ok := errors.AsType[*pgconn.PgError](err); ok && reported.Code == noTable {
-		if _, err = conn.Exec(ctx, createTable).ReadAll(); err == nil {
+		if _, err = conn.Exec(ctx, strings.Replace(createTable, sqlTable, table, 1)).ReadAll(); err == nil {
 			results, err = conn.Exec(ctx, sql).ReadAll()
 		}
 	}
@@ -130,23 +133,27 @@ func (a *aiondbRows) query(ctx context.Context, node Node, sql string) (_ [][][]
 		return nil, sent, err
 	}
 	sent.epoch = protocol.Epoch(epoch)
-	return results[0].Rows, sent, nil
+	return results[0], sent, nil
 }
 
 func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 
-// put avoids two faults of AionDB: ON CONFLICT can update another row, and two INSERTs of one key at the same
-// time can both succeed.
-func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out *reply) error {
-	k, v, began := sqlText(key), sqlText(value), time.Now()
-	updated, sent, err := a.query(ctx, node, "UPDATE "+sqlTable+" SET value = "+v+" WHERE key = "+k+" RETURNING key")
-	if err == nil && len(updated) == 0 {
-		insert := fmt.Sprint(node.ID, "/", key)
-		if _, busy := a.inserts.LoadOrStore(insert, nil); busy {
-			return &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNoQuorum, Message: "the key is being created"}
-		}
-		defer a.inserts.Delete(insert)
-		_, sent, err = a.query(ctx, node, "BEGIN; INSERT INTO "+sqlTable+" (key, value) VALUES ("+k+", "+v+"); COMMIT")
+func tableOf(key string) string {
+	if strings.HasPrefix(key, sharedPrefix) {
+		return sharedTable
+	}
+	return sqlTable
+}
+
+// put adds a new key with a single INSERT. Transactions and RETURNING take AionDB time in proportion to the database:
+// a writer that always used them would saturate even a lone server within minutes.
+func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out *reply) (err error) {
+	began, insert := time.Now(), "INSERT INTO "+tableOf(key)+" (key, value) VALUES ("+sqlText(key)+", "+sqlText(value)+")"
+	var sent sending
+	if writtenOnce(key) {
+		_, sent, err = a.query(ctx, node, sqlTable, insert)
+	} else {
+		sent, err = a.overwrite(ctx, node, key, value, insert)
 	}
 	if err != nil {
 		return err
@@ -155,23 +162,48 @@ func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out 
 	return json.NewEncoder(out).Encode(written{Epoch: sent.epoch})
 }
 
+// overwrite avoids two faults of AionDB: ON CONFLICT can update another row, and two INSERTs of one key at the same
+// time can both succeed.
+func (a *aiondbRows) overwrite(ctx context.Context, node Node, key, value, insert string) (sending, error) {
+	table := tableOf(key)
+	update := "UPDATE " + table + " SET value = " + sqlText(value) + " WHERE key = " + sqlText(key)
+	result, sent, err := a.query(ctx, node, table, update)
+	if err != nil || result.CommandTag.RowsAffected() > 0 {
+		return sent, err
+	}
+	creation := fmt.Sprint(node.ID, "/", key)
+	if _, busy := a.inserts.LoadOrStore(creation, nil); busy {
+		return sent, &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNoQuorum,
+			Message: "the key is being created"}
+	}
+	defer a.inserts.Delete(creation)
+	_, sent, err = a.query(ctx, node, table, "BEGIN; "+insert+"; COMMIT")
+	return sent, err
+}
+
 func (a *aiondbRows) get(ctx context.Context, node Node, key string, out io.Writer) error {
-	found, _, err := a.query(ctx, node, "SELECT value FROM "+sqlTable+" WHERE key = "+sqlText(key))
+	found, _, err := a.query(ctx, node, tableOf(key), "SELECT value FROM "+tableOf(key)+" WHERE key = "+sqlText(key))
 	if err != nil {
 		return err
 	}
-	if len(found) == 0 {
+	if len(found.Rows) == 0 {
 		return &api.Error{Status: http.StatusNotFound, Code: api.CodeNotFound, Message: "no such key"}
 	}
-	return json.NewEncoder(out).Encode(item{Key: key, Value: string(found[0][0])})
+	return json.NewEncoder(out).Encode(item{Key: key, Value: string(found.Rows[0][0])})
 }
 
-func (a *aiondbRows) dump(ctx context.Context, node Node, out io.Writer) error {
-	a.drain(node.ID) // they may be of an earlier epoch
-	found, _, err := a.query(ctx, node, "SELECT key, value FROM "+sqlTable)
+func (a *aiondbRows) dump(ctx context.Context, node Node, out io.Writer) (err error) {
+	var all [][][]byte
+	for _, table := range []string{sqlTable, sharedTable} {
+		found, _, err := a.query(ctx, node, table, "SELECT key, value FROM "+table)
+		if err != nil {
+			return err
+		}
+		all = append(all, found.Rows...)
+	}
 	lines := json.NewEncoder(out)
-	for i := 0; i < len(found) && err == nil; i++ {
-		err = lines.Encode(item{LSN: i + 1, Key: string(found[i][0]), Value: string(found[i][1])})
+	for i := 0; i < len(all) && err == nil; i++ {
+		err = lines.Encode(item{LSN: i + 1, Key: string(all[i][0]), Value: string(all[i][1])})
 	}
 	return err
 }

@@ -23,6 +23,8 @@ const (
 	// onceBlock is how many of these keys share a longer prefix, so that they can be
 	// listed with it.
 	onceBlock = 100
+	// searchPace is the longest pause of a writer that looks for the primary.
+	searchPace = 10 * time.Millisecond
 )
 
 func onceKey(client, n int) string {
@@ -42,6 +44,7 @@ func (l *Load) write(ctx context.Context, id int) {
 		case <-ctx.Done():
 			return
 		}
+		began := time.Now()
 		rest.Reset(time.Duration(l.pace.Load()))
 		nodes := *l.nodes.Load()
 		if primary := find(nodes, protocol.NodeID(l.primary.Load())); primary >= 0 {
@@ -57,6 +60,7 @@ func (l *Load) write(ctx context.Context, id int) {
 		if ok && o.Outcome == OK {
 			continue
 		}
+		rest.Reset(min(time.Duration(l.pace.Load()), searchPace) - time.Since(began))
 		l.primary.CompareAndSwap(uint64(node.ID), 0)
 		at = (at + 1) % len(nodes)
 	}

@@ -260,11 +260,12 @@ func refusal(err *pgwire.Error) error {
 // take returns an idle connection to a node or opens one.
 func (t *sqlTransport) take(ctx context.Context, node Node) (*pgwire.Conn, error) {
 	t.mu.Lock()
-	if idle := t.idle[node.ID]; len(idle) > 0 {
+	for idle := t.idle[node.ID]; len(idle) > 0; idle = t.idle[node.ID] {
 		conn := idle[len(idle)-1]
-		t.idle[node.ID] = idle[:len(idle)-1]
-		t.mu.Unlock()
-		return conn, nil
+		if t.idle[node.ID] = idle[:len(idle)-1]; !closeIfEnded(conn.NetConn()) {
+			t.mu.Unlock()
+			return conn, nil
+		}
 	}
 	t.mu.Unlock()
 	conn, err := node.ConnectPostgres(ctx)

@@ -48,6 +48,8 @@ const (
 	verifyTimeout = time.Minute
 	// writePace is how long a writer pauses between two writes.
 	writePace = 8 * time.Millisecond
+	// aiondbPace replaces it for AionDB, whose start takes time in proportion to its rows: 29,000 after 15 minutes.
+	aiondbPace = 125 * time.Millisecond
 	// maxBusy limits the processes that keep the processor busy.
 	maxBusy = 64
 )
@@ -331,8 +333,12 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 			return err
 		}
 	}
+	pace := writePace
+	if r.engine.Name == engines.AionDB.Name {
+		pace = aiondbPace
+	}
 	load, err := r.cluster.NewLoad(localcluster.LoadConfig{
-		Pace: writePace, SharedKeys: true, Log: filepath.Join(r.dir.path, "requests.jsonl"),
+		Pace: pace, SharedKeys: true, Log: filepath.Join(r.dir.path, "requests.jsonl"),
 	})
 	if err != nil {
 		return err

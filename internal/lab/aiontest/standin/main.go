@@ -150,6 +150,10 @@ func (s *session) run(statement string) bool {
 		s.wire.Send(&pgproto3.ErrorResponse{Severity: "ERROR", Code: state, Message: statement})
 		return false
 	}
+	tag, _, _ := strings.Cut(statement, " ")
+	if tag == "UPDATE" {
+		tag, rows = fmt.Sprint(tag, " ", len(rows)), nil
+	}
 	for i, row := range rows {
 		if i == 0 {
 			s.wire.Send(&pgproto3.RowDescription{Fields: make([]pgproto3.FieldDescription, len(row))})
@@ -160,7 +164,6 @@ func (s *session) run(statement string) bool {
 		}
 		s.wire.Send(&pgproto3.DataRow{Values: values})
 	}
-	tag, _, _ := strings.Cut(statement, " ")
 	s.wire.Send(&pgproto3.CommandComplete{CommandTag: []byte(tag)})
 	return true
 }

@@ -14,7 +14,7 @@ import (
 var statements = map[string]*regexp.Regexp{
 	"insert": regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)$`),
 	"select": regexp.MustCompile(`^SELECT ([\w, ]+) FROM (?:public\.)?(\w+)(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
-	"update": regexp.MustCompile(`^UPDATE (\w+) SET value = (.*) WHERE key = (.*) RETURNING key$`),
+	"update": regexp.MustCompile(`^UPDATE (\w+) SET value = (.*) WHERE key = (.*)$`),
 	"create": regexp.MustCompile(`^CREATE TABLE (IF NOT EXISTS )?(\w+) \((.*)\)$`),
 	"alter":  regexp.MustCompile(`^ALTER TABLE (\w+) (ADD|DROP) COLUMN (\w+)`),
 	"role":   regexp.MustCompile(`^(?:CREATE|ALTER) ROLE (\w+) .*PASSWORD (.*)$`),
