@@ -50,7 +50,7 @@ func (c *cluster) writeKeys(m *host, client int, done chan struct{}) {
 		ctx, cancel := context.WithTimeout(context.Background(), keyPatience)
 		_, err := p.Propose(ctx, command.KvWrite{Key: []byte(key), Value: binary.BigEndian.AppendUint64(nil, i)})
 		cancel()
-		if err == nil {
+		if err == nil && !p.isDead() { // a crash ends the syncs that a commit waits for
 			c.keys.mu.Lock()
 			c.keys.acked[key] = i
 			c.keys.mu.Unlock()
