@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -36,30 +37,38 @@ func (d *Driver) successor() (protocol.NodeID, error) {
 	return candidates[0], nil
 }
 
-// transfer offers leadership to a node, and notes whether it has taken over.
-func (d *Driver) transfer(ctx context.Context, to protocol.NodeID) error {
-	err := d.cfg.Raft.Transfer(ctx, to)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if err == nil {
-		d.declined = nil
-	} else if !slices.Contains(d.declined, to) {
-		d.declined = append(d.declined, to)
-	}
-	return err
+// offers records which nodes were offered leadership since the promotion of an epoch.
+type offers struct {
+	after protocol.Epoch
+	to    []protocol.NodeID
 }
 
-// untried returns the reachable candidates that have not declined an offer, or all if none is left. Gossip can name
-// as the best replica a node that has lost its state directory, and so never takes over.
+// transfer offers leadership to a node, and notes that. A transfer without an error proves nothing: a node that opens
+// no connections deposes this one with its new term, and never wins the election.
+func (d *Driver) transfer(ctx context.Context, to protocol.NodeID) error {
+	last := d.previous(math.MaxUint64).Epoch
+	d.mu.Lock()
+	if d.offered.after != last {
+		d.offered = offers{after: last}
+	}
+	if !slices.Contains(d.offered.to, to) {
+		d.offered.to = append(d.offered.to, to)
+	}
+	d.mu.Unlock()
+	return d.cfg.Raft.Transfer(ctx, to)
+}
+
+// untried returns the reachable candidates that have had no offer since the last promotion, or all if none is left.
+// Gossip can name as the best replica a node that has lost its state directory, and so never takes over.
 func (d *Driver) untried(candidates []protocol.NodeID) []protocol.NodeID {
-	reachable := d.reachable()
+	reachable, last := d.reachable(), d.previous(math.MaxUint64).Epoch
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	left := slices.DeleteFunc(slices.Clone(candidates), func(id protocol.NodeID) bool {
-		return slices.Contains(d.declined, id) || !slices.Contains(reachable, id)
+		return slices.Contains(d.offered.to, id) || !slices.Contains(reachable, id)
 	})
-	if len(d.declined) == 0 || len(left) == 0 {
-		d.declined = nil
+	if d.offered.after != last || len(d.offered.to) == 0 || len(left) == 0 {
+		d.offered = offers{}
 		return candidates
 	}
 	return left
