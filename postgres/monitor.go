@@ -82,6 +82,9 @@ func (db *DB) Condition() failover.Condition {
 	v := m.vitals
 	if m.sampled != now.primacy { // the role has just changed
 		v = vitals{ready: now.primacy != nil && now.phase == serving}
+		if now.primacy != nil && now.phase == promoting { // a promotion waits for the replay
+			v.replayLag = m.vitals.replayLag
+		}
 	}
 	if now.primacy != nil && m.sampled == now.primacy { // a sample may be late, or this node may have been suspended
 		v.still += min(time.Since(m.sampledAt), 2*sampleEvery)

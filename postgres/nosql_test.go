@@ -190,3 +190,32 @@ func TestCondition(t *testing.T) {
 		t.Error("a postmaster that hangs does not end the primacy")
 	}
 }
+
+// A node gives up a promotion that waits for a backlog, so it must go on reporting that backlog.
+func TestReplayLagDuringAPromotion(t *testing.T) {
+	c := workingCluster(t, "")
+	db := c.nodes[1]
+	replay, err := strconv.Atoi(c.must(2, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'")[0][0])
+	check(t, err)
+	check(t, syscall.Kill(replay, syscall.SIGSTOP))
+	resume := func() { _ = syscall.Kill(replay, syscall.SIGCONT) }
+	defer resume()
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.until("replay lag", func() error {
+		if db.Condition().ReplayLag == 0 {
+			return errors.New("there is none")
+		}
+		return nil
+	})
+	lag := make(chan uint64, 1)
+	go func() {
+		defer resume()
+		for db.look().primacy == nil && sleep(t.Context(), time.Millisecond) == nil {
+		}
+		lag <- db.Condition().ReplayLag
+	}()
+	c.promote(3, 2)
+	if <-lag == 0 {
+		t.Error("the promotion hides the replay lag")
+	}
+}
