@@ -185,6 +185,15 @@ sim-operator: ## simulate the mistakes of an operator with 10,000 seeds (SEEDS=n
 	$(GO) test $(REPLAY) -count=1 -timeout 3h -v -run '^TestOperator' ./internal/lab/sim $(TESTFLAGS) \
 		-sim.operators=$(SEEDS)
 
+# A replayed test uses one processor, so two processes share the seeds. Rarer collections save a tenth of the time.
+.PHONY: sim-liveness
+sim-liveness: FIRST = 1
+sim-liveness: HALF = GOGC=800 bin/sim.test -test.v -test.run '^TestLiveness$$' -sim.liveness=$$((($(SEEDS) + 1) / 2))
+sim-liveness: ## demand progress under permanent faults with 10,000 seeds (SEEDS=n FIRST=n); takes about 40 minutes
+	$(GO) test $(REPLAY) -c -o bin/sim.test ./internal/lab/sim
+	$(HALF) -sim.seed=$(FIRST) & \
+		$(HALF) -sim.seed=$$(($(FIRST) + ($(SEEDS) + 1) / 2)); failed=$$?; wait $$! && exit $$failed
+
 .PHONY: crash-images
 crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the number)
 	CRASH_IMAGES=$(IMAGES) $(GO) test -count=1 -timeout 60m -v -run '^TestCrash' ./jsonlstore/...

@@ -5,7 +5,7 @@ package failover
 // counts as working.
 //
 // A planned handover waits for a successor without a fault, and a failover prefers one. A condition causes a
-// failover only through CannotCommit.
+// failover only through CannotCommit, or through a ReplayLag that holds up a promotion.
 type ConditionReporter interface {
 	// Condition returns the result of the latest observation, which should be less than a second old.
 	// It is called often and concurrently, and must not block. The caller does not modify the result.

@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -22,6 +23,7 @@ type env struct {
 	fsm    *fsm.FSM
 	raft   *consensus.Consensus
 	driver *failover.Driver
+	guard  *fencing.Guard
 	health *Health
 	dir    *directory
 	leader router
@@ -48,6 +50,9 @@ func (e *env) view() plan.View {
 		Position: s.Position, Rules: e.rules(), Voters: e.raft.Voters(), Listed: e.listed(),
 		Confirmed: e.driver.ConfirmedQuorum()}
 }
+
+// leased reports whether this node is the primary of epoch, with a lease that is valid now.
+func (e *env) leased(epoch protocol.Epoch) bool { return e.guard.Check(epoch) == nil }
 
 func (e *env) mark(reason string) fsm.Mark {
 	return fsm.Mark{At: time.Now().UTC(), Node: e.cfg.Local, Reason: reason}

@@ -4,8 +4,11 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"maps"
+	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -16,7 +19,9 @@ const (
 	// resignTimeout bounds how long Close waits for another node to take over.
 	resignTimeout = 3 * time.Second
 	// commitCheckInterval is the time between two checks whether the primary can commit.
-	commitCheckInterval = 500 * time.Millisecond
+	commitCheckInterval = 200 * time.Millisecond
+	// resignElections is how many election timeouts a node waits at least before it resigns.
+	resignElections = 2
 )
 
 // Handovers starts every handover that a node asks of its driver: for an operator, for a change of the timing, for a
@@ -63,26 +68,54 @@ func (h *Handovers) followPriorities() {
 	}
 }
 
-// watchCommits gives up the primacy when plan.Resignation says so.
+// watchCommits gives up the primacy or the promotion when plan.Resignation says so.
 func (h *Handovers) watchCommits() {
 	for resignation := new(plan.Resignation); pause(h.life, commitCheckInterval); {
-		v, db := h.view(), h.reports.Condition()
-		if db == nil {
-			return
+		stall, replaying := h.stall()
+		if stall == "" {
+			*resignation = plan.Resignation{}
+			continue
 		}
-		p := plan.Prospects{CannotCommit: db.CannotCommit && db.Fault != "", Resignations: h.reports.resignations(),
-			Patience: h.times.Load().StepDown}
-		for _, id := range h.health.Reachable() {
-			if other, known := h.reports.Of(id); id != v.Local && known && other.Obstacle == "" {
-				p.Ready = append(p.Ready, id)
-			}
+		v := h.view()
+		p := plan.Prospects{CannotCommit: !replaying, Replaying: replaying, Ready: h.reports.ready(),
+			Resignations: h.reports.resignations(), Patience: resignElections * h.times.Load().Ballot}
+		if !resignation.Due(v, p) || !h.replaceable(v, slices.Sorted(maps.Keys(p.Ready))) {
+			continue
 		}
-		if resignation.Due(v, p) {
-			h.cfg.Logger.Warn("this primary cannot commit, and resigns", "reason", db.Fault, "ready", p.Ready)
+		if stall, _ = h.stall(); stall != "" && h.driver.Status().Epoch == v.Epoch { // asking has taken time
+			h.cfg.Logger.Warn("this node cannot commit, and resigns", "reason", stall)
 			h.reports.noteResignation()
-			h.driver.GiveUp(v.Epoch, errors.New("it cannot commit, and another node is ready: "+db.Fault))
+			h.driver.GiveUp(v.Epoch, errors.New("it cannot commit, and another node is ready: "+stall))
 		}
 	}
+}
+
+// replaceable asks the voters for their positions and the ready nodes for their readiness, and reports whether one
+// of those would win a ballot.
+func (h *Handovers) replaceable(v plan.View, ready []protocol.NodeID) bool {
+	timeout := h.times.Load().Ballot
+	positions := h.positions(h.life, timeout, v.Voters...)
+	ctx, cancel := context.WithTimeout(h.life, timeout)
+	defer cancel()
+	askAll(v.Local, ready, func(id protocol.NodeID) (any, error) { return nil, h.reports.Refresh(ctx, id) })
+	return plan.Replaceable(v, h.reports.ready(), positions)
+}
+
+// stall returns why this node completes no commits although it has won a ballot, or "". replaying means that its
+// promotion is not complete.
+func (h *Handovers) stall() (reason string, replaying bool) {
+	switch s := h.driver.Status(); {
+	case s.State == machine.PromotionPending:
+		return h.reports.backlog(h.reports.Condition()), true
+	case s.Role != protocol.RolePrimary:
+		return "", false
+	case !h.leased(s.Epoch):
+		return "the other voters answer too late to renew its lease", false
+	}
+	if db := h.reports.Condition(); db != nil && db.CannotCommit {
+		return db.Fault, false
+	}
+	return "", false
 }
 
 func (h *Handovers) resign() {

@@ -63,17 +63,22 @@ func (c *Custodian) census(ctx context.Context) (nodes []protocol.NodeID, copies
 	return nodes, copies
 }
 
-// successor returns the best of the nodes that may be promoted, NoNode if there is none.
+// successor returns the best of the nodes that may be promoted, NoNode if there is none. Ready nodes come first,
+// because a node with a full disk never takes the leadership that it is offered.
 func (c *Custodian) successor(epoch protocol.Epoch, copies map[protocol.NodeID]custody.Copy) (best protocol.NodeID) {
 	f, _, _ := c.facts(epoch)
 	rules := c.rules()
-	for _, id := range slices.Sorted(maps.Keys(copies)) {
-		if !c.roster.last(id).Joined {
-			continue
-		}
+	candidates := slices.DeleteFunc(slices.Sorted(maps.Keys(copies)), func(id protocol.NodeID) bool {
 		eligible := rules.Permit.Permits(id, f.LastEpoch()) || !rules.Paused && !rules.WriteSet.Lacks(id)
-		if eligible && !slices.Contains(rules.Maintenance, id) && f.Candidate(id, copies[id]) == nil &&
-			(best == protocol.NoNode || copies[id].Position.Compare(copies[best].Position) > 0) {
+		return !eligible || !c.roster.last(id).Joined || slices.Contains(rules.Maintenance, id) ||
+			f.Candidate(id, copies[id]) != nil
+	})
+	unready := func(id protocol.NodeID) bool { return c.roster.reports.Obstacle(id) != "" }
+	if ready := slices.DeleteFunc(slices.Clone(candidates), unready); len(ready) > 0 {
+		candidates = ready
+	}
+	for _, id := range candidates {
+		if best == protocol.NoNode || copies[id].Position.Compare(copies[best].Position) > 0 {
 			best = id
 		}
 	}

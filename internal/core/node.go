@@ -94,7 +94,7 @@ func Construct(cfg Config) *Parts {
 		WriteTime:     n.Disk.writeTime,
 	})
 	n.Consensus = consensus.New(transport)
-	e.raft, e.health, e.leader = n.Consensus, n.Health, router{e}
+	e.raft, e.guard, e.health, e.leader = n.Consensus, n.Guard, n.Health, router{e}
 	return &Parts{node: n, Driver: failover.DriverConfig{
 		Local:          cfg.Local,
 		Raft:           n.Consensus,
@@ -106,7 +106,7 @@ func Construct(cfg Config) *Parts {
 		Database:       cfg.Database,
 		Floor:          cfg.Floor,
 		Guard:          n.Guard,
-		Health:         n.Health,
+		Health:         answering{n.Health, n.Reports},
 		Logger:         cfg.Logger.Named("failover"),
 		Timing:         now.driver(),
 		Timeouts:       failover.Timeouts{Stall: now.Stall},

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -34,10 +35,14 @@ type Readiness struct {
 	Database *failover.Condition `json:"database,omitempty"`
 	// Obstacle is why the node could not take over soon, "" if it could.
 	Obstacle string `json:"obstacle,omitempty"`
+	// CoolsDown means that the only obstacle is a recent failure, of which nothing is left.
+	CoolsDown bool `json:"cools_down,omitempty"`
 	Fitness
 	Applied uint64 `json:"applied"` // the index in Raft's log of its last command
 	// Resigned has how long ago the node gave up a primacy that could not commit, within plan.ResignWindow.
 	Resigned []time.Duration `json:"resigned,omitempty"`
+	// Peers has the other nodes that it finds ready.
+	Peers []protocol.NodeID `json:"peers,omitempty"`
 	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
 	NeededTimeout time.Duration `json:"needed_timeout,omitempty"`
 
@@ -72,7 +77,8 @@ type Reports struct {
 // reported is the last readiness of another node.
 type reported struct {
 	Readiness
-	log plan.Backlog
+	log          plan.Backlog
+	deadToGossip bool // when the report arrived
 }
 
 var _ failover.Readiness = (*Reports)(nil)
@@ -109,7 +115,7 @@ func describeCopy(p failover.CopyProgress) string {
 func (r *Reports) own() Readiness {
 	now := time.Now()
 	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
-		NeededTimeout: r.neededTimeout(), At: now}
+		Peers: slices.Sorted(maps.Keys(r.ready())), NeededTimeout: r.neededTimeout(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}
@@ -118,7 +124,7 @@ func (r *Reports) own() Readiness {
 	if own.Database != nil {
 		db = *own.Database
 	}
-	end, coolDownUntil := uint64(own.Heartbeat.WALLSN), r.driver.Status().CoolDownUntil
+	backlog, coolDownUntil := r.backlog(own.Database), r.driver.Status().CoolDownUntil
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,22 +132,38 @@ func (r *Reports) own() Readiness {
 	for _, at := range r.resigned {
 		own.Resigned = append(own.Resigned, now.Sub(at))
 	}
-	switch waited := r.replay.Observe(now, end, end-min(end, db.ReplayLag)); {
+	switch {
 	case own.Storage != "":
 		own.Obstacle = own.Storage
 	case db.Fault != "" && !db.Disconnected:
 		own.Obstacle = db.Fault
-	case db.ReplayLag > maxReplayLag && waited >= maxReplayWait:
-		own.Obstacle = fmt.Sprintf("its replay is %d LSNs behind, and at least %v", db.ReplayLag, waited.Round(time.Second))
+	case backlog != "":
+		own.Obstacle = backlog
 	case now.Before(coolDownUntil):
 		own.Obstacle = fmt.Sprintf("it has failed lately, and cools down for %v", coolDownUntil.Sub(now).Round(time.Second))
+		own.CoolsDown = true
 	}
 	return own
 }
 
+// backlog describes how far the replay of this node's database is behind. It returns "" if the replay keeps up.
+func (r *Reports) backlog(db *failover.Condition) string {
+	if db == nil {
+		return ""
+	}
+	end := uint64(r.driver.Status().Position.LSN)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	waited := r.replay.Observe(time.Now(), end, end-min(end, db.ReplayLag))
+	if db.ReplayLag > maxReplayLag && waited >= maxReplayWait {
+		return fmt.Sprintf("its replay is %d LSNs behind, and at least %v", db.ReplayLag, waited.Round(time.Second))
+	}
+	return ""
+}
+
 // learn stores the readiness of another node. It is nil if the version of that node has none.
 func (r *Reports) learn(id protocol.NodeID, other *Readiness) {
-	now, applied := time.Now(), r.fsm.Applied()
+	now, applied, dead := time.Now(), r.fsm.Applied(), r.health.Dead()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if other == nil {
@@ -156,9 +178,9 @@ func (r *Reports) learn(id protocol.NodeID, other *Readiness) {
 	}
 	since := last.Since
 	last.Readiness = *other
-	last.At, last.Since = now, since
+	last.At, last.Since, last.deadToGossip = now, since, slices.Contains(dead, id)
 	if last.log.Observe(now, applied, other.Applied) >= maxRaftWait {
-		last.Behind = applied - other.Applied
+		last.Behind, last.CoolsDown = applied-other.Applied, false
 		last.Obstacle = cmp.Or(last.Obstacle, fmt.Sprintf("it is %d entries behind in Raft's log", last.Behind))
 	}
 }
@@ -174,6 +196,44 @@ func (r *Reports) Of(id protocol.NodeID) (Readiness, bool) {
 		return last.Readiness, true
 	}
 	return Readiness{}, false
+}
+
+// ready returns the other nodes that have just reported that they could take over. It does not ask gossip,
+// which finds all nodes dead behind a slow link. A node that has died drops out before a resignation is due.
+//
+// A node that cools down is better than one that cannot commit, unless it has resigned itself.
+func (r *Reports) ready() plan.Ready {
+	nodes := plan.Ready{}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, other := range r.others {
+		able := other.Obstacle == "" || other.CoolsDown && len(other.Resigned) == 0
+		if able && time.Since(other.At) < plan.ResignAfter {
+			nodes[id] = other.Peers
+		}
+	}
+	return nodes
+}
+
+// answering is Health as the driver sees it.
+type answering struct {
+	*Health
+	reports *Reports
+}
+
+// Reachable implements failover.Health. It adds the nodes that answer although gossip finds them dead, behind a slow
+// link or a firewall. A leader that must not be primary would otherwise keep leadership from them.
+func (a answering) Reachable() []protocol.NodeID {
+	nodes, r := a.Health.Reachable(), a.reports
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, other := range r.others {
+		if other.deadToGossip && time.Since(other.At) < plan.ResignAfter {
+			nodes = append(nodes, id)
+		}
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
 }
 
 // Obstacle implements failover.Readiness.

@@ -183,11 +183,32 @@ func TestPrimaryThatCannotCommitResigns(t *testing.T) {
 
 		_, before := r.primary.Consensus.Leader()
 		r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
-		time.Sleep(7 * time.Second)
+		time.Sleep(3 * time.Second)
 		if h := r.serving(); h == nil || h == r.primary || h.Driver.Status().Epoch != protocol.Epoch(before+1) {
 			t.Errorf("after epoch %d: %+v", before, r.replica.Driver.Status())
 		}
 	})
+}
+
+func TestPrimaryStaysWithoutABetterNode(t *testing.T) {
+	for name, prepare := range map[string]func(*rig){
+		"the ready node is behind": func(r *rig) {
+			ahead := *r.end.Load()
+			ahead.LSN += 5
+			r.primary.position.Store(&ahead)
+		},
+		"the only ready node has just died": func(r *rig) { r.replica.reports.store(failover.Condition{Fault: "broken"}) },
+	} {
+		inRig(t, func(r *rig) {
+			prepare(r)
+			r.exchange()
+			r.third.stop()
+			r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
+			if time.Sleep(10 * time.Second); r.primary.Reports.resignations() > 0 {
+				t.Errorf("%s: the primary has resigned", name)
+			}
+		})
+	}
 }
 
 func TestSharedFaultDoesNotRotateThePrimary(t *testing.T) {
@@ -303,6 +324,39 @@ func TestResignationsCountForTenMinutes(t *testing.T) {
 		before := reports.resignations()
 		if time.Sleep(time.Second); before != 2 || reports.resignations() != 1 {
 			t.Errorf("%d resignations, and a second later %d", before, reports.resignations())
+		}
+	})
+}
+
+func TestUnfitLeaderNamesAReadySuccessor(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.replica.reports.store(failover.Condition{Fault: "the disk is full"})
+		r.exchange()
+		_, copies := r.primary.Custodian.census(r.Context())
+		ahead := copies[r.replica.id]
+		ahead.Position.LSN++
+		copies[r.replica.id] = ahead
+		if got := r.primary.Custodian.successor(allEpochs, copies); got != r.third.id {
+			t.Errorf("node %s is named", got)
+		}
+		delete(copies, r.third.id)
+		if got := r.primary.Custodian.successor(allEpochs, copies); got != r.replica.id {
+			t.Errorf("without a ready node, node %s is named", got)
+		}
+	})
+}
+
+func TestNodeThatAnswersIsReachableForTheDriver(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.exchange()
+		r.third.stop()
+		for _, h := range []*host{r.replica, r.third} {
+			r.primary.Health.ObserveAlive(time.Now(), h.id, false)
+		}
+		time.Sleep(time.Second)
+		got := answering{r.primary.Health, r.primary.Reports}.Reachable()
+		if !slices.Contains(got, r.replica.id) || slices.Contains(got, r.third.id) {
+			t.Errorf("node %s answers and node %s does not, and reachable are %v", r.replica.id, r.third.id, got)
 		}
 	})
 }

@@ -27,10 +27,12 @@ func (w *writeSets) adjust() error {
 	}
 	positions := w.positions(w.life, writeSetInterval, others...)
 	v.Now = time.Now()
-	if next := w.copies.Next(v, positions); !next.Equal(v.Rules.WriteSet) {
-		return w.replace(v, next)
+	next := w.copies.Next(v, positions)
+	// Without a lease, fewer copies acknowledge nothing either, and the nodes that are left out could not take over.
+	if next.Equal(v.Rules.WriteSet) || !w.leased(v.Epoch) {
+		return nil
 	}
-	return nil
+	return w.replace(v, next)
 }
 
 // replace commits a write set that was planned in v.

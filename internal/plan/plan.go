@@ -6,7 +6,7 @@
 //	TimingChange  which timeouts are accepted
 //	Rollout       in which order the nodes adopt them
 //	Preference    when a primary hands over to a node with a higher priority
-//	Resignation   when a primary that cannot commit gives up the primacy
+//	Resignation   when a node that cannot commit gives up the primacy or its promotion
 //
 // The transcripts in testdata specify the planners by example, and the models in the tests run them in every order
 // of events.

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -12,9 +13,9 @@ const (
 	backlogResolution = 100 * time.Millisecond
 	maxBacklogMarks   = 128
 
-	// resignAfter is how long a primary must have been unable to commit before it resigns. Replicas that
-	// reconnect or restart after a failover take less.
-	resignAfter = 5 * time.Second
+	// ResignAfter is how long a node must have been unable to commit, while another one was ready, before it resigns.
+	// A replica that restarts or rewinds is not ready, so this only has to outlast a reconnection.
+	ResignAfter = 2 * time.Second
 	// ResignWindow is the time in which at most maxResignations primaries of a cluster resign. A fault that all
 	// nodes share looks like the primary's from every node.
 	ResignWindow    = 10 * time.Minute
@@ -45,44 +46,74 @@ func (b *Backlog) Observe(now time.Time, end, consumed uint64) time.Duration {
 	return now.Sub(b.marks[0].at)
 }
 
-// Prospects is what a primary knows about its own commits and about the nodes that could replace it.
+// Ready has the other nodes that have just reported that they could take over, each with the nodes that it finds
+// ready in turn. Those may be out of this node's reach.
+type Ready map[protocol.NodeID][]protocol.NodeID
+
+// Prospects is what a primary, or a node that is being promoted, knows about its own commits and about the nodes that
+// could replace it.
 type Prospects struct {
 	CannotCommit bool
-	// Ready has the other nodes that have lately reported that they could take over.
-	Ready []protocol.NodeID
+	Replaying    bool // the promotion of this node waits for the replay of a backlog
+	Ready        Ready
 	// Resignations is the number of primaries that have resigned within ResignWindow, this one included.
 	Resignations int
 	// Patience lengthens the wait in a cluster with long timeouts.
 	Patience time.Duration
 }
 
-// Resignation decides when a primary that cannot commit gives up the primacy.
+// Resignation decides when a primary that cannot commit gives up the primacy, and when a node with a backlog gives up
+// its promotion.
 type Resignation struct {
 	epoch protocol.Epoch
 	since time.Time // from when another node could have done better; zero: none could
 }
 
-// Due reports whether the primary should resign now.
+// Due reports whether this node has waited long enough to resign. It then resigns if Replaceable agrees.
 func (r *Resignation) Due(v View, p Prospects) bool {
-	if !v.Primary || !p.CannotCommit || v.Rules.Paused || !replaceable(v, p.Ready) {
+	stalled := p.Replaying || v.Primary && p.CannotCommit
+	if !stalled || v.Rules.Paused || len(successors(v, p.Ready)) == 0 {
 		*r = Resignation{}
 		return false
 	}
 	if r.since.IsZero() || r.epoch != v.Epoch {
 		*r = Resignation{v.Epoch, v.Now}
 	}
-	return v.Now.Sub(r.since) >= max(resignAfter, p.Patience) && p.Resignations < maxResignations
+	return v.Now.Sub(r.since) >= max(ResignAfter, p.Patience) && p.Resignations < maxResignations
 }
 
-// replaceable reports whether one of the ready nodes may be primary, and would find a write quorum among them and
-// this node.
-func replaceable(v View, ready []protocol.NodeID) bool {
-	return slices.ContainsFunc(without(v.Voters, v.Rules.NeverPrimary()...), func(id protocol.NodeID) bool {
-		if !slices.Contains(ready, id) || v.Rules.WriteSet.Lacks(id) {
+// Replaceable reports whether a successor would win its ballot, by the positions of the other voters. Otherwise
+// leadership would come back, and the resignation would only cost a restart of the database or of its replay.
+func Replaceable(v View, ready Ready, others Positions) bool {
+	all := Positions{v.Local: v.Position}
+	maps.Copy(all, others)
+	return slices.ContainsFunc(successors(v, ready), func(candidate protocol.NodeID) bool {
+		own, answered := others[candidate]
+		grants := only(v.Voters, func(id protocol.NodeID) bool {
+			position, known := all[id]
+			if !known { // if it is ahead, it can take over itself
+				return slices.Contains(ready[candidate], id)
+			}
+			return position.Compare(own) <= 0
+		})
+		complete := slices.Contains(v.Rules.WriteSet.Complete, candidate) // then nodes that are ahead count too
+		return answered && (complete || len(grants) >= majority(v.Voters))
+	})
+}
+
+// successors returns the ready nodes that may be primary, and would find a write quorum among the ready nodes and
+// this one.
+func successors(v View, ready Ready) []protocol.NodeID {
+	return only(without(v.Voters, v.Rules.NeverPrimary()...), func(id protocol.NodeID) bool {
+		peers, isReady := ready[id]
+		if !isReady || v.Rules.WriteSet.Lacks(id) {
 			return false
 		}
 		quorum := v.Rules.WriteQuorum(id, v.Voters)
-		unready := without(without(quorum.Nodes, v.Local), ready...)
-		return len(quorum.Nodes)-len(unready) >= quorum.Copies
+		copies := only(quorum.Nodes, func(other protocol.NodeID) bool {
+			_, isReady := ready[other]
+			return isReady || other == v.Local || slices.Contains(peers, other)
+		})
+		return len(copies) >= quorum.Copies
 	})
 }

@@ -35,18 +35,22 @@ func TestResignation(t *testing.T) {
 		change func(*View, *Prospects)
 		second int
 	}{
-		"another node is ready": {func(*View, *Prospects) {}, 5},
+		"another node is ready": {func(*View, *Prospects) {}, 2},
 		"long timeouts":         {func(_ *View, p *Prospects) { p.Patience = 20 * time.Second }, 20},
-		"one has resigned":      {func(_ *View, p *Prospects) { p.Resignations = 1 }, 5},
+		"one has resigned":      {func(_ *View, p *Prospects) { p.Resignations = 1 }, 2},
 		"two have resigned":     {func(_ *View, p *Prospects) { p.Resignations = 2 }, never},
 		"it commits":            {func(_ *View, p *Prospects) { p.CannotCommit = false }, never},
-		"it commits at times":   {func(v *View, p *Prospects) { p.CannotCommit = v.Now.Unix()%5 != 0 }, never},
+		"it commits at times":   {func(v *View, p *Prospects) { p.CannotCommit = v.Now.Unix()%3 != 0 }, never},
 		"it is a replica":       {func(v *View, _ *Prospects) { v.Primary = false }, never},
 		"a pause":               {func(v *View, _ *Prospects) { v.Rules.Paused = true }, never},
 		"no node is ready":      {func(_ *View, p *Prospects) { p.Ready = nil }, never},
 		"only a witness":        {func(v *View, _ *Prospects) { v.Rules.Witnesses = nodes{2} }, never},
 		"maintenance":           {func(v *View, _ *Prospects) { v.Rules.Maintenance = nodes{2} }, never},
 		"no write quorum":       {func(v *View, _ *Prospects) { v.Voters = nodes{1, 2, 3, 4, 5} }, never},
+		"its promotion replays": {func(v *View, p *Prospects) { v.Primary, p.Replaying = false, true }, 2},
+		"a write quorum out of reach": {func(v *View, p *Prospects) {
+			v.Voters, p.Ready = nodes{1, 2, 3, 4, 5}, Ready{2: {3}}
+		}, 2},
 		"it may lack writes": {func(v *View, _ *Prospects) {
 			v.Rules.WriteSet.Nodes, v.Rules.WriteSet.Complete = nodes{1, 2}, nodes{1}
 		}, never},
@@ -54,13 +58,37 @@ func TestResignation(t *testing.T) {
 		resignation, got := new(Resignation), never
 		for second := 0; second < 60 && got == never; second++ {
 			v := View{Now: time.Unix(int64(second), 0), Local: 1, Primary: true, Epoch: 4, Voters: nodes{1, 2, 3}}
-			p := Prospects{CannotCommit: true, Ready: nodes{2}}
+			p := Prospects{CannotCommit: true, Ready: Ready{2: nil}}
 			if c.change(&v, &p); resignation.Due(v, p) {
 				got = second
 			}
 		}
 		if got != c.second {
 			t.Errorf("%s: resigns in second %d, want %d", name, got, c.second)
+		}
+	}
+}
+
+func TestReplaceable(t *testing.T) {
+	type nodes = []protocol.NodeID
+	at := func(lsn protocol.LSN) protocol.Position { return protocol.Position{Timeline: 4, LSN: lsn} }
+	for name, c := range map[string]struct {
+		others          Positions
+		peers, complete nodes
+		want            bool
+	}{
+		"this node grants":               {others: Positions{2: at(9)}, want: true},
+		"the third node grants":          {others: Positions{2: at(8), 3: at(7)}, want: true},
+		"the third node is silent":       {others: Positions{2: at(8)}},
+		"the third node is out of reach": {others: Positions{2: at(8)}, peers: nodes{3}, want: true},
+		"the third node is ahead":        {others: Positions{2: at(7), 3: at(8)}},
+		"the ready node is silent":       {others: Positions{3: {}}, complete: nodes{1, 2}},
+		"the ready node has every write": {others: Positions{2: at(8)}, complete: nodes{1, 2}, want: true},
+	} {
+		v := View{Local: 1, Position: at(9), Voters: nodes{1, 2, 3}}
+		v.Rules.WriteSet.Nodes, v.Rules.WriteSet.Complete = c.complete, c.complete
+		if got := Replaceable(v, Ready{2: c.peers}, c.others); got != c.want {
+			t.Errorf("%s: replaceable is %v", name, got)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"flag"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -16,7 +17,7 @@ var (
 
 // survived lists the permanent faults that a cluster must serve through.
 var survived = []string{"crash", "pause", "isolate", "cut", "cutone", "split", "slow", "ail", "stick", "nostart",
-	"mute", "absence"}
+	"mute", "absence", "deaf", "lag", "full", "backlog"}
 
 // livenessMixes are the mixes of TestLiveness, used in turn.
 var livenessMixes = []Mix{
@@ -28,14 +29,19 @@ var livenessMixes = []Mix{
 	{Nodes: 3, Faults: 8, Pace: time.Second, Members: true, Only: []string{"swap", "wipe", "crash", "isolate", "cut"}},
 }
 
+// livenessScript returns the script of TestLiveness for a seed.
+func livenessScript(seed uint64) Script {
+	mix := livenessMixes[seed%uint64(len(livenessMixes))]
+	mix.Permanent = strings.Split(*permanent, ",")
+	return Generate(seed, mix)
+}
+
 // After random faults a majority is healed, and the faults of the other nodes stay. The cluster must serve.
 func TestLiveness(t *testing.T) {
 	judged, failed, longest := 0, 0, time.Duration(0)
 	for i := range uint64(*livenessSeeds) {
 		seed := *firstSeed + i
-		mix := livenessMixes[seed%uint64(len(livenessMixes))]
-		mix.Permanent = strings.Split(*permanent, ",")
-		r := Run(t, Generate(seed, mix), Options{})
+		r := Run(t, livenessScript(seed), Options{})
 		if r.Liveness.Judged {
 			judged, longest = judged+1, max(longest, r.Liveness.Longest)
 		}
@@ -49,6 +55,87 @@ func TestLiveness(t *testing.T) {
 	t.Logf("%d seeds, %d with a majority that had to serve; longest gap %v", *livenessSeeds, judged, longest)
 	if judged < *livenessSeeds/3 {
 		t.Error("too few seeds left a majority that could serve, so the test shows nothing")
+	}
+}
+
+// The random scripts of TestLiveness reveal a missing cure. Only those with a fault that needs the cure are run.
+func TestLivenessFindsMissingCures(t *testing.T) {
+	withoutRaceDetector(t)
+	for rule, needed := range map[string]func(Fault) bool{
+		"a primary that cannot commit resigns": func(f Fault) bool { return f.Kind == "deaf" && f.A == Primary },
+		"a node learns the addresses of all members from Raft's configuration": func(f Fault) bool {
+			return f.Kind == "grow"
+		},
+	} {
+		t.Run(rule, func(t *testing.T) {
+			m := mutantOf(t, rule)
+			for seed := range uint64(5000) {
+				if s := livenessScript(seed); slices.ContainsFunc(s.Faults, needed) && m.seen(Run(t, s, m.options())) != "" {
+					t.Logf("seed %d reveals it", seed)
+					return
+				}
+			}
+			t.Error("no seed reveals it")
+		})
+	}
+}
+
+// Node 3 is needed for a majority, and knows neither of the two nodes that can lead.
+func TestVoterThatMissedNewMembersElects(t *testing.T) {
+	s, err := ParseScript(mutantOf(t, "a node learns the addresses of all members from Raft's configuration").script)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged {
+		t.Errorf("%+v: %v", r.Liveness, r)
+	}
+}
+
+// A node that has won a ballot and completes no commits makes way within half of the bound.
+func TestStalledNodeMakesWay(t *testing.T) {
+	for name, script := range map[string]string{
+		"no lease":                  "nodes=3 seed=1; 2s lag p 110ms forever",
+		"no lease beside a witness": "nodes=3 seed=1 witness; 2s lag p 110ms forever",
+		"no lease and many entries": "nodes=3 seed=1 snapshots; 2s lag p 110ms forever",
+		"a firewall":                "nodes=3 seed=1 replog; 2s deaf p 2 forever",
+		"a firewall on a slow link": "nodes=3 seed=1; 2s lag p 60ms forever; 2s deaf p 2 forever",
+		"a firewall and a cut link": "nodes=3 seed=1; 1s switch 1; 2s cut 1 2 forever; 4s deaf 1 2 forever",
+		"a full disk":               "nodes=3 seed=1; 2s full p 1 forever",
+		"the replica cools down":    "nodes=3 seed=1 witness; 1s switch 1; 2s stick 1 1s; 4s full 2 1 forever",
+		"a backlog":                 "nodes=3 seed=1 witness; 1s switch 1; 2s backlog 2 1m forever; 4s crash 1 1s",
+	} {
+		t.Run(name, func(t *testing.T) {
+			s, err := ParseScript(script)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > DefaultBound/2 {
+				t.Errorf("%+v: %v", r.Liveness, r)
+			}
+		})
+	}
+}
+
+// A fault of all nodes can look like the primary's from each of them, and yet the primacy does not rotate.
+func TestSharedFaultChangesThePrimaryAtMostTwice(t *testing.T) {
+	withoutRaceDetector(t)
+	for name, f := range map[string]Fault{
+		"firewalls":  {Kind: "deaf", N: int(databaseService)},
+		"slow links": {Kind: "lag", D: 52 * time.Millisecond},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 3, func(t *testing.T, s *testCluster, _ *process) {
+				*f.length() = 10 * time.Minute
+				for _, f.A = range []Who{"1", "2", "3"} {
+					s.inject(f)
+				}
+				time.Sleep(*f.length())
+				if changes := s.ledger.soFar().Failovers; changes > 2 {
+					t.Errorf("the primary has changed %d times", changes)
+				}
+				s.await("a write after the fault", func() bool { p := s.primary(); return p != nil && s.write(p, 1) == 1 })
+			})
+		})
 	}
 }
 
