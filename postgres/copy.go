@@ -109,7 +109,7 @@ func (st *store) checkReplaceable() error {
 // installation returns the exchange that replaces the old data by a complete copy.
 func (st *store) installation() (exchange, error) {
 	e := exchange{
-		Remove: []string{st.path(dataDir), st.path(rewindDir)},
+		Remove: []string{st.path(dataDir), st.path(rewindDir), st.path(commonDir)},
 		Move:   []move{{st.path(newDataDir), st.path(dataDir)}},
 		Clean:  []string{st.path(originFile), st.path(belongingsFile), st.path(leftSlotsFile)},
 	}

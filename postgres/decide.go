@@ -106,7 +106,7 @@ func decide(o observation) step {
 // decideCut is decide for data that cannot follow the primary as it is.
 func decideCut(o observation) step {
 	switch {
-	case !o.mayReplace:
+	case o.diverged && !o.mayReplace: // orphaned data counts in no election
 		return await
 	case o.shared || o.tried.rewinds >= maxRewinds:
 		return copyAgain

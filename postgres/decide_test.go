@@ -36,6 +36,9 @@ func TestEscalation(t *testing.T) {
 		{"the next primary has less", func() { o.diverged = true }, await},
 		{"a quorum has its timeline", func() { o.mayReplace = true }, rewind},
 		{"rewinds fail", func() { o.tried.rewinds = maxRewinds }, copyAgain},
+		{"a rewind has lost its primary", func() {
+			o.diverged, o.mayReplace, o.tried, o.orphaned = false, false, attempts{}, true
+		}, copyAgain},
 		{"the data is foreign", func() { o.foreign = true }, keep},
 	} {
 		if c.change(); decide(o) != c.want {

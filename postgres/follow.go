@@ -110,7 +110,7 @@ func (f *follower) observe() (r round, err error) {
 		return r, err
 	}
 	data := f.store.look()
-	r.named, r.established, r.mayReplace = t.named(), t.Established, t.mayReplace()
+	r.named, r.established = t.named(), t.Established
 	r.usable, r.rejoining = data.state == hasData, data.rejoin != nil
 	r.rewound = r.rejoining && data.rejoin.Source != 0
 	if r.named {
@@ -167,7 +167,7 @@ func (f *follower) observeWAL(r *round, o origin) (err error) {
 		r.usable = false
 		return nil
 	}
-	r.onTimeline = r.end.Timeline == t.epoch()
+	r.onTimeline, r.mayReplace = r.end.Timeline == t.epoch(), t.mayReplace(r.end.Timeline)
 	if r.connected {
 		return nil
 	}

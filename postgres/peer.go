@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
@@ -74,12 +75,17 @@ func (s *server) askPeer(ctx context.Context, p peer, query string) ([][]string,
 // join copies between a client and a server until both sides have ended. What the server has sent
 // arrives even if it closes first.
 func join(client, server net.Conn) {
+	joinWith(client, server, func() { _, _ = io.Copy(onlyWriter{server}, onlyReader{client}) })
+}
+
+// joinWith is join with a function that passes on what the client sends.
+func joinWith(client, server net.Conn, send func()) {
 	var copying sync.WaitGroup
 	copying.Go(func() {
 		_, _ = io.CopyBuffer(onlyWriter{client}, onlyReader{server}, make([]byte, relayBuffer))
 		closeWrite(client)
 	})
-	_, _ = io.Copy(onlyWriter{server}, onlyReader{client})
+	send()
 	_ = server.Close()
 	copying.Wait()
 }
@@ -91,6 +97,7 @@ type source struct {
 	conninfo string
 	listener net.Listener
 	running  sync.WaitGroup
+	hidden   atomic.Pointer[commonWAL] // from the sessions that begin afterwards; nil: nothing
 }
 
 // openSource opens the socket to the server of t. Only one may be open at a time.
@@ -115,12 +122,27 @@ func openSource(own *server, t target) (*source, error) {
 				server, err := own.dialPeer(ctx, t.peer())
 				cancel()
 				if err == nil {
-					join(program, server)
+					s.join(program, server)
 				}
 			})
 		}
 	})
 	return s, nil
+}
+
+// join connects a program to the server.
+func (s *source) join(program, server net.Conn) {
+	hidden := s.hidden.Load()
+	if hidden == nil {
+		join(program, server)
+		return
+	}
+	joinWith(program, server, func() {
+		if hello, err := pgwire.ReadStartup(program); err == nil {
+			_, _ = server.Write(hello.Bytes()) // after an error, the copy ends at once
+			_ = copyReplies(server, program, hidden.hide, func() bool { return false })
+		}
+	})
 }
 
 // close closes the socket. The programs that use it must have ended.

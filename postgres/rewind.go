@@ -12,11 +12,13 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// rewind makes the data match a primary. pg_rewind copies what differs. cut is called before the data changes.
-func (st *store) rewind(from *source, cut func() error) (err error) {
+// rewind makes the data match a primary. pg_rewind copies what differs. diverges is where the WAL of the two
+// begins to differ. cut is called before the data changes.
+func (st *store) rewind(from *source, diverges protocol.LSN, cut func() error) (err error) {
 	if err := from.checkpoint(); err != nil {
 		return err
 	}
+	theirWAL, _ := from.query("", "SELECT pg_ls_dir('pg_wal', true, false)") // without it, pg_rewind copies all WAL
 	own, err := st.saveBelongings()
 	if err != nil {
 		return err
@@ -42,6 +44,8 @@ func (st *store) rewind(from *source, cut func() error) (err error) {
 			return err
 		}
 	}
+	common := st.holdCommonWAL(dir, theirWAL, diverges)
+	from.hidden.Store(&common)
 	out, failed := st.command(from.target.current, "pg_rewind", "-D", dir, "--source-server="+from.conninfo,
 		"--no-sync").CombinedOutput()
 	if failed != nil {
@@ -49,7 +53,7 @@ func (st *store) rewind(from *source, cut func() error) (err error) {
 			return failed
 		}
 	}
-	if err := own.restore(dir, st.account); err != nil {
+	if err := errors.Join(common.restore(dir), own.restore(dir, st.account)); err != nil {
 		return err
 	}
 	if exists(filepath.Join(dir, labelFile)) { // otherwise pg_rewind has changed nothing

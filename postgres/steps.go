@@ -104,10 +104,11 @@ func (f *follower) replace(how step, r round) error {
 	cut := func() error { return f.startCutting(t, had) }
 	defer f.update(func() { f.cutting = 0 })
 	if how == rewind {
+		diverges := t.Lineage.CommonPrefix(r.end.own())
 		f.log.Info("this node has WAL that the primary does not have, and that was never acknowledged",
-			"from", formatLSN(t.Lineage.CommonPrefix(r.end.own())), "to", formatLSN(r.end.LSN), "primary", t.Primary)
+			"from", formatLSN(diverges), "to", formatLSN(r.end.LSN), "primary", t.Primary)
 		f.tried.rewinds++
-		if err := f.store.rewind(source, cut); err != nil {
+		if err := f.store.rewind(source, diverges, cut); err != nil {
 			return err
 		}
 		f.log.Info("rewound the data to match the primary", "primary", t.Primary, "epoch", t.epoch(), "took",

@@ -33,8 +33,13 @@ func (t target) named() bool {
 	return t.Primary != protocol.NoNode && t.Address != "" && len(t.Lineage) > 0 && t.current.Err() == nil
 }
 
-// mayReplace reports whether this node need no longer keep its data for the next election.
-func (t target) mayReplace() bool { return t.Established || time.Since(t.since) > quorumPatience }
+// mayReplace reports whether this node need no longer keep its data, whose last timeline is had, for the next
+// election. A node that has missed a whole timeline does not wait: that timeline's primary has gone too, so this
+// one is likely to need the node for its quorum.
+func (t target) mayReplace(had protocol.Epoch) bool {
+	missed := func(s protocol.Segment) bool { return had < s.Epoch && s.Epoch < t.epoch() }
+	return t.Established || time.Since(t.since) > quorumPatience || slices.ContainsFunc(t.Lineage, missed)
+}
 
 // replace returns the target for d, and ends t unless that is the same.
 func (t target) replace(life context.Context, d failover.Demotion) target {
