@@ -120,39 +120,47 @@ func writeJSON(w http.ResponseWriter, status int, document any) error {
 
 // encode returns JSON without HTML escapes, and a line break.
 func encode(document any) ([]byte, error) {
-	if kv, is := document.(api.KeyValue); is {
-		return kv.MarshalJSON() // it has that form, and an encoder would parse and copy it
+	switch d := document.(type) {
+	case api.KeyValue:
+		defer takeTurn(len(d.Value))()
+		return d.MarshalJSON() // it has that form, and an encoder would parse and copy it
+	case api.SettingValue:
+		return encodeItem(d, len(d.Value))
+	}
+	return encodeItem(document, 0)
+}
+
+// encodeItem is encode for a part of an answer that has size bytes in all.
+func encodeItem(item any, size int) ([]byte, error) {
+	defer takeTurn(size)()
+	if entry, is := item.(api.Entry); is {
+		return entry.MarshalJSON()
 	}
 	var buf bytes.Buffer
 	enc := json.NewEncoder(&buf)
 	enc.SetEscapeHTML(false)
-	err := enc.Encode(document)
+	err := enc.Encode(item)
 	return buf.Bytes(), err
 }
 
 // writeList answers with document, whose first field is an empty list, and inserts items
-// into that list. It encodes them one by one, so that a client that does not read costs
-// little memory.
-func writeList[T any](w http.ResponseWriter, document any, items []T) error {
-	var frame, buf bytes.Buffer
-	enc := json.NewEncoder(&frame)
-	enc.SetEscapeHTML(false)
-	if err := enc.Encode(document); err != nil {
+// into that list. They have size bytes in all. It encodes them one by one, so that a client
+// that does not read costs little memory.
+func writeList[T any](w http.ResponseWriter, document any, items []T, size int) error {
+	frame, err := encode(document)
+	if err != nil {
 		return fmt.Errorf("encoding the answer: %w", err)
 	}
-	begin, end, _ := strings.Cut(frame.String(), "]")
+	begin, end, _ := strings.Cut(string(frame), "]")
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	_, _ = io.WriteString(w, begin)
-	enc = json.NewEncoder(&buf)
-	enc.SetEscapeHTML(false)
 	for i, item := range items {
-		buf.Reset()
 		if i > 0 {
-			buf.WriteByte(',')
+			_, _ = io.WriteString(w, ",") // after an error, the next write fails too
 		}
-		err := enc.Encode(item)
+		text, err := encodeItem(item, size)
 		if err == nil {
-			_, err = w.Write(buf.Bytes())
+			_, err = w.Write(text)
 		}
 		if err != nil {
 			panic(http.ErrAbortHandler) // the client must not take half a list for the whole

@@ -215,7 +215,7 @@ func (l *entryList) add(e fsm.Entry) bool {
 }
 
 func (l *entryList) write(w http.ResponseWriter, f api.Freshness) error {
-	return writeList(w, api.Entries{Entries: []api.Entry{}, More: l.more, Freshness: f}, l.entries)
+	return writeList(w, api.Entries{Entries: []api.Entry{}, More: l.more, Freshness: f}, l.entries, l.size)
 }
 
 // jsonLen returns at least the length of text in the JSON of an api.Entry, without quotes.

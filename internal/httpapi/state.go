@@ -80,8 +80,9 @@ func (s *service) readFor(r *request, f func(*fsm.State)) (api.Freshness, error)
 
 func (s *service) configList(w http.ResponseWriter, r *request) (err error) {
 	answer := api.Settings{Settings: []api.Setting{}} // in JSON an empty list, not null
+	size := 0
 	answer.Freshness, err = s.readFor(r, func(state *fsm.State) {
-		size, first := 0, r.firstKey()
+		first := r.firstKey()
 		for _, setting := range state.Settings() {
 			if setting.Key < first || !strings.HasPrefix(setting.Key, r.query.Get("prefix")) {
 				continue
@@ -98,7 +99,7 @@ func (s *service) configList(w http.ResponseWriter, r *request) (err error) {
 	}
 	settings := answer.Settings
 	answer.Settings = []api.Setting{}
-	return writeList(w, answer, settings)
+	return writeList(w, answer, settings, size)
 }
 
 func (s *service) configGet(ctx context.Context, r *request) (answer api.SettingValue, err error) {

@@ -222,6 +222,7 @@ func (s *service) lastEvent(err error) string {
 }
 
 func writeUpdate(text *bytes.Buffer, u fsm.Update) error {
+	defer takeTurn(len(u.Value))()
 	update := api.Update{Kind: u.Kind, Entry: api.Entry(u.Entry), Deleted: u.Deleted, Cursor: u.Cursor.String()}
 	document, err := update.MarshalJSON()
 	if err != nil {
