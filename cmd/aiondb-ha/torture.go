@@ -23,6 +23,8 @@ func setupTorture(fs *pflag.FlagSet) runner {
 	fs.Uint64Var(&cfg.Seed, "seed", 0,
 		"repeat the faults of the run with seed `N` (default: a new seed, which is printed)")
 	faults := fs.String("faults", "", "only these faults, a comma-separated `LIST`")
+	required := fs.String("require", "",
+		"begin with the faults in `LIST`, however long that takes; they keep the primary away for more than --max-gap")
 	target := fs.String("target", "", "`WHO` is hit by faults that could hit any node: primary or replica")
 	fs.IntVar(&cfg.Steps, "steps", 0, "end after `N` faults at the latest")
 	fs.DurationVar(&cfg.MaxGap, "max-gap", localcluster.MaxWithoutPrimary,
@@ -43,11 +45,7 @@ func setupTorture(fs *pflag.FlagSet) runner {
 		}
 		cfg.Duration = time.Duration(*minutes * float64(time.Minute))
 		cfg.Target, cfg.Version = torture.Target(*target), version
-		for name := range strings.SplitSeq(*faults, ",") {
-			if name = strings.TrimSpace(name); name != "" {
-				cfg.Faults = append(cfg.Faults, torture.Fault(name))
-			}
-		}
+		cfg.Faults, cfg.Required = parseFaults(*faults), parseFaults(*required)
 		var err error
 		if cfg.Engine, err = installedEngine(*engine); err != nil {
 			return err
@@ -62,6 +60,16 @@ func setupTorture(fs *pflag.FlagSet) runner {
 		}
 		return a.torture(in, cfg)
 	}
+}
+
+// parseFaults splits a comma-separated list.
+func parseFaults(list string) (faults []torture.Fault) {
+	for name := range strings.SplitSeq(list, ",") {
+		if name = strings.TrimSpace(name); name != "" {
+			faults = append(faults, torture.Fault(name))
+		}
+	}
+	return faults
 }
 
 // torture runs cfg, if possible in namespaces of its own.

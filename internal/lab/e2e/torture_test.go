@@ -3,6 +3,7 @@ package e2e
 import (
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
@@ -26,16 +27,25 @@ func tortureVerdict(t *testing.T, stdout string) torture.Verdict {
 	return v
 }
 
-// tortureGap is the longest time without a primary that TestTorture allows. With the race detector
-// and beside other tests, a restart of all nodes takes seconds. `make torture` has the real limit.
-const tortureGap = time.Minute
+// tortureGap is the longest time without a primary that the tortures of these tests allow. It is twice the default,
+// because they may have the race detector, or a busy machine. `make torture` has the real limit.
+const tortureGap = 10 * time.Second
 
-// A short torture with every fault that this machine allows. On failure the output has the seed
-// to repeat it. There are no strangers: with the race detector and beside other tests, the nodes
-// have no time for a thousand more connections. See TestProbesAnswerWhileStrangersHoldRequests.
-// Nor do voters change, which takes longer than the other faults. See TestAddAndRemoveNodes.
+// A short torture with the faults that this machine allows. On failure the output has the seed
+// to repeat it. There are no strangers: with the race detector, the nodes have no time for a
+// thousand more connections.
 func TestTorture(t *testing.T) {
-	tortures(t, t.TempDir(), "--minutes", "0.4", "--profile", "calm")
+	tortures(t, t.TempDir(), 4*tortureGap, "kill,switchover,blackout", "strangers", "--profile", "calm")
+}
+
+// A cluster that replaces its primary too late fails the run.
+func TestTortureNoticesAnOutage(t *testing.T) {
+	d := startIn(t, t.TempDir(), "torture", "--json", "--profile", "calm", "--max-gap", "500ms", "--require", "pause",
+		"--steps", "1")
+	stdout, code := d.wait(t)
+	if v := tortureVerdict(t, stdout); code != 1 || v.OK || !strings.Contains(v.Reason, "no write was acknowledged for") {
+		t.Errorf("status %d: %s", code, stdout)
+	}
 }
 
 // The same with PostgreSQL servers.
@@ -48,19 +58,22 @@ func TestTorturePostgres(t *testing.T) {
 	if guard, err := postgres.FindGuard(bin); err != nil || guard == "" {
 		t.Skipf("without aiondb_guard a former primary may answer reads; see docs/postgresql.md to install it (%v)", err)
 	}
-	tortures(t, postgresHome(t), "--minutes", "1", "--engine", "postgres", "--seed", "3",
-		"--max-wrong-probe", tortureGap.String())
+	tortures(t, postgresHome(t), time.Minute, "isolate,wake-kill,switchover,backlog,strangers", "", "--engine", "postgres",
+		"--seed", "3", "--max-wrong-probe", (tortureGap / 2).String())
 }
 
-// tortures runs a torture with its files in a directory, and checks the verdict.
-func tortures(t *testing.T, dir string, args ...string) {
+// tortures runs a torture with its files in a directory, and checks the verdict. The required faults must happen.
+// The fault without does not, and voters do not change, which takes long. See TestAddAndRemoveNodes.
+func tortures(t *testing.T, dir string, length time.Duration, required string, without torture.Fault, args ...string) {
 	t.Helper()
+	if tortureGap > length/4 {
+		t.Fatalf("a run of %v says little about outages of %v", length, tortureGap)
+	}
 	faults := slices.DeleteFunc(torture.FaultNames(), func(name string) bool {
-		return slices.Contains([]torture.Fault{torture.FaultStrangers, torture.FaultVoter, torture.FaultCalm},
-			torture.Fault(name))
+		return slices.Contains([]torture.Fault{without, torture.FaultVoter, torture.FaultCalm}, torture.Fault(name))
 	})
-	args = append([]string{"torture", "--json", "--max-gap", tortureGap.String(), "--faults", strings.Join(faults, ",")},
-		args...)
+	args = append([]string{"torture", "--json", "--minutes", fmt.Sprint(length.Minutes()), "--max-gap",
+		tortureGap.String(), "--faults", strings.Join(faults, ","), "--require", required}, args...)
 	d := startIn(t, dir, args...)
 	stdout, code := d.wait(t)
 	v := tortureVerdict(t, stdout)
@@ -72,6 +85,17 @@ func tortures(t *testing.T, dir string, args ...string) {
 	if v.LostWrites != 0 || v.DualPrimaryAcks != 0 || !v.Linearizable || v.AckedWrites == 0 || v.SharedOps == 0 ||
 		len(v.Faults) == 0 {
 		t.Errorf("the verdict is good, but contains: %s", stdout)
+	}
+	t.Logf("longest outage %.0f ms, wrong probe %.0f ms", v.LongestWithoutPrimaryMS, v.LongestWrongProbeMS)
+	for fault := range strings.SplitSeq(required, ",") {
+		t.Run(fault, func(t *testing.T) {
+			if slices.Contains(v.LeftOut, fault) {
+				t.Skip("this machine does not allow the fault")
+			}
+			if v.Faults[torture.Fault(fault)] == 0 {
+				t.Errorf("it has not happened:\n%s", strings.Join(v.Script, "\n"))
+			}
+		})
 	}
 	d.nothingLeft(t, true)
 	d.noDirLeft(t)
@@ -136,6 +160,8 @@ func TestTortureUsage(t *testing.T) {
 		{[]string{"--minutes", "0"}, 2, "--minutes 0"},
 		{[]string{"--minutes", "NaN"}, 2, "--minutes NaN"},
 		{[]string{"--faults", "kill,earthquake"}, 2, `unknown fault "earthquake"`},
+		{[]string{"--require", "earthquake"}, 2, `unknown fault "earthquake"`},
+		{[]string{"--faults", "kill", "--require", "pause"}, 2, `"pause" is not among`},
 		{[]string{"--target", "leader"}, 2, `target "leader"`},
 		{[]string{"--busy", "-1"}, 2, "busy"},
 		{[]string{"--nonsense"}, 2, "nonsense"},

@@ -126,25 +126,37 @@ type Interval struct{ From, To time.Duration }
 // Length returns the length of the interval.
 func (i Interval) Length() time.Duration { return i.To - i.From }
 
+// Overlap returns how much of the interval is covered by others, which do not overlap each other.
+func (i Interval) Overlap(others []Interval) (sum time.Duration) {
+	for _, o := range others {
+		sum += max(0, min(i.To, o.To)-max(i.From, o.From))
+	}
+	return sum
+}
+
 // LongestGap returns the longest part of one of the intervals in which no write was
 // acknowledged. acks are in the order of Acks, the intervals in theirs.
 func LongestGap(acks []Op, during ...Interval) Interval {
 	var longest Interval
-	note := func(from, to time.Duration) {
-		if to-from > longest.Length() {
-			longest = Interval{from, to}
+	eachGap(acks, during, func(gap Interval) {
+		if gap.Length() > longest.Length() {
+			longest = gap
 		}
-	}
+	})
+	return longest
+}
+
+// eachGap calls note with each part of the intervals in which no write was acknowledged.
+func eachGap(acks []Op, during []Interval, note func(Interval)) {
 	i := 0
 	for _, d := range during {
 		last := d.From
 		for ; i < len(acks) && acks[i].End < d.From; i++ {
 		}
 		for ; i < len(acks) && acks[i].End <= d.To; i++ {
-			note(last, acks[i].End)
+			note(Interval{last, acks[i].End})
 			last = acks[i].End
 		}
-		note(last, d.To)
+		note(Interval{last, d.To})
 	}
-	return longest
 }

@@ -28,6 +28,9 @@ type History struct {
 	Faults   []Fault
 	// Usable are the times during which a quorum of nodes could work.
 	Usable []Interval
+	// WithoutData are the parts of Usable in which no such quorum could have the data. They are
+	// subtracted from a gap and do not end it, so the waits before and after add up.
+	WithoutData []Interval
 	// MaxGap replaces MaxWithoutPrimary if it is not 0, for nodes on a slow machine.
 	MaxGap time.Duration
 }
@@ -48,10 +51,13 @@ type Finding struct {
 	Dual       []Op // see DualPrimaryAcks
 	Stale      []Op // see StaleReads
 	Linearity  Linearity
-	LongestGap Interval      // see LongestGap
-	MaxGap     time.Duration // the longest permitted LongestGap
-	Epochs     []EpochSpan
-	Failovers  []Failover
+	LongestGap Interval      // the gap with the longest Outage
+	Outage     time.Duration // its length, less the time without data
+	MaxGap     time.Duration // the longest permitted Outage
+	// WithoutData is the longest time that was subtracted from any gap.
+	WithoutData time.Duration
+	Epochs      []EpochSpan
+	Failovers   []Failover
 }
 
 // Judge examines the history of a run. limit bounds the check of each key for
@@ -70,7 +76,13 @@ func Judge(h History, limit time.Duration) Finding {
 	f.Lost = LostWrites(h.Ops, h.Data, h.KV)
 	f.Dual = DualPrimaryAcks(f.Acks)
 	f.Linearity = CheckLinearizable(shared, limit)
-	f.LongestGap = LongestGap(f.Acks, h.Usable...)
+	eachGap(f.Acks, h.Usable, func(gap Interval) {
+		excused := gap.Overlap(h.WithoutData)
+		if outage := gap.Length() - excused; outage > f.Outage {
+			f.LongestGap, f.Outage = gap, outage
+		}
+		f.WithoutData = max(f.WithoutData, excused)
+	})
 	f.Epochs = epochSpans(f.Acks)
 	f.Failovers = failovers(f.Epochs, h.Faults)
 	return f
@@ -96,9 +108,9 @@ func (f Finding) Violations() []string {
 	if n := len(f.Linearity.Unproven); n > 0 {
 		add("%d of %d keys could not be checked in time, the first: %s", n, f.Linearity.Keys, f.Linearity.Unproven[0])
 	}
-	if gap := f.LongestGap; gap.Length() > f.MaxGap {
+	if f.Outage > f.MaxGap {
 		add("no write was acknowledged for %v from %v on, although a quorum was connected: at most %v is allowed",
-			gap.Length().Round(time.Millisecond), gap.From.Round(time.Millisecond), f.MaxGap)
+			f.Outage.Round(time.Millisecond), f.LongestGap.From.Round(time.Millisecond), f.MaxGap)
 	}
 	if f.Acked == 0 {
 		add("no write was acknowledged, so nothing is proven")

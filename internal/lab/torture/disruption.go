@@ -20,6 +20,8 @@ const (
 	Full   Kind = "full"    // the disk is full
 	Slow   Kind = "slow"    // the link is slow and loses packets
 	Ailing Kind = "ailing"  // the database misbehaves
+
+	rewinding Kind = "rewinding" // no fault: the node removes WAL that the primary does not have
 )
 
 // Disruption is a period in which part of the cluster could not work. It covers only the
@@ -97,7 +99,7 @@ func quorumAt(disruptions []Disruption, voters []protocol.NodeID, at time.Durati
 			continue
 		}
 		switch d.Kind {
-		case Down, Paused, Full, Ailing:
+		case Down, Paused, Full, Ailing, rewinding:
 			unfit |= 1 << i
 		case Cut, OneWay:
 			if peer >= 0 {

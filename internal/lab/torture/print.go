@@ -108,6 +108,10 @@ func (r *run) printVerdict() {
 		linearizable)
 	table.Row("longest time without a primary while a quorum was connected",
 		term.Millis(time.Duration(v.LongestWithoutPrimaryMS*1e6)))
+	if v.LongestWithoutDataMS > 0 {
+		table.Row("apart from that, longest wait for a rewind that the quorum needed",
+			term.Millis(time.Duration(v.LongestWithoutDataMS*1e6)))
+	}
 	if v.Faults[FaultIsolate] > 0 {
 		table.Row("last acknowledgement by a primary after it was cut off",
 			term.Millis(time.Duration(v.LastAckAfterCutMS*1e6)))

@@ -148,7 +148,7 @@ func draw(rec record, f localcluster.Finding) timeline {
 	}
 	top = lane("writes", writeArea)
 	l.writes(f.Acks, top)
-	l.gaps(f, rec.history.Usable, top)
+	l.gaps(f, rec.history, top)
 	for _, a := range f.Dual {
 		l.add(a.End, a.End, top, writeArea, "dual", "",
 			fmt.Sprintf("%s acknowledged by node %s in epoch %d at %s, after a later epoch had begun",
@@ -219,21 +219,22 @@ func (l *layout) writes(acks []localcluster.Op, top float64) {
 }
 
 // gaps marks the times without an acknowledged write.
-func (l *layout) gaps(f localcluster.Finding, usable []localcluster.Interval, top float64) {
+func (l *layout) gaps(f localcluster.Finding, h localcluster.History, top float64) {
 	last := l.from
 	note := func(to time.Duration) {
 		if to-last < gapShown {
 			return
 		}
-		var connected time.Duration
-		for _, c := range usable {
-			connected += max(0, min(c.To, to)-max(c.From, last))
-		}
+		gap := localcluster.Interval{From: last, To: to}
+		connected, excused := gap.Overlap(h.Usable), gap.Overlap(h.WithoutData)
 		class, why := "gap", fmt.Sprintf("a quorum was connected for %s of it", term.Millis(connected))
 		if connected == 0 {
 			class, why = "gap calm", "no quorum was connected"
-		} else if connected > f.MaxGap {
+		} else if connected-excused > f.MaxGap {
 			class = "gap bad"
+		}
+		if excused > 0 {
+			why += ", and needed a rewind for " + term.Millis(excused)
 		}
 		l.add(last, to, top, writeArea, class, "", fmt.Sprintf("no acknowledged write for %s, from %s on\n%s",
 			term.Millis(to-last), seconds(last-l.from), why))
@@ -308,8 +309,7 @@ func report(v Verdict, rec record, f localcluster.Finding) []byte {
 			{"lost", term.Count(v.LostWrites), tone(v.LostWrites == 0)},
 			{"acknowledged by two primaries", term.Count(v.DualPrimaryAcks), tone(v.DualPrimaryAcks == 0)},
 			{"linearizable", linear, tone(v.Linearizable)},
-			{"longest without a primary*", term.Millis(f.LongestGap.Length()),
-				tone(f.LongestGap.Length() <= f.MaxGap)},
+			{"longest without a primary*", term.Millis(f.Outage), tone(f.Outage <= f.MaxGap)},
 			{"failovers", fmt.Sprint(len(v.Failovers)), ""},
 		},
 	}

@@ -9,6 +9,7 @@
 package torture
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,6 +65,9 @@ type Config struct {
 	Seed uint64
 	// Faults are the faults to choose from; empty means all that the machine allows.
 	Faults []Fault
+	// Required are faults that come first, on the primary, and happen even if Duration is over. Those that take the
+	// primary away last longer than MaxGap. They must be among Faults. One that the machine does not allow is left out.
+	Required []Fault
 	// Script is a list of steps to execute instead of random ones, except those that the machine
 	// does not allow. Their numbers need not be set.
 	Script []Step
@@ -113,7 +117,15 @@ func (c Config) Validate() error {
 	if c.Nodes != 0 && (c.Nodes < MinNodes || c.Nodes > MaxNodes) {
 		errs = append(errs, fmt.Errorf("%d nodes: want %d to %d", c.Nodes, MinNodes, MaxNodes))
 	}
-	for _, f := range c.Faults {
+	for _, f := range c.Required {
+		if len(c.Faults) > 0 && !slices.Contains(c.Faults, f) || len(c.Faults) == 0 && f == FaultCalm {
+			errs = append(errs, fmt.Errorf("the required fault %q is not among the faults to choose from", f))
+		}
+	}
+	if c.Steps > 0 && c.Steps < len(c.Required) {
+		errs = append(errs, fmt.Errorf("%d steps: want at least the %d required ones", c.Steps, len(c.Required)))
+	}
+	for _, f := range slices.Concat(c.Faults, c.Required) {
 		known := false
 		for _, spec := range faultSpecs() {
 			known = known || spec.fault == f
@@ -252,10 +264,8 @@ func (r *run) torture(ctx context.Context) error {
 	}
 	defer stopBusy()
 	r.from = r.load.Now()
-	timed, cancel := context.WithTimeout(ctx, r.cfg.Duration)
-	defer cancel()
 	judgeProbes := r.watchProbes()
-	err = r.steps(timed, scheduler)
+	err = r.steps(ctx, scheduler)
 	r.until = r.load.Now()
 	judgeProbes()
 	r.verdict.Interrupted = ctx.Err() != nil
@@ -348,9 +358,18 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	return err
 }
 
-// steps executes one step after the other until ctx ends.
+// steps executes the required steps, and then one after the other until the time is over. All end with ctx.
 func (r *run) steps(ctx context.Context, scheduler *Scheduler) error {
-	for n := 0; ctx.Err() == nil && (r.cfg.Steps == 0 || n < r.cfg.Steps); n++ {
+	timed, cancel := context.WithTimeout(ctx, r.cfg.Duration)
+	defer cancel()
+	required := scheduler.require(r.cfg.Required, cmp.Or(r.cfg.MaxGap, localcluster.MaxWithoutPrimary))
+	for n := 0; r.cfg.Steps == 0 || n < r.cfg.Steps; n++ {
+		if n == required {
+			ctx = timed
+		}
+		if ctx.Err() != nil {
+			break
+		}
 		r.injector.step = scheduler.Next()
 		r.verdict.Script = append(r.verdict.Script, r.injector.step.String())
 		if err := r.doStep(ctx, r.injector.step); err != nil {

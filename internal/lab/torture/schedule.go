@@ -181,6 +181,9 @@ type Scheduler struct {
 	first  []faultSpec // not chosen yet
 	nodes  int
 	n      int
+
+	required int           // the number of steps that require has chosen
+	outlast  time.Duration // see require
 	// Script, if it is not empty, contains the first steps.
 	Script []Step
 	// Longest limits the duration of a step; 0: only its own limit counts.
@@ -203,6 +206,20 @@ func NewScheduler(seed uint64, nodes int, faults []Fault) (*Scheduler, error) {
 	s.first = slices.Clone(s.specs)
 	s.random.Shuffle(len(s.first), func(i, j int) { s.first[i], s.first[j] = s.first[j], s.first[i] })
 	return s, nil
+}
+
+// require makes these faults the first steps, as far as the scheduler has them, and returns their number. They hit
+// the primary. Those that take it away last longer than bound, so a cluster that does not replace it fails the run.
+func (s *Scheduler) require(faults []Fault, bound time.Duration) int {
+	for _, fault := range faults {
+		rest := s.first[s.required:]
+		if i := slices.IndexFunc(rest, func(k faultSpec) bool { return k.fault == fault }); i >= 0 {
+			rest[0], rest[i] = rest[i], rest[0]
+			s.required++
+		}
+	}
+	s.outlast = bound + time.Second
+	return s.required
 }
 
 // Next returns the next step.
@@ -233,6 +250,12 @@ func (s *Scheduler) Next() Step {
 	}
 	if s.Target != "" {
 		step.Target = s.Target
+	}
+	if s.n <= s.required {
+		step.Target = OnPrimary
+		if slices.Contains([]Fault{FaultKill, FaultPause, FaultIsolate, FaultOneWay, FaultTerminate}, k.fault) {
+			step.For = s.outlast
+		}
 	}
 	step.Pick = s.random.IntN(max(s.nodes-1, 1))
 	switch k.fault {

@@ -143,3 +143,24 @@ func TestScriptComesFirst(t *testing.T) {
 		}
 	}
 }
+
+func TestRequiredFaultsComeFirstAndOutlastTheBound(t *testing.T) {
+	s, err := NewScheduler(1, 3, allFaults())
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Longest = time.Second
+	if n := s.require([]Fault{FaultKill, FaultCalm, FaultBlackout}, time.Minute); n != 2 {
+		t.Errorf("%d steps are required, want 2", n)
+	}
+	kill, blackout := s.Next(), s.Next()
+	if kill.Fault != FaultKill || kill.Target != OnPrimary || kill.For <= time.Minute ||
+		blackout.Fault != FaultBlackout || blackout.For > time.Second {
+		t.Errorf("the first steps are %v and %v", kill, blackout)
+	}
+	for range len(allFaults()) - 2 {
+		if step := s.Next(); step.Fault == FaultKill || step.For > 5*time.Second {
+			t.Errorf("before each of the other faults has had its turn: %v", step)
+		}
+	}
+}

@@ -32,6 +32,8 @@ type Verdict struct {
 	LongestWithoutPrimaryMS float64           `json:"longest_without_primary_ms"`
 	LongestWithoutAtMS      float64           `json:"longest_without_primary_at_ms"`
 	ConnectedMS             float64           `json:"quorum_connected_ms"` // of the time in which faults were injected
+	// in which every connected quorum needed a node that was being rewound; no part of the time without a primary
+	LongestWithoutDataMS float64 `json:"longest_without_data_ms"`
 	// from the moment when a primary was cut off from all other nodes until its last acknowledgement
 	LastAckAfterCutMS float64 `json:"last_ack_after_cut_ms"`
 	// from the end of a fault until all nodes had recovered
@@ -94,6 +96,7 @@ func (r *run) record() record {
 		Faults: faultsOf(r.results), Usable: usable(r.disruptions, r.voters, r.from, r.until),
 		MaxGap: r.cfg.MaxGap,
 	}
+	h.WithoutData = withoutData(r.disruptions, r.rewinds(), r.voters, h.Usable)
 	return record{machines: r.cluster.Machines(), history: h, disruptions: r.disruptions, results: r.results, from: r.from,
 		until: r.until}
 }
@@ -122,7 +125,8 @@ func (r *run) judge() error {
 	v.UnknownWrites = r.load.Unknown()
 	v.StaleReads, v.Linearizable = len(f.Stale), f.Linearity.OK() && f.Linearity.Ops > 0
 	v.LinearizableUnproven, v.SharedOps, v.SharedKeys = len(f.Linearity.Unproven), f.Linearity.Ops, f.Linearity.Keys
-	v.LongestWithoutPrimaryMS = localcluster.Milliseconds(f.LongestGap.Length())
+	v.LongestWithoutPrimaryMS = localcluster.Milliseconds(f.Outage)
+	v.LongestWithoutDataMS = localcluster.Milliseconds(f.WithoutData)
 	v.LongestWithoutAtMS = localcluster.Milliseconds(f.LongestGap.From)
 	for _, u := range rec.history.Usable {
 		v.ConnectedMS += localcluster.Milliseconds(u.Length())
