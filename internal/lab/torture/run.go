@@ -335,8 +335,13 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	if err := r.cluster.StartAll(); err != nil {
 		return err
 	}
-	if _, err := r.cluster.WaitPrimary(ctx, 0); err != nil {
+	primary, err := r.cluster.WaitPrimary(ctx, 0)
+	if err != nil {
 		return err
+	}
+	if strings.HasSuffix(primary.Database, "without aiondb_guard") {
+		r.note("this is %s: a primary that wakes from a pause may answer reads with old data, which fails the run; "+
+			"docs/postgresql.md says how to install the guard", primary.Database)
 	}
 	if r.drawsForPostgres() {
 		if err := r.configureServers(ctx); err != nil {
