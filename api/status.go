@@ -203,6 +203,8 @@ type Failover struct {
 	Epoch protocol.Epoch  `json:"epoch"`
 	Node  protocol.NodeID `json:"node"` // the new primary
 	At    time.Time       `json:"at"`
+	// First reports that this is the first start of the cluster, so there was no previous primary.
+	First bool `json:"first,omitempty"`
 	// Cause is silence, handover or election. It and the next two fields are missing if the new primary was lost
 	// before it had stored them or passed them on.
 	Cause string `json:"cause,omitempty"`

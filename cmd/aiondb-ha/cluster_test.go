@@ -30,3 +30,13 @@ func TestSwitchoverSaysWhatItWaitsFor(t *testing.T) {
 		t.Error(stderr)
 	}
 }
+
+func TestStatusBeforeTheFirstPrimary(t *testing.T) {
+	for floor, want := range map[protocol.Epoch]bool{0: true, 2: false} {
+		f := fakenode.New()
+		f.Current.Primary, f.Current.Epoch, f.Current.Floor = protocol.NoNode, 0, floor
+		if _, stdout, _ := newCLI(t, f).run("", "status"); strings.Contains(stdout, "none yet") != want {
+			t.Errorf("with floor %d:\n%s", floor, stdout)
+		}
+	}
+}

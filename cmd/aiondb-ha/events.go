@@ -92,6 +92,9 @@ func (a *app) failovers(in *input, c *api.Client) error {
 		if len(f.Steps) > 0 {
 			took = fmt.Sprintf("%.1f ms", f.TotalMS)
 		}
+		if f.First {
+			f.Cause = "first start"
+		}
 		list.Row(count(f.Epoch), "node "+f.Node.String(), f.At.Local().Format(time.DateTime), took, term.Safe(f.Cause))
 	}
 	if err := list.Write(a.stdout, style); err != nil {
@@ -112,8 +115,11 @@ func (a *app) failovers(in *input, c *api.Client) error {
 	if err := steps.Write(a.stdout, style); err != nil {
 		return err
 	}
-	_, err = fmt.Fprintf(a.stdout, "\nepoch %d: %.1f ms since the last contact with the old primary\n", last.Epoch,
-		last.TotalMS)
+	since := "since the last contact with the old primary"
+	if last.First {
+		since = "for the first start of the cluster; there has been no failover"
+	}
+	_, err = fmt.Fprintf(a.stdout, "\nepoch %d: %.1f ms %s\n", last.Epoch, last.TotalMS, since)
 	return err
 }
 

@@ -24,6 +24,8 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 	}
 	row("node", "%s, %s, up %s, version %s", s.NodeID, role, millis(s.UptimeMS), term.Safe(s.Version))
 	switch {
+	case s.Primary == protocol.NoNode && s.Epoch == 0 && s.Floor == 0: // this node has never known one
+		row("primary", "%s", style.Yellow("none yet"))
 	case s.Primary == protocol.NoNode:
 		row("primary", "%s", style.Red("none"))
 	case s.PrimaryAddress == "":

@@ -16,6 +16,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/overview"
 )
 
@@ -55,7 +56,9 @@ func (s *service) events(w http.ResponseWriter, r *request) error {
 // failovers answers with the failovers of the cluster.
 func (s *service) failovers(ctx context.Context, _ *request) (api.Failovers, error) {
 	all, silent := s.backend.Failovers(ctx)
-	answer := api.Failovers{Failovers: overview.Describe(all), Silent: []api.SilentNode{}} // an empty list, not null
+	var start overview.Start
+	_, _ = s.backend.Read(ctx, fsm.Stale, func(state *fsm.State) { start = overview.StartOf(state) }) // or none is marked
+	answer := api.Failovers{Failovers: overview.Describe(all, start), Silent: []api.SilentNode{}}     // an empty list, not null
 	for _, id := range slices.Sorted(maps.Keys(silent)) {
 		answer.Silent = append(answer.Silent, api.SilentNode{NodeID: id, Reason: silent[id].Error()})
 	}

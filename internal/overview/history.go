@@ -31,6 +31,7 @@ type history struct {
 	record
 	local    protocol.NodeID
 	observed time.Time
+	start    Start                       // as of the next observation
 	seen     map[protocol.NodeID]Mark    // the last observation of each node, without its time
 	heard    map[protocol.NodeID][]int64 // when each node had last been heard, at the latest observations
 }
@@ -54,6 +55,9 @@ func (h *history) observe(now time.Time, nodes []api.NodeInfo, epoch protocol.Ep
 			h.heard[n.NodeID] = append(heard[max(0, len(heard)+1-maxHeard):], now.UnixMilli()-n.LastSeenMS)
 		}
 		m := Mark{State: stateOf(n, led)}
+		if (m.State == Down || m.State == Failing) && h.start.awaited(h.Lanes[n.NodeID], h.uptime(now)) {
+			m.State = Waiting
+		}
 		if m.State == Primary {
 			m.Epoch, h.Progress[now.Unix()] = epoch, max(h.Progress[now.Unix()], n.LSN)
 		}
@@ -69,6 +73,8 @@ func (h *history) observe(now time.Time, nodes []api.NodeInfo, epoch protocol.Ep
 	h.forget(now.Add(-Window), nodes)
 	return changed
 }
+
+func (h *history) uptime(now time.Time) time.Duration { return now.Sub(time.UnixMilli(h.StartedMS)) }
 
 func stateOf(n api.NodeInfo, led bool) State {
 	switch {

@@ -59,10 +59,10 @@ type Lanes map[protocol.NodeID][]Mark
 type Progress map[int64]protocol.LSN
 
 // Describe returns failovers in the form of the API.
-func Describe(all []failover.Failover) []api.Failover {
+func Describe(all []failover.Failover, start Start) []api.Failover {
 	out := []api.Failover{} // in JSON an empty list, not null
 	for _, f := range all {
-		next := api.Failover{Epoch: f.Epoch, Node: f.Node, At: f.At, TotalMS: f.TotalMS}
+		next := api.Failover{Epoch: f.Epoch, Node: f.Node, At: f.At, TotalMS: f.TotalMS, First: f.Epoch == start.Epoch}
 		for _, step := range f.Steps {
 			next.Steps = append(next.Steps, api.Event(step))
 		}

@@ -112,6 +112,40 @@ func TestNodesAgreeOnTheTimeline(t *testing.T) {
 	}
 }
 
+// A first start is amber, and its nodes wait. The same views are red in a cluster that has served, or after a minute.
+func TestFirstStartIsNoOutage(t *testing.T) {
+	for _, c := range []struct {
+		nodes  string
+		start  Start
+		uptime time.Duration
+		red    bool
+	}{
+		{"rxx", Start{}, 0, false},
+		{"Fff", Start{Epoch: 2}, 0, false},
+		{"rxx", Start{}, startPatience, true},
+		{"Fff", Start{Epoch: 2, Served: true}, 0, true},
+		{"Fff", Start{Epoch: 2, Over: true}, 0, true},
+	} {
+		r := New(Config{Local: 1, Dir: t.TempDir(), Peers: olderPeer{}, Logger: hclog.NewNullLogger(),
+			Status: func() api.Status { return api.Status{Quorum: api.Quorum{Voters: 3, Needed: 2, Reachable: 1}} },
+			Nodes:  func() []api.NodeInfo { return view(c.nodes) }, Start: func() Start { return c.start },
+			Epoch: func() protocol.Epoch { return 2 }, Journal: func(uint64) []failover.Record { return nil }})
+		r.history.StartedMS -= c.uptime.Milliseconds()
+		r.history.Lanes[3] = []Mark{{AtMS: r.history.StartedMS - 1, State: Replica}}
+		r.Failovers(failover.Failover{Epoch: 2})
+		o := r.Overview(t.Context())
+		last := o.Lanes[3][len(o.Lanes[3])-1].State
+		if (o.Verdict.Tone == Bad) != c.red || (last != Waiting) != c.red || o.Verdict.Next == "" {
+			t.Errorf("%+v: %v, and node 3 is %s", c, o.Verdict, last)
+		}
+		for _, f := range o.Failovers {
+			if f.First != (f.Epoch == c.start.Epoch) {
+				t.Errorf("%+v: %+v", c, f)
+			}
+		}
+	}
+}
+
 func TestRestartThatGossipMisses(t *testing.T) {
 	h, nodes := newHistory(1, time.UnixMilli(0)), view("Pr")
 	h.observe(time.UnixMilli(0), nodes, 1)
@@ -161,7 +195,8 @@ func (olderPeer) Call(context.Context, protocol.NodeID, protocol.Message) (proto
 func TestFailoversOfAnOlderPeerSurviveARestart(t *testing.T) {
 	cfg := Config{Local: 1, Dir: t.TempDir(), Peers: olderPeer{}, Logger: hclog.NewNullLogger(),
 		Status: func() api.Status { return api.Status{} }, Nodes: func() []api.NodeInfo { return view("rP") },
-		Epoch: func() protocol.Epoch { return 4 }, Journal: func(uint64) []failover.Record { return nil }}
+		Epoch: func() protocol.Epoch { return 4 }, Journal: func(uint64) []failover.Record { return nil },
+		Start: func() Start { return Start{} }}
 	r := New(cfg)
 	r.Overview(t.Context())
 	if _, answered := r.Answer(protocol.ForwardRequest{Kind: protocol.ForwardFailovers}); answered {

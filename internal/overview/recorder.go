@@ -36,6 +36,7 @@ type Config struct {
 	Status  func() api.Status
 	Nodes   func() []api.NodeInfo
 	Epoch   func() protocol.Epoch // of the primary
+	Start   func() Start
 	Journal func(after uint64) []failover.Record
 	Peers   failover.Peers
 	Logger  hclog.Logger
@@ -102,6 +103,9 @@ func every(ctx context.Context, interval time.Duration, do func()) {
 func (r *Recorder) observe() []api.NodeInfo {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if s := r.history.start; s.Epoch == 0 || !s.Over { // from then on it does not matter what changes
+		r.history.start = r.cfg.Start()
+	}
 	epoch, nodes := r.cfg.Epoch(), r.cfg.Nodes()
 	if epoch == r.cfg.Epoch() && r.history.observe(time.Now(), nodes, epoch) {
 		r.due = exchangesPerChange
@@ -138,11 +142,13 @@ func (r *Recorder) save() {
 // Overview asks the peers for their records, and returns the result.
 func (r *Recorder) Overview(ctx context.Context) Overview {
 	r.exchange(context.WithoutCancel(ctx)) // other callers share the answers
-	o := Overview{Nodes: r.observe(), Status: r.cfg.Status(), Failovers: Describe(r.Failovers())}
+	o, failovers := Overview{Nodes: r.observe(), Status: r.cfg.Status()}, r.Failovers()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.warnings[r.cfg.Local] = warningsOf(o.Status)
-	o.NowMS, o.Verdict = time.Now().UnixMilli(), Judge(o.Status, o.Nodes, r.warnings)
+	now, start := time.Now(), r.history.start
+	o.NowMS, o.Failovers = now.UnixMilli(), Describe(failovers, start)
+	o.Verdict = start.soften(Judge(o.Status, o.Nodes, r.warnings), o.Status, r.history.uptime(now))
 	o.Lanes, o.Progress = r.history.lanes(), maps.Clone(r.history.Progress)
 	return o
 }

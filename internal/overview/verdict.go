@@ -14,7 +14,7 @@ import (
 // The tones of a verdict.
 const (
 	Good = "good" // every node answers, and none has a warning
-	Warn = "warn" // writes work, and something needs attention
+	Warn = "warn" // writes work and something needs attention, or the cluster starts for the first time
 	Bad  = "bad"  // writes do not work, or this node cannot tell
 )
 
@@ -22,7 +22,7 @@ const (
 type Verdict struct {
 	Tone    string   `json:"tone"`
 	Title   string   `json:"title"`
-	Next    string   `json:"next"` // what to do; set if the tone is Bad
+	Next    string   `json:"next"` // what to do; set if writes do not work
 	Reasons []string `json:"reasons"`
 }
 

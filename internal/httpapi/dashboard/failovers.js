@@ -28,6 +28,7 @@ function renderFailovers(all) {
 
 /** @type {(f: Failover, before?: Failover) => string} */
 function whyOf(f, before) {
+  if (f.first) return "at the first start";
   const silent = f.steps?.find((step) => step.event === "LeaderSilent")?.node;
   if (silent && silent !== f.node) return `after node ${silent} fell silent`;
   if (before?.node === f.node) return "again";

@@ -25,6 +25,7 @@ interface Failover {
   epoch: number;
   node: number;
   at: string;
+  first?: boolean;
   cause?: string;
   total_ms?: number;
   steps?: { event: string; node?: number; detail?: string; since_ms?: number; step_ms?: number }[];

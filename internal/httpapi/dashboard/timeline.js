@@ -28,7 +28,7 @@ function renderTimeline(o) {
   });
   renderFlags(
     $("epochs"),
-    o.failovers.map((f) => [Date.parse(f.at), f.total_ms ? duration(f.total_ms) : ""]),
+    o.failovers.filter((f) => !f.first).map((f) => [Date.parse(f.at), f.total_ms ? duration(f.total_ms) : ""]),
     x,
   );
   renderProgress(o, x);

@@ -20,6 +20,9 @@ func (n *nodes) get(id protocol.NodeID, path string, into any) bool {
 func TestEveryNodeShowsTheSameHistory(t *testing.T) {
 	n, all := startNodes(t, 3), []protocol.NodeID{1, 2, 3}
 	old := settle(t, n.Cluster)
+	await(t, "the first start is not called a failover", func() bool {
+		return strings.Contains(cli(t, n.Node(1), "events", "--failover").stdout, "first start")
+	})
 	n.must(n.Kill(old.NodeID))
 	next, err := n.WaitPrimary(within(t, patience), old.Epoch)
 	n.must(err)
@@ -56,8 +59,11 @@ func TestEveryNodeShowsTheSameHistory(t *testing.T) {
 	n.must(n.Start(old.NodeID)) // it was dead during that failover, and is alone now
 	var after api.Failovers
 	await(t, "it answers", func() bool { return n.get(old.NodeID, "/v1/failovers", &after) })
+	if o := new(overview.Overview); !n.get(old.NodeID, "/v1/overview", o) || o.Verdict.Tone != overview.Bad {
+		t.Errorf("a restart without a quorum passes for a first start: %+v", o.Verdict)
+	}
 	for _, f := range after.Failovers {
-		if f.Epoch == next.Epoch && f.Node == next.NodeID && len(f.Steps) > 0 {
+		if f.Epoch == next.Epoch && f.Node == next.NodeID && !f.First && len(f.Steps) > 0 {
 			return
 		}
 	}

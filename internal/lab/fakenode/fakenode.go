@@ -239,7 +239,7 @@ func (n *Node) Failovers(context.Context) ([]failover.Failover, map[protocol.Nod
 func (n *Node) Overview(ctx context.Context) overview.Overview {
 	all, _ := n.Failovers(ctx)
 	return overview.Overview{Verdict: overview.Judge(n.Status(), n.Nodes(), nil), Status: n.Status(), Nodes: n.Nodes(),
-		Lanes: overview.Lanes{}, Progress: overview.Progress{}, Failovers: overview.Describe(all)}
+		Lanes: overview.Lanes{}, Progress: overview.Progress{}, Failovers: overview.Describe(all, overview.Start{})}
 }
 
 // Events implements httpapi.Backend.
