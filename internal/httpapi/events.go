@@ -58,7 +58,7 @@ func (s *service) failovers(ctx context.Context, _ *request) (api.Failovers, err
 	all, silent := s.backend.Failovers(ctx)
 	var start overview.Start
 	_, _ = s.backend.Read(ctx, fsm.Stale, func(state *fsm.State) { start = overview.StartOf(state) }) // or none is marked
-	answer := api.Failovers{Failovers: overview.Describe(all, start), Silent: []api.SilentNode{}}     // an empty list, not null
+	answer := api.Failovers{Failovers: overview.Describe(all, start), Silent: []api.SilentNode{}}     // not null
 	for _, id := range slices.Sorted(maps.Keys(silent)) {
 		answer.Silent = append(answer.Silent, api.SilentNode{NodeID: id, Reason: silent[id].Error()})
 	}

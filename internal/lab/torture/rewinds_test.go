@@ -15,6 +15,7 @@ import (
 func TestOnlyANecessaryRewindIsExcused(t *testing.T) {
 	began := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	down := []Disruption{{Kind: Down, Node: 2, From: sec, To: 20 * sec}}
+	brief := []Disruption{{Kind: Down, Node: 2, From: sec, To: 3 * sec}}
 	for name, c := range map[string]struct {
 		disruptions     []Disruption
 		log             string // of node 1, a letter each second: a rewind (b)egins or (e)nds
@@ -24,7 +25,7 @@ func TestOnlyANecessaryRewindIsExcused(t *testing.T) {
 		"the quorum needs the node":    {down, "  b    e", 4 * sec, 5 * sec},
 		"the waits around it add up":   {down, "     be", 8 * sec, sec},
 		"the others are a quorum":      {nil, "  b    e", 9 * sec, 0},
-		"the other node returns":       {[]Disruption{{Kind: Down, Node: 2, From: sec, To: 3 * sec}}, "  b    e", 8 * sec, sec},
+		"the other node returns":       {brief, "  b    e", 8 * sec, sec},
 		"the rewind never ends":        {down, "  b", 9 * sec, 0},
 		"the first attempt has failed": {down, "  b   be", 8 * sec, sec},
 		"it is in another gap":         {down, "           be", 9 * sec, sec},
