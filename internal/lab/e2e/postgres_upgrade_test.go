@@ -60,5 +60,5 @@ func TestUpgradePostgres(t *testing.T) {
 	check(load.Close())
 	data, _, err := n.DumpPrimary(ctx, 0)
 	check(err)
-	checkRecord(t, load.Acks(), data)
+	checkUpgrade(t, load.Acks(), data)
 }

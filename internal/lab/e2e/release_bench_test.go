@@ -3,6 +3,7 @@ package e2e
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -13,7 +14,8 @@ import (
 )
 
 // BenchmarkAgainstRelease runs a cluster of this version beside one of an earlier release. In each round both take
-// writes and lose their primary, in turns. It reports the medians, and their ratios to those of the release.
+// writes and lose their primary, in turns. It reports the medians, and their ratios to those of the release with
+// a 95 % confidence interval.
 func BenchmarkAgainstRelease(b *testing.B) {
 	if os.Getenv(oldEnv) == "" {
 		b.Skip("needs an earlier version: make bench-release")
@@ -40,13 +42,33 @@ func BenchmarkAgainstRelease(b *testing.B) {
 			writes[i], failovers[i] = append(writes[i], write), append(failovers[i], failover)
 		}
 	}
-	median := func(all []time.Duration) float64 {
-		return slices.Sorted(slices.Values(all))[len(all)/2].Seconds() * 1e3
-	}
 	for name, times := range map[string][2][]time.Duration{"write": writes, "failover": failovers} {
-		b.ReportMetric(median(times[1]), name+"-ms")
-		b.ReportMetric(median(times[1])/median(times[0]), name+"/release")
+		b.ReportMetric(medianMS(times[1]), name+"-ms")
+		b.ReportMetric(medianMS(times[1])/medianMS(times[0]), name+"/release")
+		low, high := ratioInterval(times[1], times[0])
+		b.ReportMetric(low, name+"/release-low")
+		b.ReportMetric(high, name+"/release-high")
 	}
+}
+
+func medianMS(all []time.Duration) float64 {
+	return slices.Sorted(slices.Values(all))[len(all)/2].Seconds() * 1e3
+}
+
+// ratioInterval returns the 95 % confidence interval of the ratio of two medians. It draws whole rounds again and
+// again (a bootstrap), because the two samples of a round share the state of the machine.
+func ratioInterval(ours, theirs []time.Duration) (low, high float64) {
+	const draws = 2000
+	ratios, a, b := make([]float64, draws), slices.Clone(ours), slices.Clone(theirs)
+	for draw := range ratios {
+		for i := range ours {
+			round := rand.IntN(len(ours))
+			a[i], b[i] = ours[round], theirs[round]
+		}
+		ratios[draw] = medianMS(a) / medianMS(b)
+	}
+	slices.Sort(ratios)
+	return ratios[draws/40], ratios[draws-1-draws/40]
 }
 
 // writeAndFailOver returns the time per write of four clients, and from a kill of the primary to the next write.

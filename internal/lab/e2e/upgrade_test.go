@@ -86,5 +86,15 @@ func TestUpgrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkRecord(t, load.Acks(), data)
+	checkUpgrade(t, load.Acks(), data)
+}
+
+// checkUpgrade checks that no write was lost during an upgrade, and that writes never stopped for long.
+func checkUpgrade(t *testing.T, acks []localcluster.Op, data map[string]string) {
+	t.Helper()
+	checkRecord(t, acks, data)
+	gap := localcluster.LongestGap(acks, localcluster.Interval{From: acks[0].End, To: acks[len(acks)-1].End}).Length()
+	if t.Logf("%d writes, the longest pause %v", len(acks), gap); gap > tortureGap {
+		t.Errorf("writes have stopped for %v, want at most %v", gap, tortureGap)
+	}
 }
