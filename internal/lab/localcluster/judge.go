@@ -28,7 +28,7 @@ type History struct {
 	Faults   []Fault
 	// Usable are the times during which a quorum of nodes could work.
 	Usable []Interval
-	// WithoutData are the parts of Usable in which no such quorum could have the data. They are
+	// WithoutData are the times in which no such quorum could have the data. They are
 	// subtracted from a gap and do not end it, so the waits before and after add up.
 	WithoutData []Interval
 	// MaxGap replaces MaxWithoutPrimary if it is not 0, for nodes on a slow machine.

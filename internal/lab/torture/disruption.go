@@ -21,7 +21,7 @@ const (
 	Slow   Kind = "slow"    // the link is slow and loses packets
 	Ailing Kind = "ailing"  // the database misbehaves
 
-	rewinding Kind = "rewinding" // no fault: the node removes WAL that the primary does not have
+	diverged Kind = "diverged" // no fault: the node has WAL that the primary does not have
 )
 
 // Disruption is a period in which part of the cluster could not work. It covers only the
@@ -99,7 +99,7 @@ func quorumAt(disruptions []Disruption, voters []protocol.NodeID, at time.Durati
 			continue
 		}
 		switch d.Kind {
-		case Down, Paused, Full, Ailing, rewinding:
+		case Down, Paused, Full, Ailing, diverged:
 			unfit |= 1 << i
 		case Cut, OneWay:
 			if peer >= 0 {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // No write is acknowledged from the first second to the tenth. Only a rewind that every quorum waits for shortens
@@ -17,27 +18,34 @@ func TestOnlyANecessaryRewindIsExcused(t *testing.T) {
 	down := []Disruption{{Kind: Down, Node: 2, From: sec, To: 20 * sec}}
 	brief := []Disruption{{Kind: Down, Node: 2, From: sec, To: 3 * sec}}
 	for name, c := range map[string]struct {
-		disruptions     []Disruption
-		log             string // of node 1, a letter each second: a rewind (b)egins or (e)nds
+		disruptions []Disruption
+		// The logs of nodes 1 and 2, a letter each second: it finds the (p)rimary, a rewind (b)egins or (e)nds.
+		log, other      string
 		outage, excused time.Duration
 	}{
-		"no rewind":                    {down, "", 9 * sec, 0},
-		"the quorum needs the node":    {down, "  b    e", 4 * sec, 5 * sec},
-		"the waits around it add up":   {down, "     be", 8 * sec, sec},
-		"the others are a quorum":      {nil, "  b    e", 9 * sec, 0},
-		"the other node returns":       {brief, "  b    e", 8 * sec, sec},
-		"the rewind never ends":        {down, "  b", 9 * sec, 0},
-		"the first attempt has failed": {down, "  b   be", 8 * sec, sec},
-		"it is in another gap":         {down, "           be", 9 * sec, sec},
+		"no rewind":                    {down, "", "", 9 * sec, 0},
+		"the quorum needs the node":    {down, "  b    e", "", 4 * sec, 5 * sec},
+		"the waits around it add up":   {down, " p   be", "", 8 * sec, sec},
+		"the others are a quorum":      {nil, " pb    e", " p", 9 * sec, 0},
+		"the other node returns":       {brief, "  b    e", "", 8 * sec, sec},
+		"the other node needs one too": {nil, " p b  e", " p   b   e", 6 * sec, 3 * sec},
+		"or only for a later primary":  {nil, " p b  e", " p     pbe", 9 * sec, 0},
+		"the rewind never ends":        {down, "  b", "", 9 * sec, 0},
+		"the first attempt has failed": {down, "  b   be", "", 8 * sec, sec},
+		"it is in another gap":         {down, "           be", "", 9 * sec, sec},
 	} {
-		var log strings.Builder
-		for i, letter := range c.log {
-			fmt.Fprintf(&log, "%s [INFO]  aiondb-ha.postgres%s\n", began.Add(time.Duration(i)*sec).Format(logTime),
-				map[rune]string{'b': rewindBegins, 'e': rewindEnds}[letter])
+		var rewinds []rewind
+		for i, letters := range []string{c.log, c.other} {
+			var log strings.Builder
+			for at, letter := range letters {
+				fmt.Fprintf(&log, "%s [INFO]  aiondb-ha%s\n", began.Add(time.Duration(at)*sec).Format(logTime),
+					map[rune]string{'p': primaryFound, 'b': rewindBegins, 'e': rewindEnds}[letter])
+			}
+			rewinds = append(rewinds, rewindsIn(log.String(), protocol.NodeID(i+1), began)...)
 		}
 		voters := []electorate{firstVoters(3)}
-		h := localcluster.History{Usable: usable(c.disruptions, voters, 0, 15*sec)}
-		h.WithoutData = withoutData(c.disruptions, rewindsIn(log.String(), 1, began), voters, h.Usable)
+		h := localcluster.History{Usable: usable(c.disruptions, voters, 0, 15*sec),
+			WithoutData: withoutData(c.disruptions, rewinds, voters)}
 		for _, at := range []time.Duration{1, 10, 11, 12, 13, 14} {
 			h.Ops = append(h.Ops, ack(fmt.Sprint("once/", at), 1, at*sec))
 		}

@@ -32,7 +32,7 @@ type Verdict struct {
 	LongestWithoutPrimaryMS float64           `json:"longest_without_primary_ms"`
 	LongestWithoutAtMS      float64           `json:"longest_without_primary_at_ms"`
 	ConnectedMS             float64           `json:"quorum_connected_ms"` // of the time in which faults were injected
-	// in which every connected quorum needed a node that was being rewound; no part of the time without a primary
+	// of a rewind, while every connected quorum had a node that needed one; no part of the time without a primary
 	LongestWithoutDataMS float64 `json:"longest_without_data_ms"`
 	// from the moment when a primary was cut off from all other nodes until its last acknowledgement
 	LastAckAfterCutMS float64 `json:"last_ack_after_cut_ms"`
@@ -96,7 +96,7 @@ func (r *run) record() record {
 		Faults: faultsOf(r.results), Usable: usable(r.disruptions, r.voters, r.from, r.until),
 		MaxGap: r.cfg.MaxGap,
 	}
-	h.WithoutData = withoutData(r.disruptions, r.rewinds(), r.voters, h.Usable)
+	h.WithoutData = withoutData(r.disruptions, r.rewinds(), r.voters)
 	return record{machines: r.cluster.Machines(), history: h, disruptions: r.disruptions, results: r.results, from: r.from,
 		until: r.until}
 }
