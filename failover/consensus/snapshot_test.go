@@ -351,3 +351,25 @@ func TestSnapshotEndsInsideTheLog(t *testing.T) {
 		})
 	}
 }
+
+// The last message of a leader is a snapshot for a node that already stands for election.
+func TestCandidateForgetsTheSenderOfASnapshot(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, all []*member) {
+		leader, follower := all[0], all[1]
+		follower.isolate(all)
+		leader.write(t, 10)
+		request, data := leader.takeSnapshot(t)
+		time.Sleep(5 * time.Second)
+		if follower.raft.State() != raft.Candidate {
+			t.Fatalf("the node is %v", follower.raft.State())
+		}
+		var answer raft.InstallSnapshotResponse
+		if err := sendTo(follower, request, &answer, bytes.NewReader(data)); err != nil || !answer.Success {
+			t.Fatalf("%+v, %v", answer, err)
+		}
+		time.Sleep(5 * time.Second)
+		if _, id := follower.raft.LeaderWithID(); id != "" {
+			t.Errorf("it still has the leader %s, and so refuses its vote", id)
+		}
+	})
+}

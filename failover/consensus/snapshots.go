@@ -100,13 +100,22 @@ func (s *snapshots) install(r *reception, deliver delivery) bool {
 	}
 	s.complete.Store(r)
 	defer s.complete.Store(nil)
-	open := deliver(raft.RPC{Command: r.request, Reader: strings.NewReader("")}, r.rpc, epoch)
+	open := s.followSender(r.request) &&
+		deliver(raft.RPC{Command: r.request, Reader: strings.NewReader("")}, r.rpc, epoch)
 	now := s.current()
 	has, last := max(now.AppliedIndex(), now.CommitIndex()), now.LastIndex()
 	if first, err := s.log.FirstIndex(); err == nil && first == 0 && last > has {
 		s.replaced.lacks(has, last)
 	}
 	return open
+}
+
+// followSender makes a candidate the follower of the leader that has sent a snapshot, with a heartbeat whose answer
+// goes to nobody. hashicorp/raft records that leader and stays a candidate, which never forgets its leader, and so
+// refuses all other candidates for good. followSender returns false when the transport is closed.
+func (s *snapshots) followSender(request *raft.InstallSnapshotRequest) bool {
+	return s.hand(raft.RPC{RespChan: make(chan raft.RPCResponse, 1),
+		Command: &raft.AppendEntriesRequest{RPCHeader: request.RPCHeader, Term: request.Term, Leader: request.Leader}})
 }
 
 // overtook reports whether this node already has everything in a snapshot: it has committed that, or
