@@ -36,7 +36,7 @@ type Driver struct {
 	status         DriverStatus
 	tally          Tally
 	confirmed      []protocol.NodeID // see ConfirmedVoters
-	offered        offers
+	declined       []protocol.NodeID // have not taken over leadership, since the last node that did
 	confirmedBy    protocol.WriteQuorum
 	promoted       machine.EpochSeen // the latest completed promotion that another node reported
 	changed        chan struct{}     // closed and replaced when status or promoted changes

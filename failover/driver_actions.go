@@ -57,7 +57,7 @@ func (d *Driver) perform(action machine.Action) {
 				return nil, err
 			}
 			if to, err := d.cfg.Inspector.Candidate(ctx, a.Epoch, position); err != nil {
-				return unfit(a.Attempt, err, to), nil
+				return unfit(a.Attempt, err, d.unlessDeclined(to)), nil
 			}
 			previous := d.previous(a.Epoch)
 			in := machine.Prepared{Attempt: a.Attempt, Durable: durable, Position: position, Voters: d.cfg.Raft.Voters(),

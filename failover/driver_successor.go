@@ -1,10 +1,10 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"math"
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -37,38 +37,48 @@ func (d *Driver) successor() (protocol.NodeID, error) {
 	return candidates[0], nil
 }
 
-// offers records which nodes were offered leadership since the promotion of an epoch.
-type offers struct {
-	after protocol.Epoch
-	to    []protocol.NodeID
-}
-
-// transfer offers leadership to a node, and notes that. A transfer without an error proves nothing: a node that opens
-// no connections deposes this one with its new term, and never wins the election.
+// transfer offers leadership to a node, which counts as having declined until another node asks for a ballot. A
+// transfer without an error proves nothing: a node that opens no connections deposes this one with its new term, and
+// never wins the election.
 func (d *Driver) transfer(ctx context.Context, to protocol.NodeID) error {
-	last := d.previous(math.MaxUint64).Epoch
 	d.mu.Lock()
-	if d.offered.after != last {
-		d.offered = offers{after: last}
-	}
-	if !slices.Contains(d.offered.to, to) {
-		d.offered.to = append(d.offered.to, to)
+	if !slices.Contains(d.declined, to) {
+		d.declined = append(d.declined, to)
 	}
 	d.mu.Unlock()
 	return d.cfg.Raft.Transfer(ctx, to)
 }
 
-// untried returns the reachable candidates that have had no offer since the last promotion, or all if none is left.
-// Gossip can name as the best replica a node that has lost its state directory, and so never takes over.
+// takenOver notes that another node leads.
+func (d *Driver) takenOver() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.declined = nil
+}
+
+// unlessDeclined returns a node that the Inspector has named, or another candidate if that node has declined.
+func (d *Driver) unlessDeclined(named protocol.NodeID) protocol.NodeID {
+	d.mu.Lock()
+	declined := slices.Contains(d.declined, named)
+	d.mu.Unlock()
+	if !declined || named == protocol.NoNode {
+		return named
+	}
+	other, _ := d.successor() // NoNode if there is none
+	return cmp.Or(other, named)
+}
+
+// untried returns the reachable candidates that have not declined an offer, or all if none is left. Gossip can name
+// as the best replica a node that has lost its state directory, and so never takes over.
 func (d *Driver) untried(candidates []protocol.NodeID) []protocol.NodeID {
-	reachable, last := d.reachable(), d.previous(math.MaxUint64).Epoch
+	reachable := d.reachable()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	left := slices.DeleteFunc(slices.Clone(candidates), func(id protocol.NodeID) bool {
-		return slices.Contains(d.offered.to, id) || !slices.Contains(reachable, id)
+		return slices.Contains(d.declined, id) || !slices.Contains(reachable, id)
 	})
-	if d.offered.after != last || len(d.offered.to) == 0 || len(left) == 0 {
-		d.offered = offers{}
+	if len(d.declined) == 0 || len(left) == 0 {
+		d.declined = nil
 		return candidates
 	}
 	return left

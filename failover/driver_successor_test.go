@@ -12,21 +12,24 @@ type allReachable struct{ Health }
 func (allReachable) Reachable() []protocol.NodeID         { return []protocol.NodeID{1, 2, 3} }
 func (allReachable) BestReplica() (protocol.NodeID, bool) { return 2, true }
 
-// A transfer can succeed although its target never takes over, so only a promotion ends the round of offers.
-func TestOffersTakeTurnsUntilAPromotion(t *testing.T) {
+// A transfer can succeed although its target never takes over, so only a ballot ends the round of offers.
+func TestOffersTakeTurnsUntilABallot(t *testing.T) {
 	withBench(t, func(b *bench) {
 		b.driver.cfg.Health = allReachable{}
 		offer := func(want protocol.NodeID) {
 			t.Helper()
 			to, err := b.driver.successor()
-			if err != nil || to != want || b.driver.transfer(t.Context(), to) != nil {
+			if err != nil || to != want || b.driver.transfer(b.t.Context(), to) != nil {
 				t.Errorf("the offer goes to node %d, want %d: %v", to, want, err)
 			}
 		}
 		offer(2)
+		if to := b.driver.unlessDeclined(2); to != 3 {
+			t.Errorf("node %d replaces a named node that has declined", to)
+		}
 		offer(3)
 		offer(2)
-		b.history = append(b.history, protocol.Fork{Epoch: 9, NodeID: 2})
+		_, _ = b.driver.HandleMessage(b.t.Context(), 2, protocol.BallotRequest{Epoch: 9, CandidateID: 2})
 		offer(2)
 	})
 }

@@ -24,6 +24,7 @@ func (d *Driver) HandleMessage(ctx context.Context, from protocol.NodeID,
 	}
 	switch m := m.(type) {
 	case protocol.BallotRequest:
+		d.takenOver()
 		return d.vote(ctx, from, m)
 	case protocol.Heartbeat:
 		if d.resigning.Load() {

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -22,6 +21,8 @@ const (
 	// maxBriefBackoffs times. By default the waits are 4 s, 8 s and so on, up to 30 s.
 	briefBackoffs    = 2
 	maxBriefBackoffs = 15
+	// offersPerPassOver is how often a node whose database is starting repeats an offer within Timing.PassOver.
+	offersPerPassOver = 4
 )
 
 // failed handles the failure of the current action.
@@ -58,14 +59,14 @@ func (o *Orchestrator) failed(in Failed) {
 
 // awaitDatabase asks the database of this node again, because it is starting. That spends no
 // epoch and starts no cool-down. If the database of another node answers before, leadership
-// goes there.
+// goes there. An offer that has failed is soon repeated, because this node is no alternative.
 func (o *Orchestrator) awaitDatabase(in Failed) {
 	if o.failures == 1 {
 		o.emitStep(EventPrepareFailed, o.local, in.Reason)
 	}
 	const why = "the database of this node is starting"
 	if o.failures >= maxFailures && in.Successor != protocol.NoNode && !o.rules.Paused &&
-		!slices.Contains(o.recentlyPassedOver(), in.Successor) {
+		o.now.Sub(o.passedOver[in.Successor]) >= o.timing.PassOver/offersPerPassOver {
 		o.failures = 0
 		o.insist(in.Successor, why)
 		return

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -41,7 +40,7 @@ type Readiness struct {
 	Applied uint64 `json:"applied"` // the index in Raft's log of its last command
 	// Resigned has how long ago the node gave up a primacy that could not commit, within plan.ResignWindow.
 	Resigned []time.Duration `json:"resigned,omitempty"`
-	// Peers has the other nodes that it finds ready.
+	// Peers has the other nodes that have just reported to it.
 	Peers []protocol.NodeID `json:"peers,omitempty"`
 	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
 	NeededTimeout time.Duration `json:"needed_timeout,omitempty"`
@@ -115,7 +114,7 @@ func describeCopy(p failover.CopyProgress) string {
 func (r *Reports) own() Readiness {
 	now := time.Now()
 	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
-		Peers: slices.Sorted(maps.Keys(r.ready())), NeededTimeout: r.neededTimeout(), At: now}
+		NeededTimeout: r.neededTimeout(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}
@@ -128,6 +127,7 @@ func (r *Reports) own() Readiness {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	own.Peers = r.heard()
 	r.resigned = slices.DeleteFunc(r.resigned, func(at time.Time) bool { return now.Sub(at) >= plan.ResignWindow })
 	for _, at := range r.resigned {
 		own.Resigned = append(own.Resigned, now.Sub(at))
@@ -198,18 +198,29 @@ func (r *Reports) Of(id protocol.NodeID) (Readiness, bool) {
 	return Readiness{}, false
 }
 
-// ready returns the other nodes that have just reported that they could take over. It does not ask gossip,
-// which finds all nodes dead behind a slow link. A node that has died drops out before a resignation is due.
-//
-// A node that cools down is better than one that cannot commit, unless it has resigned itself.
+// heard returns the other nodes that have just reported, ascending. It does not ask gossip, which finds all nodes
+// dead behind a slow link. A node that has died drops out before a resignation is due. The caller holds mu.
+func (r *Reports) heard() (nodes []protocol.NodeID) {
+	for id, other := range r.others {
+		if time.Since(other.At) < plan.ResignAfter {
+			nodes = append(nodes, id)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}
+
+// ready returns the nodes for which this one could resign. A node that cools down is better than one that cannot
+// commit, unless it has resigned itself.
 func (r *Reports) ready() plan.Ready {
-	nodes := plan.Ready{}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for id, other := range r.others {
-		able := other.Obstacle == "" || other.CoolsDown && len(other.Resigned) == 0
-		if able && time.Since(other.At) < plan.ResignAfter {
-			nodes[id] = other.Peers
+	nodes, heard := plan.Ready{}, r.heard()
+	for _, id := range heard {
+		if other := r.others[id]; other.Obstacle == "" || other.CoolsDown && len(other.Resigned) == 0 {
+			nodes[id] = slices.DeleteFunc(slices.Clone(other.Peers), func(peer protocol.NodeID) bool {
+				return slices.Contains(heard, peer)
+			})
 		}
 	}
 	return nodes
@@ -227,8 +238,8 @@ func (a answering) Reachable() []protocol.NodeID {
 	nodes, r := a.Health.Reachable(), a.reports
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for id, other := range r.others {
-		if other.deadToGossip && time.Since(other.At) < plan.ResignAfter {
+	for _, id := range r.heard() {
+		if other := r.others[id]; other.deadToGossip {
 			nodes = append(nodes, id)
 		}
 	}

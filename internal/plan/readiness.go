@@ -46,8 +46,8 @@ func (b *Backlog) Observe(now time.Time, end, consumed uint64) time.Duration {
 	return now.Sub(b.marks[0].at)
 }
 
-// Ready has the other nodes that have just reported that they could take over, each with the nodes that it finds
-// ready in turn. Those may be out of this node's reach.
+// Ready has the other nodes that have just reported that they could take over, each with the nodes that it hears
+// and this node does not.
 type Ready map[protocol.NodeID][]protocol.NodeID
 
 // Prospects is what a primary, or a node that is being promoted, knows about its own commits and about the nodes that

@@ -54,7 +54,10 @@ type TimingStep struct {
 // Begin plans a round, whose steps Next returns.
 func (r *Rollout) Begin(v View, t Timings) {
 	if v.Epoch != r.epoch {
-		*r = Rollout{epoch: v.Epoch, adopted: map[protocol.NodeID]uint64{}}
+		r.epoch, r.adopted = v.Epoch, map[protocol.NodeID]uint64{}
+	}
+	if t.Revision != r.revision { // not with each epoch, because a handover that fails can begin one
+		r.tries = 0
 	}
 	r.revision, r.steps = t.Revision, nil
 	add := func(do TimingAction, nodes ...protocol.NodeID) {

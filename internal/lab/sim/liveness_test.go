@@ -94,15 +94,19 @@ func TestVoterThatMissedNewMembersElects(t *testing.T) {
 // A node that has won a ballot and completes no commits makes way within half of the bound.
 func TestStalledNodeMakesWay(t *testing.T) {
 	for name, script := range map[string]string{
-		"no lease":                  "nodes=3 seed=1; 2s lag p 110ms forever",
-		"no lease beside a witness": "nodes=3 seed=1 witness; 2s lag p 110ms forever",
-		"no lease and many entries": "nodes=3 seed=1 snapshots; 2s lag p 110ms forever",
-		"a firewall":                "nodes=3 seed=1 replog; 2s deaf p 2 forever",
-		"a firewall on a slow link": "nodes=3 seed=1; 2s lag p 60ms forever; 2s deaf p 2 forever",
-		"a firewall and a cut link": "nodes=3 seed=1; 1s switch 1; 2s cut 1 2 forever; 4s deaf 1 2 forever",
-		"a full disk":               "nodes=3 seed=1; 2s full p 1 forever",
-		"the replica cools down":    "nodes=3 seed=1 witness; 1s switch 1; 2s stick 1 1s; 4s full 2 1 forever",
-		"a backlog":                 "nodes=3 seed=1 witness; 1s switch 1; 2s backlog 2 1m forever; 4s crash 1 1s",
+		"no lease":                   "nodes=3 seed=1; 2s lag p 110ms forever",
+		"no lease beside a witness":  "nodes=3 seed=1 witness; 2s lag p 110ms forever",
+		"no lease and many entries":  "nodes=3 seed=1 snapshots; 2s lag p 110ms forever",
+		"a firewall":                 "nodes=3 seed=1 replog; 2s deaf p 2 forever",
+		"a firewall on a slow link":  "nodes=3 seed=1; 2s lag p 60ms forever; 2s deaf p 2 forever",
+		"a firewall and a cut link":  "nodes=3 seed=1; 1s switch 1; 2s cut 1 2 forever; 4s deaf 1 2 forever",
+		"a firewall and a lag limit": "nodes=3 seed=1 limited; 2s deaf p 2 forever",
+		"a voter that falls behind":  "nodes=3 seed=1 snapshots; 1s switch 1; 2s cut 1 2 forever; 8s deaf 1 2 forever",
+		"a start that never ends":    "nodes=3 seed=1 witness; 1s switch 1; 2s ail 2 1 forever; 2.1s stick 1 3s",
+		"a timing and a mute node":   "nodes=3 seed=1 witness; 1s switch 1; 2s mute 2 1 forever; 3s timing 400 1s",
+		"a full disk":                "nodes=3 seed=1; 2s full p 1 forever",
+		"the replica cools down":     "nodes=3 seed=1 witness; 1s switch 1; 2s stick 1 1s; 4s full 2 1 forever",
+		"a backlog":                  "nodes=3 seed=1 witness; 1s switch 1; 2s backlog 2 1m forever; 4s crash 1 1s",
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := ParseScript(script)
