@@ -13,12 +13,13 @@ import (
 	"syscall"
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/daemon"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
 
-// checkSettings prints how serve reads its settings. It opens no port and writes no file, so
+// checkSettings prints how serve reads its settings. It opens none of the node's ports and leaves no file, so
 // it can run beside the node.
 func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 	s, err := a.loadSettings(flags)
@@ -39,6 +40,11 @@ func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 			return err
 		}
 	}
+	warnings, err := daemon.Check(a.ctx, s, a.environ)
+	if a.warn(warnings); err != nil {
+		return err
+	}
+	s.Warnings = append(s.Warnings, warnings...)
 	identity, err := credentials.Set(s.Node.Credentials).Identity(s.Node.NodeID)
 	if err != nil {
 		return err

@@ -12,6 +12,7 @@ import (
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/hosts"
+	"github.com/aiondb/aiondb-ha/internal/settings"
 )
 
 // open opens the ports, then checks the secret, then opens the files. So the most likely
@@ -42,19 +43,28 @@ func (s *server) open(ctx context.Context) (err error) {
 	return err
 }
 
-// openData prepares the node and opens its database. It rejects a witness that has data, which the
-// cluster may have counted as a copy. It rejects the data of another engine, which the Raft log describes.
-func (s *server) openData(ctx context.Context, cfg ha.Config) (err error) {
+// checkData rejects a witness that has data, which the cluster may have counted as a copy. It rejects the data of
+// another engine, which the Raft log describes.
+func checkData(s settings.Settings) error {
+	cfg := s.Node
 	for _, found := range engines.In(cfg.DataDir) {
 		dir := filepath.Join(cfg.DataDir, found.Dir)
 		if cfg.Witness {
 			return fmt.Errorf("AIONDB_HA_WITNESS: this node has data in %s, which a quorum may rely on: "+
 				"move it away if the other nodes have it all", dir)
 		}
-		if found.Name != s.settings.Engine {
+		if found.Name != s.Engine {
 			return fmt.Errorf("this node has the data of another engine than %s in %s: choose that engine, or another "+
-				"data directory", s.settings.Engine, dir)
+				"data directory", s.Engine, dir)
 		}
+	}
+	return nil
+}
+
+// openData prepares the node and opens its database.
+func (s *server) openData(ctx context.Context, cfg ha.Config) (err error) {
+	if err := checkData(s.settings); err != nil {
+		return err
 	}
 	if cfg.Witness {
 		s.data.Addr = "none (witness)"
@@ -99,15 +109,24 @@ func (s *server) abandon() error {
 
 // checkMachine rejects the node ID of another machine, and the directory of another user.
 func (s *server) checkMachine(ctx context.Context) error {
-	cfg := s.settings.Node
+	if err := checkOwners(s.settings.Node); err != nil {
+		return err
+	}
+	return checkNodeID(ctx, s.settings.Node)
+}
+
+// checkOwners applies CheckOwner to the state directory, or to the data directory of a new node.
+func checkOwners(cfg ha.Config) error {
 	for _, dir := range []string{cfg.StateDir(), cfg.DataDir} {
 		if _, err := os.Stat(dir); err == nil {
-			if err := CheckOwner(dir); err != nil {
-				return err
-			}
-			break
+			return CheckOwner(dir)
 		}
 	}
+	return nil
+}
+
+// checkNodeID rejects the node ID of another machine.
+func checkNodeID(ctx context.Context, cfg ha.Config) error {
 	if uint64(cfg.NodeID) > uint64(len(cfg.Nodes)) || cfg.BindAddr != cfg.Nodes[cfg.NodeID-1] {
 		return nil
 	}

@@ -19,6 +19,7 @@ var AionDB = Engine{
 	Stress:    []string{settings.EnvPrefix + "AIONDB_CHECKPOINT_BYTES=512kB"},
 	Installed: func() error { _, err := AionDBBin(); return err },
 	Check:     func(n Node, dir string) error { return aiondbConfig(n, dir).Validate() },
+	Inspect:   inspectAionDB,
 	Open:      OpenAionDB(nil),
 	End:       func(_ context.Context, dir string) (protocol.Position, error) { return aiondb.End(dir) },
 }
@@ -66,6 +67,19 @@ func OpenAionDB(host aiondb.Host) func(context.Context, Node, string) (Opened, e
 		}
 		return Opened{DB: db, Addr: cfg.Addr}, nil
 	}
+}
+
+// inspectAionDB checks the adoption for a node that has no files yet. The log of any other may be in use.
+func inspectAionDB(_ context.Context, n Node, dir string) (found Findings) {
+	if entries, err := os.ReadDir(dir); len(entries) > 0 || errors.Is(err, os.ErrPermission) {
+		return nil
+	}
+	cfg, scope := aiondbConfig(n, dir), ThisMachine
+	if _, err := os.ReadDir(cfg.Adopt); errors.Is(err, os.ErrPermission) {
+		scope = ThisUser
+	}
+	found.Add(scope, "", checkAdoption(n.Settings, cfg))
+	return found
 }
 
 // checkAdoption fails if the node would begin without a database that the operator expects it to have.

@@ -44,6 +44,9 @@ type Engine struct {
 	Installed func() error
 	// Check reports the faults of settings that only the engine knows. It changes nothing, and may be nil.
 	Check func(n Node, dir string) error
+	// Inspect reports what else would keep the database from working, on this machine or for this user. It leaves
+	// nothing on disk, works beside a running node, and may be nil.
+	Inspect func(ctx context.Context, n Node, dir string) Findings
 	// Open opens the database in dir. It calls Node.Prepare once, after its own checks.
 	Open func(ctx context.Context, n Node, dir string) (Opened, error)
 	// End returns the position of the stopped database in dir, or fs.ErrNotExist if it has no data.

@@ -21,7 +21,7 @@ var Postgres = Engine{
 	Name: settings.EnginePostgres, Dir: "postgres",
 	Server: "PostgreSQL", PIDFile: "data/postmaster.pid", OtherUser: true, Heavy: true,
 	Installed: func() error { _, err := postgres.FindBin(); return err }, Open: openPostgres, End: postgres.End,
-	Check: checkPostgres,
+	Check: checkPostgres, Inspect: inspectPostgres,
 }
 
 // checkPostgres rejects a data directory or options for initdb that PostgreSQL cannot use.
@@ -31,6 +31,7 @@ func checkPostgres(n Node, dir string) error {
 		return err
 	}
 	return postgres.Config{NodeID: n.Settings.Node.NodeID, Dir: dir, Addr: n.Settings.DataAddr,
+		Adopt:       n.Settings.PGAdopt,
 		Password:    credentials.DerivePassword(n.Settings.Node.Credentials.Secret.Bytes()),
 		InitOptions: strings.Fields(n.Settings.PGInitdbOptions)}.Validate()
 }
@@ -105,16 +106,9 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 // leaseFile returns where a node with this data directory writes its lease: in memory, because a
 // disk that hangs must not keep it from closing the lease.
 func leaseFile(dataDir string, id protocol.NodeID) (string, error) {
-	dir, _, _ := strings.Cut(os.Getenv("RUNTIME_DIRECTORY"), ":") // the first one that systemd made for this service
-	if dir == "" {
-		parent := os.Getenv("XDG_RUNTIME_DIR") // of a user who is not root
-		if os.Geteuid() == 0 {
-			parent = "/run"
-		}
-		if parent == "" {
-			return "", errors.New("aiondb_guard needs the lease of this node: set --lease-file to a file in memory")
-		}
-		dir = filepath.Join(parent, "aiondb-ha")
+	dir, err := leaseDir()
+	if err != nil {
+		return "", err
 	}
 	const enter = 0o711 // the user that runs PostgreSQL must be able to enter this directory
 	if err := os.MkdirAll(dir, enter); err != nil {
@@ -122,4 +116,20 @@ func leaseFile(dataDir string, id protocol.NodeID) (string, error) {
 	}
 	sum := sha256.Sum256([]byte(dataDir))
 	return filepath.Join(dir, fmt.Sprintf("lease-%s-%x", id, sum[:8])), nil
+}
+
+// leaseDir returns the default directory of lease files, which may not exist.
+func leaseDir() (string, error) {
+	dir, _, _ := strings.Cut(os.Getenv("RUNTIME_DIRECTORY"), ":") // the first one that systemd made for this service
+	if dir != "" {
+		return dir, nil
+	}
+	parent := os.Getenv("XDG_RUNTIME_DIR") // of a user who is not root
+	if os.Geteuid() == 0 {
+		parent = "/run"
+	}
+	if parent == "" {
+		return "", errors.New("aiondb_guard needs the lease of this node: set --lease-file to a file in memory")
+	}
+	return filepath.Join(parent, "aiondb-ha"), nil
 }
