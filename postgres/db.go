@@ -108,6 +108,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.running.Go(func() { every(db.ctx, pingEvery, db.monitor.ping) })
 	db.running.Go(func() { every(db.ctx, reviewEvery, db.monitor.review) })
 	db.running.Go(func() { every(db.ctx, reviewEvery, db.monitor.checkRoom) })
+	db.running.Go(func() { every(db.ctx, portEvery, db.monitor.watchPort) })
 	db.running.Go(func() { every(db.ctx, archiveEvery, db.monitor.archive) })
 	return db, nil
 }

@@ -37,6 +37,8 @@ const (
 	// The faults of a primary and of a replica between which no WAL flows.
 	faultNoQuorum = "commits wait, because too few replicas confirm them"
 	faultNoWAL    = "PostgreSQL gets no WAL from the primary"
+	// faultWALHangs is the fault of a primary whose own WAL does not reach the disk.
+	faultWALHangs = "commits wait, because PostgreSQL's write to pg_wal does not end: check that disk"
 )
 
 // monitor finds out whether the server works for its clients, and what needs attention.
@@ -49,6 +51,9 @@ type monitor struct {
 	answered  time.Time
 	confirmed protocol.LSN
 	lockedOut int // see maxLockedOut
+	flush     flushWatch
+
+	port portWatch // owned by watchPort
 
 	// Owned by review:
 	reviews     int
@@ -62,6 +67,7 @@ type monitor struct {
 	warnings   []string
 	unarchived error
 	full       string // a directory of the server whose disk is full
+	closedPort string // a warning about the primary's port
 }
 
 // vitals is an observation of a running server.
@@ -70,6 +76,7 @@ type vitals struct {
 	deaf      bool          // the postmaster has not answered the last connection attempt
 	mute      time.Duration // since a new session would last have got an answer, be it a refusal
 	still     time.Duration // since commits or WAL last got through
+	walHangs  bool          // see flushWatch
 	refusal   *pgwire.Error // of the primary
 	replayLag uint64
 }
@@ -92,13 +99,16 @@ func (db *DB) Condition() failover.Condition {
 	v.ready = v.ready && db.server.running()
 	c := failover.Condition{Fault: diagnose(now, data, v), ReplayLag: v.replayLag, Warnings: m.warnings, Copy: data.copy}
 	c.Disconnected = strings.HasPrefix(c.Fault, faultNoWAL)
-	c.CannotCommit = c.Fault == faultNoQuorum
+	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
 	if m.full != "" {
 		c.Fault = "the disk of " + m.full + " is full: free space on it"
 		c.Disconnected, c.CannotCommit = false, now.primacy != nil
 	}
 	if reason := cmp.Or(data.origin.Foreign, now.foreign); reason != "" {
 		c.Fault, c.Disconnected = db.server.keeps(reason), false
+	}
+	if m.closedPort != "" && now.primacy == nil {
+		c.Warnings = append([]string{m.closedPort}, c.Warnings...)
 	}
 	if m.unarchived != nil {
 		c.Warnings = append([]string{fmt.Sprintf("the archive may lack the WAL files in %s (%v): repair it, or archive "+
@@ -120,6 +130,8 @@ func diagnose(now standing, data holding, v vitals) string {
 		return "PostgreSQL has no data yet" + because
 	case !v.ready:
 		return "PostgreSQL accepts no connections" + because
+	case v.walHangs:
+		return faultWALHangs
 	case v.deaf:
 		return "PostgreSQL does not answer connection attempts"
 	case v.mute > faultAfter:
@@ -146,7 +158,9 @@ func (m *monitor) sample(ctx context.Context) {
 	var err error
 	if now.primacy != nil {
 		flows, err = m.sampleCommits(ctx, now.primacy.Quorum)
+		v.walHangs = m.flush.hangs()
 	} else {
+		m.flush = flushWatch{}
 		flows = !now.target.named() && !elected
 		fed, err = m.sampleReplay(ctx, &v)
 	}
@@ -186,6 +200,12 @@ func (m *monitor) breakLockout(p *primacy, flows bool, login error) {
 // sampleCommits reports whether a quorum has all WAL, or more than last time. It writes nothing.
 func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum) (bool, error) {
 	flushed, err := askFlushed(ctx, m.db.quick, q)
+	if err == nil {
+		m.flush.observe(flushed[m.db.server.cfg.NodeID], func() bool {
+			rows, err := m.db.quick.query(ctx, sampleEvery, walWriters)
+			return err == nil && len(rows) > 0
+		})
+	}
 	if err != nil || q.Copies <= 1 {
 		return !errors.Is(err, context.DeadlineExceeded), err // a refusal says nothing about commits
 	}

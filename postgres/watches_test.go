@@ -1,0 +1,112 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func TestFlushWatch(t *testing.T) {
+	const limit = samplesPerLook * maxHungLooks
+	for name, c := range map[string]struct {
+		flushed func(sample int) protocol.LSN
+		writing func(sample int) bool
+		hangs   bool
+	}{
+		"idle":                    {func(int) protocol.LSN { return 7 }, func(int) bool { return false }, false},
+		"a write that never ends": {func(int) protocol.LSN { return 7 }, func(int) bool { return true }, true},
+		"a slow disk": {func(i int) protocol.LSN { return protocol.LSN(1 + i/limit) }, func(int) bool { return true },
+			false},
+		"writes that need no sync": {func(int) protocol.LSN { return 7 }, func(i int) bool { return i%limit != 0 }, false},
+	} {
+		var w flushWatch
+		hung := false
+		for i := range 10 * limit {
+			w.observe(c.flushed(i), func() bool { return c.writing(i) })
+			hung = hung || w.hangs()
+		}
+		if hung != c.hangs {
+			t.Errorf("%s: it hangs: %v", name, hung)
+		}
+	}
+}
+
+// A backend is stopped while it holds the lock for writing WAL, as it would be by a disk that hangs.
+func TestPrimaryWhoseWALHangsCannotCommit(t *testing.T) {
+	c := workingCluster(t, "fsync = on")
+	holder := c.hold(1, "SET commit_delay = 100000; SET commit_siblings = 0")
+	rows, err := holder.Query(c.within(), "SELECT pg_backend_pid()")
+	check(t, err)
+	pid, err := strconv.Atoi(rows[0][0])
+	check(t, err)
+	done, other := make(chan error, 2), c.hold(1, "SELECT 1")
+	const loop = "DO $$ BEGIN LOOP INSERT INTO t VALUES (2); COMMIT; END LOOP; END $$"
+	for _, conn := range []*pgwire.Conn{holder, other} {
+		go func() { _, err := conn.Query(t.Context(), loop); done <- err }()
+	}
+	defer syscall.Kill(pid, syscall.SIGCONT)
+	c.until("the backend to hold the lock", func() error {
+		check(t, syscall.Kill(pid, syscall.SIGSTOP))
+		blocked := "SELECT count(*) FROM pg_stat_activity WHERE wait_event_type = 'LWLock' AND wait_event = 'WALWrite' " +
+			"AND backend_type = 'client backend' AND pid <> " + rows[0][0]
+		if c.must(1, "SELECT pg_sleep(0.3); "+blocked)[1][0] == "1" {
+			return nil
+		}
+		check(t, syscall.Kill(pid, syscall.SIGCONT))
+		c.must(1, "SELECT pg_sleep(0.15)")
+		return errors.New("other commits go on")
+	})
+	c.untilFault(1, "write to pg_wal")
+	if !c.nodes[0].Condition().CannotCommit {
+		t.Error("the primary would not resign")
+	}
+	check(t, syscall.Kill(pid, syscall.SIGCONT))
+	c.untilFault(1, "")
+	c.must(1, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'DO %'")
+	<-done
+	<-done
+}
+
+func TestPortWatch(t *testing.T) {
+	var w portWatch
+	lost := errors.New("no answer")
+	for i, step := range []struct {
+		address string
+		err     error
+		closed  bool
+	}{
+		{"a", lost, false}, {"a", lost, false}, {"a", lost, false}, // it was never open
+		{"a", nil, false}, {"a", lost, false}, {"a", nil, false}, {"a", lost, false}, {"a", lost, true},
+		{"b", lost, false}, {"b", lost, false}, {"a", lost, false}, {"a", lost, true}, {"a", nil, false},
+	} {
+		if got := w.observe(step.address, step.err); got != step.closed {
+			t.Errorf("step %d: closed is %v", i, got)
+		}
+	}
+}
+
+func TestReplicaWarnsOfAClosedPort(t *testing.T) {
+	c := workingCluster(t, "")
+	port, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	defer port.Close()
+	primary := c.nodes[1].look().target.Demotion
+	primary.Address = port.Addr().String() // WAL takes another way
+	check(t, c.nodes[1].Demote(c.within(), primary))
+	defer context.AfterFunc(c.within(), func() { port.Close() })()
+	conn, err := port.Accept()
+	check(t, err)
+	check(t, errors.Join(conn.Close(), port.Close()))
+	c.untilWarning(2, primary.Address+", no longer accepts connections")
+	c.untilFault(2, "")
+	if warnings := strings.Join(c.nodes[2].Condition().Warnings, "\n"); strings.Contains(warnings, "port for clients") {
+		t.Errorf("a node that reaches the port warns: %s", warnings)
+	}
+}
