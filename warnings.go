@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -22,6 +23,8 @@ var warnings = []struct {
 }{
 	{[]string{"the database of node … does not serve", "the database of node … warns"},
 		func(n *Node, _ Status) []string { return conditionWarnings(n.Nodes()) }},
+	{[]string{"the primary will not resign"},
+		func(n *Node, _ Status) []string { return some(resignationWarning(n.readiness())) }},
 	{[]string{"node … warns", "node … is … entries behind in Raft's log"},
 		func(n *Node, s Status) []string { return reportedWarnings(s.NodeID, n.readiness()) }},
 	{[]string{"node … does not answer", "no UDP packet arrives from node …"},
@@ -97,6 +100,23 @@ func reportedWarnings(local protocol.NodeID, voters []core.Readiness) (warnings 
 		}
 	}
 	return warnings
+}
+
+// resignationWarning says when the limit of resignations keeps a primary that cannot commit.
+func resignationWarning(voters []core.Readiness) string {
+	stalled, resigned := protocol.NoNode, 0
+	for _, r := range voters {
+		resigned += len(r.Resigned)
+		if r.Heartbeat.Role == protocol.RolePrimary && r.Database != nil && r.Database.CannotCommit {
+			stalled = r.Heartbeat.NodeID
+		}
+	}
+	if stalled == protocol.NoNode || resigned < plan.MaxResignations {
+		return ""
+	}
+	return fmt.Sprintf("the primary will not resign although it cannot commit, because %d primaries have resigned within "+
+		"%.0f minutes: look for a cause that all nodes share, or stop node %s to replace it", resigned,
+		plan.ResignWindow.Minutes(), stalled)
 }
 
 func behindInRaft(r core.Readiness) string {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/core"
@@ -76,6 +77,23 @@ func TestCredentialWarnings(t *testing.T) {
 	got = append(got, credentialWarnings(CredentialStatus{Certificate: &api.CertificateStatus{}})...)
 	if want := []string{unusable + "f", "w", "v", unusable + "g"}; !slices.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
+	}
+}
+
+func TestResignationWarning(t *testing.T) {
+	resigned := core.Readiness{Resigned: []time.Duration{time.Minute}}
+	primary := func(cannotCommit bool) core.Readiness {
+		return core.Readiness{Heartbeat: protocol.Heartbeat{NodeID: 3, Role: protocol.RolePrimary},
+			Database: &failover.Condition{CannotCommit: cannotCommit}}
+	}
+	got := resignationWarning([]core.Readiness{resigned, resigned, primary(true)})
+	if !strings.HasPrefix(got, "the primary will not resign") || !strings.Contains(got, "stop node 3") {
+		t.Errorf("at the limit: %q", got)
+	}
+	for _, voters := range [][]core.Readiness{{resigned, {}, primary(true)}, {resigned, resigned, primary(false)}} {
+		if got := resignationWarning(voters); got != "" {
+			t.Errorf("%+v: %q", voters, got)
+		}
 	}
 }
 

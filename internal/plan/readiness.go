@@ -16,10 +16,10 @@ const (
 	// ResignAfter is how long a node must have been unable to commit, while another one was ready, before it resigns.
 	// A replica that restarts or rewinds is not ready, so this only has to outlast a reconnection.
 	ResignAfter = 2 * time.Second
-	// ResignWindow is the time in which at most maxResignations primaries of a cluster resign. A fault that all
+	// ResignWindow is the time in which at most MaxResignations primaries of a cluster resign. A fault that all
 	// nodes share looks like the primary's from every node.
 	ResignWindow    = 10 * time.Minute
-	maxResignations = 2
+	MaxResignations = 2
 )
 
 // Backlog measures how far the consumer of a log is behind, in time. A distance in the log says little: it is
@@ -79,7 +79,7 @@ func (r *Resignation) Due(v View, p Prospects) bool {
 	if r.since.IsZero() || r.epoch != v.Epoch {
 		*r = Resignation{v.Epoch, v.Now}
 	}
-	return v.Now.Sub(r.since) >= max(ResignAfter, p.Patience) && p.Resignations < maxResignations
+	return v.Now.Sub(r.since) >= max(ResignAfter, p.Patience) && p.Resignations < MaxResignations
 }
 
 // Replaceable reports whether a successor would win its ballot, by the positions of the other voters. Otherwise
