@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -359,4 +360,18 @@ func TestNodeThatAnswersIsReachableForTheDriver(t *testing.T) {
 			t.Errorf("node %s answers and node %s does not, and reachable are %v", r.replica.id, r.third.id, got)
 		}
 	})
+}
+
+func TestNodesForWhichAPrimaryCouldResign(t *testing.T) {
+	now, cooling := time.Now(), "it has failed lately"
+	r := &Reports{others: map[protocol.NodeID]*reported{
+		2: {Readiness: Readiness{At: now.Add(time.Hour)}},
+		3: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: cooling, CoolsDown: true}},
+		4: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: cooling, CoolsDown: true, Resigned: []time.Duration{1}}},
+		5: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: "its disk is full"}},
+		6: {Readiness: Readiness{At: now.Add(-plan.ResignAfter)}}, // it may have died
+	}}
+	if got := slices.Sorted(maps.Keys(r.ready())); !slices.Equal(got, []protocol.NodeID{2, 3}) {
+		t.Errorf("it could resign for the nodes %v", got)
+	}
 }

@@ -115,3 +115,14 @@ func (w *rolloutWorld) take(step TimingStep, same bool) {
 		w.committed, w.revision = w.uses[id], 1
 	}
 }
+
+// A handover that fails can make the same node primary of a new epoch.
+func TestRolloutCountsHandoversAcrossEpochs(t *testing.T) {
+	var r Rollout
+	for try := 1; try <= handOverTries; try++ {
+		r.Begin(View{Local: 1, Primary: true, Voters: ids{1, 2, 3}, Epoch: protocol.Epoch(try)}, Timings{Revision: 7})
+		if got := slices.Contains(r.steps, TimingStep{Adopt, 1}); got != (try == handOverTries) {
+			t.Errorf("try %d: the primary adopts the timing without a handover: %v", try, got)
+		}
+	}
+}
