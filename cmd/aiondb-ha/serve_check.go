@@ -40,7 +40,7 @@ func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 			return err
 		}
 	}
-	warnings, err := daemon.Check(a.ctx, s, a.environ)
+	warnings, notes, err := daemon.Check(a.ctx, s, a.environ)
 	if a.warn(warnings); err != nil {
 		return err
 	}
@@ -58,7 +58,11 @@ func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 		values[row[0]] = row[1]
 	}
 	if asJSON {
-		return a.object(map[string]any{"ok": true, "settings": values, "warnings": append([]string{}, s.Warnings...)})
+		return a.object(map[string]any{"ok": true, "settings": values, "warnings": append([]string{}, s.Warnings...),
+			"notes": append([]string{}, notes...)})
+	}
+	for _, note := range notes {
+		tab.Row(a.style().Dim("note"), term.Safe(note))
 	}
 	tab.Row(a.style().Dim("verdict"), a.style().Green("the settings are valid"))
 	return tab.Write(a.stdout, a.style())

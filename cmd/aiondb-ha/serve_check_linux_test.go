@@ -24,7 +24,7 @@ const (
 	// elsewhere makes the node that of another machine. The address is reserved for documentation.
 	elsewhere = " --cluster-nodes=192.0.2.1:7600"
 
-	refused, warned, accepted = "refused", "warned", "accepted"
+	refused, warned, noted, accepted = "refused", "warned", "noted", "accepted"
 )
 
 // TestCheckChild is the process that checkBench.run starts. It has its own mounts, of which ro is read-only.
@@ -102,13 +102,16 @@ func (b checkBench) run(t *testing.T, common string, cases []checkCase) {
 			cmd.Env = []string{checkUserEnv + "=" + strconv.Itoa(c.uid), "TMPDIR=" + b.dir + "/tmp",
 				"RUNTIME_DIRECTORY=" + b.dir + "/tmp", "PATH=" + os.Getenv("PATH"), "AIONDB_ALLOW_UNENCRYPTED_STORAGE=true",
 				"AIONDB_HA_AUTH_TOKEN=0123456789abcdef0123456789abcdef", "AIONDB_HA_API_REQUIRE_TOKEN=true"}
-			var stderr strings.Builder
-			cmd.Stderr = &stderr
+			var stdout, stderr strings.Builder
+			cmd.Stdout, cmd.Stderr = &stdout, &stderr
 			before, got := b.files(), accepted
 			if cmd.Run() != nil {
 				got = refused
 			} else if stderr.Len() > 0 {
 				got = warned
+			} else if _, notes, found := strings.Cut(stdout.String(), "\nnote "); found {
+				got = noted
+				stderr.WriteString(notes)
 			}
 			if got != c.want || !strings.Contains(stderr.String(), strings.ReplaceAll(c.says, "@", b.dir)) {
 				t.Errorf("%s, want %s with %q: %s", got, c.want, c.says, &stderr)
@@ -138,12 +141,12 @@ func TestCheckTriesAddressesAndFiles(t *testing.T) {
 		{0, "--data-addr=192.0.2.1:5432", refused, "data address 192.0.2.1:5432: bind: cannot assign"},
 		{0, "--data-addr=192.0.2.1:5432 --witness", accepted, ""},
 		{0, "--api-addr=192.0.2.1:7700", refused, "(--api-addr) to an address of this machine"},
-		{0, elsewhere, warned, "192.0.2.1:7600, which is not an address of this machine: correct node_id"},
+		{0, elsewhere, noted, "192.0.2.1:7600, which is not an address of this machine: correct node_id"},
 		{0, "--data-dir=@/moved" + elsewhere, refused, "correct node_id"},
 		{0, "--data-dir=@/moved --bind-addr=192.0.2.1", refused, "(--bind-addr) to an address of this machine"},
-		{0, "--bind-addr=0.0.0.0 --data-addr=192.0.2.1:5432" + elsewhere, warned, "if the node is to run on this machine"},
+		{0, "--bind-addr=0.0.0.0 --data-addr=192.0.2.1:5432" + elsewhere, noted, "if the node is to run on this machine"},
 		{0, "--data-dir=@/ro/n", refused, "data_dir: cannot write to @/ro: read-only file system"},
-		{0, "--data-dir=@/ro/n" + elsewhere, warned, "on this machine: data_dir: cannot write to @/ro"},
+		{0, "--data-dir=@/ro/n" + elsewhere, noted, "on this machine: data_dir: cannot write to @/ro"},
 		{0, "--data-dir=@/old", refused, "the data of another engine"},
 		{0, "--data-dir=@/old --witness", refused, "this node has data in"},
 		{0, "--data-dir=@/service", warned, "belongs to another user"},
@@ -193,11 +196,11 @@ func TestCheckTriesPostgres(t *testing.T) {
 		{0, "", accepted, ""},
 		{0, "--pg-bin=@/empty", refused, "@/empty has no program postgres"},
 		{0, "--pg-bin=@/empty --witness", accepted, ""},
-		{0, "--pg-bin=@/empty" + elsewhere, warned, "on this machine: pg_bin"},
+		{0, "--pg-bin=@/empty" + elsewhere, noted, "on this machine: pg_bin"},
 		{0, "--pg-bin=@/private/bin", refused, "user postgres cannot run the programs"},
 		{0, "--data-dir=@/v9", refused, "the data has version 9"},
 		{0, "--pg-user=nosuchuser", refused, "there is no user nosuchuser"},
-		{0, "--pg-user=nosuchuser" + elsewhere, warned, "there is no user nosuchuser"},
+		{0, "--pg-user=nosuchuser" + elsewhere, noted, "there is no user nosuchuser"},
 		{0, "--pg-user=root" + elsewhere, refused, "pg_user: PostgreSQL refuses to run as root"},
 		{0, "--pg-initdb-options=--wal-segsize=1", accepted, ""},
 		{0, "--pg-initdb-options=--locale=xx_XX.UTF-8", refused, "invalid locale name"},

@@ -29,7 +29,7 @@ func TestCheckRefusesWhatCannotWork(t *testing.T) {
 		var out, errs bytes.Buffer
 		a := &app{ctx: t.Context(), stdin: strings.NewReader(""), stdout: &out, stderr: &errs}
 		for _, v := range []string{"NODE_ID=1", two + "10.0.0.3:7600", "AUTH_TOKEN=" + secret, "DATA_DIR=" + t.TempDir(),
-			"BIND_ADDR=0.0.0.0", "DATA_ADDR=127.0.0.1:7800", c.variable} {
+			c.variable} {
 			a.environ = append(a.environ, "AIONDB_HA_"+v)
 		}
 		if code := a.run([]string{"serve", "--check"}); code != c.code || !strings.Contains(errs.String(), c.says) ||

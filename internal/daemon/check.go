@@ -20,9 +20,9 @@ const lookupLimit = 3 * time.Second
 // Check looks for what would keep a node from working on this machine. It leaves nothing on disk and opens none of
 // the node's ports, so it can run beside the node.
 //
-// Settings may be checked on another machine or by another user. So a fault of this machine is an error only if the
-// node belongs here, and a fault of this user only if the node's directory is this user's too. The rest are warnings.
-func Check(ctx context.Context, s settings.Settings, environ []string) (warnings []string, err error) {
+// Settings may be checked on another machine. What this machine lacks is then only a note, because it says nothing
+// about the node. A fault of this user is a warning unless the node's directory is this user's too.
+func Check(ctx context.Context, s settings.Settings, environ []string) (warnings, notes []string, err error) {
 	here, found := inspectAddresses(ctx, s)
 	found.Add(engines.Perhaps, "data_dir", checkOwners(s.Node)) // root may check the node of a service
 	found.Add(engines.ThisMachine, "", checkData(s))
@@ -32,7 +32,7 @@ func Check(ctx context.Context, s settings.Settings, environ []string) (warnings
 		found = append(found, engine.Inspect(ctx, node, filepath.Join(s.Node.DataDir, engine.Dir))...)
 	}
 	if ctx.Err() != nil {
-		return nil, errors.New("the check was interrupted")
+		return nil, nil, errors.New("the check was interrupted")
 	}
 	_, info := nearest(s.Node.StateDir())
 	mine := info != nil && engines.Owner(info) == os.Geteuid()
@@ -40,17 +40,17 @@ func Check(ctx context.Context, s settings.Settings, environ []string) (warnings
 	for _, f := range found {
 		text := strings.ReplaceAll(f.Err.Error(), "\n", "; ")
 		switch {
+		case f.Scope != engines.Everywhere && !here:
+			notes = append(notes, "if the node is to run on this machine: "+text)
 		case f.Scope == engines.Perhaps:
 			warnings = append(warnings, text)
-		case f.Scope != engines.Everywhere && !here:
-			warnings = append(warnings, "if the node is to run on this machine: "+text)
 		case f.Scope == engines.ThisUser && !mine:
 			warnings = append(warnings, "if the node is to run as this user: "+text)
 		default:
 			faults = append(faults, f.Err)
 		}
 	}
-	return warnings, errors.Join(faults...)
+	return warnings, notes, errors.Join(faults...)
 }
 
 // inspectAddresses checks the addresses at which the node listens. here reports whether the node belongs on this
