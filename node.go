@@ -370,6 +370,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Floor:          p.files.Floor,
 		Wire:           wire,
 		Peers:          n.messenger,
+		Dial:           n.messenger.Dial,
 		Database:       db,
 		Clock:          clock.Boot,
 		Quick:          clock.Quick,

@@ -77,6 +77,8 @@ func reportedRisk(voters []core.Readiness) string {
 			return fmt.Sprintf("node %s stores no entries: %s", id, r.Storage)
 		case r.Behind > 0:
 			return behindInRaft(r)
+		case len(r.Closed) > 0:
+			return closedLink(id, r.Closed[0])
 		}
 	}
 	return ""

@@ -27,6 +27,8 @@ var warnings = []struct {
 		func(n *Node, _ Status) []string { return some(resignationWarning(n.readiness())) }},
 	{[]string{"node … warns", "node … is … entries behind in Raft's log"},
 		func(n *Node, s Status) []string { return reportedWarnings(s.NodeID, n.readiness()) }},
+	{[]string{"node … accepts no new connection from node …"},
+		func(n *Node, _ Status) []string { return linkWarnings(n.readiness()) }},
 	{[]string{"node … does not answer", "no UDP packet arrives from node …"},
 		func(n *Node, _ Status) []string {
 			return gossipWarnings(time.Now(), n.core.Consensus.Voters(), n.gossip.Members(), n.readiness())
@@ -100,6 +102,21 @@ func reportedWarnings(local protocol.NodeID, voters []core.Readiness) (warnings 
 		}
 	}
 	return warnings
+}
+
+// linkWarnings names the voters that live but accept no new connection from another one.
+func linkWarnings(voters []core.Readiness) (warnings []string) {
+	for _, r := range voters {
+		for _, to := range r.Closed {
+			warnings = append(warnings, closedLink(r.Heartbeat.NodeID, to)+
+				": check the firewalls of the HA port, and the secrets and certificates of both")
+		}
+	}
+	return warnings
+}
+
+func closedLink(from, to protocol.NodeID) string {
+	return fmt.Sprintf("node %s accepts no new connection from node %s", to, from)
 }
 
 // resignationWarning says when the limit of resignations keeps a primary that cannot commit.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"context"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -47,6 +48,9 @@ type Config struct {
 	Wire     consensus.Inner   // carries Raft's messages
 	Peers    failover.Peers    // carries all other messages
 	Database failover.Database // failover.Witness{} for a voter without data
+
+	// Dial opens a new connection for Peers to a node, and closes it. nil: firewalls are not looked for.
+	Dial func(context.Context, protocol.NodeID) error
 
 	Clock func() time.Duration // elapsed time that includes suspension; see fencing.NewGuard
 	Quick fencing.QuickClock   // nil: the guard always asks Clock

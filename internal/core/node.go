@@ -175,7 +175,7 @@ func (n *Node) startUpkeep(context.Context) error {
 	for _, task := range []func(){
 		n.tenure.join, n.tenure.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
 		n.Timing.takeTurns, n.Timing.spread, n.Handovers.followPriorities, n.Handovers.watchCommits, registry.register,
-		n.Reports.standInForGossip, n.tenure.watchClaims, e.locateMembers,
+		n.Reports.standInForGossip, n.Reports.watchLinks, n.tenure.watchClaims, e.locateMembers,
 		e.every(progressInterval, "the commit of the primary's position", registry.commitProgress),
 		e.every(memberInterval, "the change of a member", n.Members.advance),
 		e.every(writeSetInterval, "the change of the write quorum", sets.adjust),

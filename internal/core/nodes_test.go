@@ -50,6 +50,7 @@ type host struct {
 	reports  shared[failover.Condition]
 	promoted shared[func(failover.Promotion)] // called with each promotion; nil: nothing
 	hangs    atomic.Bool                      // messages to the node get no answer
+	walled   atomic.Bool                      // the node accepts no new connections
 	full     atomic.Bool                      // the identity cannot be stored
 	twin     bool                             // what the port reports for Expected and Twin
 	discards int
@@ -98,6 +99,7 @@ func (r *rig) newHost(id protocol.NodeID) *host {
 		Others: func() []protocol.NodeID {
 			return slices.DeleteFunc([]protocol.NodeID{1, 2, 3, 4}, func(other protocol.NodeID) bool { return other == id })
 		},
+		Dial:         h.dial,
 		SaveIdentity: func(i Identity) error { return h.store(func() { h.identity = i }) },
 		SaveMemo:     func(m Memo) error { return h.store(func() { h.memo = m }) },
 		Log:          logstore.NewMemory(), Snapshots: raft.NewInmemSnapshotStore(), ProbeDisk: fine, CheckRoom: fine,

@@ -42,6 +42,8 @@ type Readiness struct {
 	Resigned []time.Duration `json:"resigned,omitempty"`
 	// Peers has the other nodes that have just reported to it.
 	Peers []protocol.NodeID `json:"peers,omitempty"`
+	// Closed has the voters that live but accept no new connection from it.
+	Closed []protocol.NodeID `json:"closed,omitempty"`
 	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
 	NeededTimeout time.Duration `json:"needed_timeout,omitempty"`
 
@@ -70,6 +72,7 @@ type Reports struct {
 	mu       sync.Mutex // never held during a call of another part
 	replay   plan.Backlog
 	resigned []time.Time
+	closed   []protocol.NodeID // replaced, never changed
 	others   map[protocol.NodeID]*reported
 }
 
@@ -123,11 +126,11 @@ func (r *Reports) own() Readiness {
 	if own.Database != nil {
 		db = *own.Database
 	}
-	backlog, coolDownUntil := r.backlog(own.Database), r.driver.Status().CoolDownUntil
+	backlog, shutOut, coolDownUntil := r.backlog(own.Database), r.shutOut(r.cfg.Local), r.driver.Status().CoolDownUntil
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	own.Peers = r.heard()
+	own.Peers, own.Closed = r.heard(), r.closed
 	r.resigned = slices.DeleteFunc(r.resigned, func(at time.Time) bool { return now.Sub(at) >= plan.ResignWindow })
 	for _, at := range r.resigned {
 		own.Resigned = append(own.Resigned, now.Sub(at))
@@ -137,6 +140,8 @@ func (r *Reports) own() Readiness {
 		own.Obstacle = own.Storage
 	case db.Fault != "" && !db.Disconnected:
 		own.Obstacle = db.Fault
+	case shutOut != "":
+		own.Obstacle = shutOut
 	case backlog != "":
 		own.Obstacle = backlog
 	case now.Before(coolDownUntil):
@@ -249,8 +254,10 @@ func (a answering) Reachable() []protocol.NodeID {
 
 // Obstacle implements failover.Readiness.
 func (r *Reports) Obstacle(id protocol.NodeID) string {
-	last, _ := r.Of(id)
-	return last.Obstacle
+	if last, reported := r.Of(id); reported {
+		return last.Obstacle
+	}
+	return r.shutOut(id) // a firewall keeps its report away too
 }
 
 // Refresh implements failover.Readiness.

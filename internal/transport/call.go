@@ -77,6 +77,15 @@ func (s *Messenger) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 	return answer, nil
 }
 
+// Dial opens a new connection to a node as Call would, and closes it.
+func (s *Messenger) Dial(ctx context.Context, to protocol.NodeID) error {
+	c, err := s.connect(ctx, to, s.lookup(to))
+	if err == nil {
+		_ = c.conn.Close()
+	}
+	return err
+}
+
 // repeatable reports whether m may be executed twice. Requests on behalf of a
 // client must not be.
 func repeatable(m protocol.Message) bool {

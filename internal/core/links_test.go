@@ -1,0 +1,79 @@
+package core
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func (h *host) dial(ctx context.Context, to protocol.NodeID) error {
+	switch other := h.rig.hosts[to]; {
+	case other.walled.Load() || other.hangs.Load():
+		<-ctx.Done()
+		return ctx.Err()
+	case other.running.Load() == nil:
+		return failover.ErrNotSent
+	}
+	return nil
+}
+
+func (r *rig) watchLinks() {
+	for _, h := range r.founders() {
+		h.tasks.Go(h.Reports.watchLinks)
+	}
+	r.exchange()
+}
+
+func TestShutdownAvoidsANodeBehindAFirewall(t *testing.T) {
+	inRig(t, func(r *rig) {
+		walled, open := r.replica, r.third
+		if open.id < walled.id { // the lower ID wins a tie
+			walled, open = open, walled
+		}
+		r.watchLinks()
+		walled.walled.Store(true)
+		time.Sleep(6 * time.Second)
+		for _, observer := range r.founders() {
+			for _, h := range r.founders() {
+				if why := observer.Reports.Obstacle(h.id); strings.Contains(why, "firewall") != (h == walled) {
+					t.Errorf("node %s is behind a firewall, and node %s says of node %s: %q", walled.id, observer.id, h.id, why)
+				}
+			}
+		}
+		if _, offered := r.primary.Reports.ready()[walled.id]; offered {
+			t.Error("the primary could resign for the node behind the firewall")
+		}
+		r.primary.Handovers.resign()
+		r.expectPrimary(open)
+	})
+}
+
+func TestNodeIsReadyWhenItsFirewallOpens(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.watchLinks()
+		r.replica.walled.Store(true)
+		time.Sleep(6 * time.Second)
+		r.refused(r.primary.switchover(r.replica.id, time.Second), "firewall")
+		r.replica.walled.Store(false)
+		r.must(r.primary.switchover(r.replica.id, 5*time.Second))
+	})
+}
+
+func TestFrozenNodeIsNoFirewall(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.watchLinks()
+		r.replica.hangs.Store(true)
+		for step := range 200 {
+			r.replica.hangs.Store(step < 150)
+			time.Sleep(50 * time.Millisecond)
+			if own, _ := r.primary.Reports.Of(r.primary.id); slices.Contains(own.Closed, r.replica.id) {
+				t.Fatalf("at step %d, the frozen node counts as behind a firewall", step)
+			}
+		}
+	})
+}
