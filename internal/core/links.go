@@ -15,9 +15,9 @@ const (
 	// A node opens a new connection to each other voter every dialInterval, and every redialInterval after a failure.
 	dialInterval   = 2 * time.Second
 	redialInterval = 250 * time.Millisecond
-	// An attempt may take minDialTimeout, which covers one lost packet, or dialHeartbeats heartbeat timeouts.
+	// An attempt may take minDialTimeout, which covers one lost packet, or dialRoundTrips on a slow link.
 	minDialTimeout = 1500 * time.Millisecond
-	dialHeartbeats = 4
+	dialRoundTrips = 8
 )
 
 // watchLinks finds the voters that live but accept no new connection from this node.
@@ -28,11 +28,11 @@ func (r *Reports) watchLinks() {
 			return id == r.cfg.Local || time.Since(r.lastSignOfLife(id)) > maxReadinessAge
 		})
 		maps.DeleteFunc(dials, func(id protocol.NodeID, _ plan.Dials) bool { return !slices.Contains(living, id) })
-		ctx, cancel := context.WithTimeout(r.life, max(minDialTimeout, dialHeartbeats*r.times.Load().Heartbeat))
 		connected, _ := askAll(r.cfg.Local, living, func(id protocol.NodeID) (bool, error) {
+			ctx, cancel := context.WithTimeout(r.life, r.dialTimeout(id))
+			defer cancel()
 			return true, r.cfg.Dial(ctx, id)
 		})
-		cancel()
 		var closed []protocol.NodeID
 		wait = dialInterval
 		for _, id := range living {
@@ -49,6 +49,15 @@ func (r *Reports) watchLinks() {
 		r.closed = closed
 		r.mu.Unlock()
 	}
+}
+
+func (r *Reports) dialTimeout(id protocol.NodeID) time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if other := r.others[id]; other != nil {
+		return max(minDialTimeout, dialRoundTrips*other.roundTrip)
+	}
+	return minDialTimeout
 }
 
 // lastSignOfLife returns when the last report or heartbeat of another node has arrived.

@@ -80,7 +80,8 @@ type Reports struct {
 type reported struct {
 	Readiness
 	log          plan.Backlog
-	deadToGossip bool // when the report arrived
+	deadToGossip bool          // when the report arrived
+	roundTrip    time.Duration // of the request for it
 }
 
 var _ failover.Readiness = (*Reports)(nil)
@@ -167,7 +168,7 @@ func (r *Reports) backlog(db *failover.Condition) string {
 }
 
 // learn stores the readiness of another node. It is nil if the version of that node has none.
-func (r *Reports) learn(id protocol.NodeID, other *Readiness) {
+func (r *Reports) learn(id protocol.NodeID, other *Readiness, asked time.Time) {
 	now, applied, dead := time.Now(), r.fsm.Applied(), r.health.Dead()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -184,6 +185,7 @@ func (r *Reports) learn(id protocol.NodeID, other *Readiness) {
 	since := last.Since
 	last.Readiness = *other
 	last.At, last.Since, last.deadToGossip = now, since, slices.Contains(dead, id)
+	last.roundTrip = now.Sub(asked)
 	if last.log.Observe(now, applied, other.Applied) >= maxRaftWait {
 		last.Behind, last.CoolsDown = applied-other.Applied, false
 		last.Obstacle = cmp.Or(last.Obstacle, fmt.Sprintf("it is %d entries behind in Raft's log", last.Behind))

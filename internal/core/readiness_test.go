@@ -321,7 +321,7 @@ func TestResignationsCountForTenMinutes(t *testing.T) {
 	inRig(t, func(r *rig) {
 		reports := r.primary.Reports
 		reports.noteResignation()
-		reports.learn(r.replica.id, &Readiness{Resigned: []time.Duration{plan.ResignWindow - time.Second}})
+		reports.learn(r.replica.id, &Readiness{Resigned: []time.Duration{plan.ResignWindow - time.Second}}, time.Now())
 		before := reports.resignations()
 		if time.Sleep(time.Second); before != 2 || reports.resignations() != 1 {
 			t.Errorf("%d resignations, and a second later %d", before, reports.resignations())

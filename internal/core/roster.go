@@ -112,9 +112,10 @@ func (r *Roster) removed(id protocol.NodeID) bool {
 
 // introduceTo asks one node for its identity.
 func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduction, error) {
+	asked := time.Now()
 	other, err := askIdentity(ctx, r.cfg.Peers, id)
 	if err = r.custodian.admit(id, other, err); err == nil {
-		r.reports.learn(id, other.Readiness)
+		r.reports.learn(id, other.Readiness, asked)
 	}
 	return other, err
 }
