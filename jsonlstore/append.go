@@ -23,7 +23,7 @@ func (s *Store) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{l
 // logstore.ErrFailed, or the error of the file system, such as syscall.ENOSPC.
 // After a failed sync (ErrFailed) the entries may or may not be there when the
 // store is reopened. After any other error the log is unchanged, and the call can
-// be repeated.
+// be repeated. The exception is a log that a snapshot has replaced: see WithSnapshots.
 func (s *Store) StoreLogs(logs []*raft.Log) error {
 	start := time.Now()
 	if err := s.beginWrite(); err != nil {
@@ -34,6 +34,9 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 		return err
 	}
 	if err := s.checkBeforeAppend(); err != nil {
+		return err
+	}
+	if err := s.dropCoveredLog(logs); err != nil {
 		return err
 	}
 	cur := s.snap.Load()

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
@@ -21,7 +22,8 @@ import (
 //
 // Errors wrap logstore.ErrInUse if another store has the directory open,
 // logstore.ErrCorrupt if acknowledged data may be damaged, or the error of the file
-// system. After an error, the directory is unchanged.
+// system. After an error, the directory is unchanged. On a full disk, Open fails unless
+// it can reserve the space for later terms and votes.
 func Open(dir string, opts ...Option) (*Store, error) {
 	o, err := collect(opts)
 	if err != nil {
@@ -32,6 +34,7 @@ func Open(dir string, opts ...Option) (*Store, error) {
 	}
 	op := opening{s: &Store{
 		dir: filepath.Clean(dir), fs: o.FS, logger: o.Logger, rules: o.Rules, room: o.Room, metrics: newMetricKeys(),
+		snapshots: o.Snapshots,
 	}}
 	op.s.flight.epoch = time.Now()
 	op.s.partBytes, op.s.sealAt, op.s.lastRoom = o.PartBytes, o.PartBytes, o.Room
@@ -55,6 +58,7 @@ type opening struct {
 	made    []string // created directories, in order
 	file    vfs.File // the part that becomes the open one
 	newFile bool
+	access  fileutil.Access
 
 	found *survey.Result
 	plan  survey.Recovery
@@ -148,10 +152,21 @@ func (op *opening) makeDir() error {
 	return nil
 }
 
-// unwritable adds advice to the error of a write in the directory.
+// unwritable adds advice to the error of a write in the directory. It never advises a new directory, where the
+// node would start without its log and its vote.
 func (op *opening) unwritable(err error) error {
-	return fmt.Errorf("cannot write to the state directory %s: %w; check its permissions, or choose another directory",
-		op.s.dir, err)
+	advice := "check the path and the disk"
+	switch {
+	case fileutil.DiskFull(err):
+		advice = "free some space on its disk"
+	case errors.Is(err, errors.ErrUnsupported):
+		advice = "move the directory, with all its files, to a local file system"
+	case errors.Is(err, syscall.EROFS):
+		advice = "mount its file system for writing"
+	case errors.Is(err, fs.ErrPermission):
+		advice = fmt.Sprintf("give user %d permission to read and write the directory and its files", os.Geteuid())
+	}
+	return fmt.Errorf("cannot write to the state directory %s: %w; %s", op.s.dir, err, advice)
 }
 
 // lockDir locks a state directory. purpose follows the process ID in the lock file.

@@ -31,8 +31,8 @@ func (s *Store) LastIndex() (uint64, error) {
 	return s.snap.Load().last(), nil
 }
 
-// IsMonotonic implements raft.MonotonicLogStore.
-func (s *Store) IsMonotonic() bool { return true }
+// IsMonotonic implements raft.MonotonicLogStore. It returns true, except as described for WithSnapshots.
+func (s *Store) IsMonotonic() bool { return !s.continuesSnapshot() }
 
 // StageCommitIndex implements raft.CommitTrackingLogStore. It never waits for a
 // write in progress.

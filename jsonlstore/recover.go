@@ -14,7 +14,9 @@ import (
 // step, the next Open plans what remains.
 func (op *opening) recover() error {
 	op.warn()
-	for _, step := range []func() error{op.createLog, op.removeUnused, op.repairTail, op.settleParts, op.finishState} {
+	for _, step := range []func() error{
+		op.createLog, op.keepAccess, op.removeUnused, op.repairTail, op.settleParts, op.finishStateOnAnyDisk,
+	} {
 		if err := step(); err != nil {
 			return err
 		}
@@ -43,6 +45,16 @@ func (op *opening) createLog() (err error) {
 	if op.plan.Create {
 		op.file, err = op.s.fs.Create(op.s.logPath(), fileutil.Perm)
 		op.newFile = err == nil
+	}
+	return err
+}
+
+// keepAccess gives new files the owner and the group of the open part, so that its users can open them too.
+func (op *opening) keepAccess() (err error) {
+	s := op.s
+	if op.access, err = fileutil.AccessOf(s.fs, s.dir, op.file); err == nil {
+		s.fs = op.access.OnNewFiles(s.fs)
+		s.cache.fs = s.fs
 	}
 	return err
 }
@@ -91,7 +103,7 @@ func (op *opening) repairTail() error {
 		}
 		open.End++
 	}
-	if err := op.file.Chmod(fileutil.Perm); err != nil {
+	if err := op.access.Restrict(op.file); err != nil {
 		return err
 	}
 	return op.file.Sync()
@@ -135,7 +147,27 @@ func (op *opening) finishState() error {
 	if err := op.s.adoptState(op.found.Loaded); err != nil {
 		return err
 	}
-	return op.s.reserveTwin()
+	return op.s.createTwin(op.plan.State)
+}
+
+// spareBytes is how much room a full disk gets back beyond the length of the state, for whole blocks and metadata.
+const spareBytes = 64 << 10
+
+// finishStateOnAnyDisk calls finishState. On a full disk, it takes the space from the room of the open part.
+func (op *opening) finishStateOnAnyDisk() error {
+	open := &op.plan.Open
+	err := op.finishState()
+	if !fileutil.DiskFull(err) || op.s.failed != nil || open.Room == 0 {
+		return err
+	}
+	open.Room = max(open.Room-int64(len(op.found.Loaded.Text))-spareBytes, 0)
+	if err := op.file.Truncate(open.End + open.Room); err != nil {
+		return err
+	}
+	if err := op.file.Sync(); err != nil {
+		return err
+	}
+	return op.finishState()
 }
 
 // publish gives the store the recovered log and state.

@@ -33,10 +33,11 @@ func (s *Store) writeState(text []byte) error {
 	f := &s.stateFiles
 	text = statefile.Pad(text, len(f.text))
 	if f.state == nil || len(text) != len(f.text) {
-		if err := s.replaceStateFile(text); err != nil {
+		err := s.replaceStateFile(text)
+		if s.failed != nil {
 			return err
 		}
-		return s.reserveTwin()
+		return errors.Join(err, s.reserveTwin()) // the twin is gone after an error too
 	}
 	if err := s.writeTwin(text); err != nil {
 		return err
@@ -64,15 +65,24 @@ func (s *Store) writeState(text []byte) error {
 // later writes of a term or a vote: Raft panics if it cannot store a term. A full
 // disk is not an error here; the next write tries again.
 func (s *Store) reserveTwin() error {
-	if s.stateFiles.twin != nil || s.stateFiles.state == nil {
-		return nil
-	}
-	if err := s.writeTwin(s.stateFiles.text); err != nil {
+	if err := s.createTwin(s.stable.Load()); err != nil {
 		if s.failed != nil {
 			return err
 		}
 		s.logger.Warn("cannot allocate the second copy of the state file; a full disk can stop this node", "dir",
 			s.dir, "error", err)
+	}
+	return nil
+}
+
+// createTwin creates the twin unless it exists. If this store has not written the state file, the twin gets the
+// state st, if any, and only holds the space for the file that will replace it.
+func (s *Store) createTwin(st *statefile.State) error {
+	switch f := &s.stateFiles; {
+	case f.twin == nil && f.state != nil:
+		return s.writeTwin(f.text)
+	case f.twin == nil && st != nil:
+		return s.writeTwin(statefile.Pad(statefile.Encode(st), 0))
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/codec"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
@@ -48,7 +49,8 @@ type Store struct {
 	metrics metricKeys
 	cache   *partCache // sealed parts, for readers
 
-	partBytes int64 // length at which the open part is sealed
+	partBytes int64              // length at which the open part is sealed
+	snapshots raft.SnapshotStore // nil: unknown
 
 	snap   atomic.Pointer[snapshot]        // the log, for readers
 	stable atomic.Pointer[statefile.State] // the stable values, for readers

@@ -74,8 +74,8 @@ type ContiguityError struct {
 	Given    uint64 // the index of the rejected entry
 
 	// Jump reports that a batch starts after the next index. Raft sends such a
-	// batch after it installed a snapshot, unless it knows that the store is
-	// monotonic: then it empties the store first.
+	// batch after it installed a snapshot. It empties the store first, unless it
+	// crashes in between or does not know that the store is monotonic.
 	Jump bool
 }
 
@@ -89,8 +89,9 @@ func (e *ContiguityError) Error() string {
 	}
 	text := fmt.Sprintf("log entries are not contiguous: expected index %s, got %d", want, e.Given)
 	if e.Jump {
-		text += "; if Raft has just installed a snapshot, the program wraps this store in a type without" +
-			" IsMonotonic: add that method, let it return true, and restart the node"
+		text += "; Raft has not emptied the log for a snapshot, after a crash during its restore or because a wrapper" +
+			" hides IsMonotonic: pass jsonlstore.WithSnapshots to Open, or delete the entries that the snapshot" +
+			" covers, and restart the node"
 	}
 	return text
 }
@@ -162,7 +163,7 @@ func (e *InUseError) Error() string {
 	if holder == "" {
 		holder = "another process"
 	}
-	return fmt.Sprintf("the state directory %s is in use by %s: stop it first, or choose another directory",
+	return fmt.Sprintf("the state directory %s is in use by %s: stop it first; only another node needs a directory of its own",
 		e.Dir, holder)
 }
 

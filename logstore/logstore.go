@@ -57,6 +57,9 @@ const MaxIndex uint64 = math.MaxUint64 - 1
 // changes the Log values and their bytes. When it returns nil, the entries survive
 // a power failure.
 //
+// A store that knows the node's snapshots may make one exception: if a snapshot ends
+// directly before the new entries and after the log, it replaces the log by them.
+//
 // FirstIndex and LastIndex of an empty log are 0. While LastIndex is above 0,
 // GetLog(LastIndex) succeeds. For a missing index, GetLog returns
 // raft.ErrLogNotFound unwrapped, because Raft compares it with ==. The caller owns

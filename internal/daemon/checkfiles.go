@@ -62,9 +62,9 @@ func checkWritable(path string, more uint32) error {
 	case err == nil:
 		return nil
 	case errors.Is(err, fs.ErrPermission):
-		return fmt.Errorf("cannot write to %s: %w: give it to the user of the node, or choose another path", path, err)
+		return fmt.Errorf("cannot write to %s: %w: give it to the user of the node", path, err)
 	default:
-		return fmt.Errorf("cannot write to %s: %w: mount a writable file system there, or choose another path", path, err)
+		return fmt.Errorf("cannot write to %s: %w: mount a writable file system there", path, err)
 	}
 }
 

@@ -59,8 +59,11 @@ type Files struct {
 // bounds the wait for that.
 func Open(ctx context.Context, c Config) (*Files, error) {
 	floor, err := fencing.OpenFloor(c.FloorPath)
-	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR) {
-		err = fmt.Errorf("%w: allow this user to read and write there, or choose another directory", err)
+	switch {
+	case errors.Is(err, fs.ErrPermission): // a new directory would lack the log and the vote
+		err = fmt.Errorf("%w: allow this user to read and write there", err)
+	case errors.Is(err, syscall.ENOTDIR):
+		err = fmt.Errorf("%w: a file is in the way: remove it, or choose another directory", err)
 	}
 	if err != nil {
 		return nil, err

@@ -2,11 +2,13 @@ package vfs
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 )
 
 // OS is the file system of the operating system.
@@ -60,13 +62,17 @@ func (OS) Stat(name string) (Info, error) {
 	return Info{SizeBytes: fi.Size(), Mode: fi.Mode()}, nil
 }
 
-// SyncDir implements FS.
+// SyncDir implements FS. The error wraps errors.ErrUnsupported if the file system cannot sync a directory.
 func (OS) SyncDir(name string) error {
 	d, err := os.Open(name)
 	if err != nil {
 		return err
 	}
-	return errors.Join(d.Sync(), d.Close())
+	if err = d.Sync(); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+		err = fmt.Errorf("%w: %w: its file system cannot sync a directory, so a power failure could lose files", err,
+			errors.ErrUnsupported)
+	}
+	return errors.Join(err, d.Close())
 }
 
 type osFile struct {
@@ -187,8 +193,10 @@ func (l *osLock) write(text []byte) error {
 	if err := l.f.Truncate(0); err != nil {
 		return err
 	}
-	_, err := l.f.WriteAt(text, 0)
-	return err
+	if _, err := l.f.WriteAt(text, 0); !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+		return err
+	}
+	return nil // the text is only for messages, so a full disk does not prevent the lock
 }
 
 func (l *osLock) Unlock() error { return errors.Join(l.f.Truncate(0), l.f.Close()) }

@@ -3,6 +3,7 @@ package config
 
 import (
 	"github.com/hashicorp/go-hclog"
+	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/codec"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
@@ -10,8 +11,9 @@ import (
 
 // Options is the result of all jsonlstore.Option values.
 type Options struct {
-	Logger hclog.Logger
-	Rules  codec.Rules
+	Logger    hclog.Logger
+	Rules     codec.Rules
+	Snapshots raft.SnapshotStore
 
 	// Only tests change these.
 	FS          vfs.FS

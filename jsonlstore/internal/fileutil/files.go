@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
@@ -18,6 +19,11 @@ const Perm = 0o600
 
 // ReadChunk is how many bytes are read at a time.
 const ReadChunk = 256 << 10
+
+// DiskFull reports whether err means that the disk or the user's quota is full.
+func DiskFull(err error) bool {
+	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+}
 
 // RemoveIfThere removes a file unless it is missing.
 func RemoveIfThere(fsys vfs.FS, name string) error {
