@@ -30,7 +30,7 @@ func TestCompletion(t *testing.T) {
 		{"status --output=|", "json"},
 		{"completion |", "bash zsh fish"},
 		{"serve --api-tls |", "on off"},
-		{"help log |", "cat verify tail stat repair migrate"},
+		{"help log |", "cat verify tail stat repair backup migrate"},
 		{"kv get --api http://" + nowhere(t) + " |", ""},
 	} {
 		line := strings.TrimSuffix(test.line, "|")

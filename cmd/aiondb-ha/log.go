@@ -64,6 +64,7 @@ func (a *app) logCommand() *cobra.Command {
 				"be two leaders.",
 			Example: "aiondb-ha log repair /var/lib/aiondb/ha/node-1\naiondb-ha log repair /var/lib/aiondb/ha/node-1 --yes",
 		}, inStateDir(setupLogRepair)),
+		a.data(logBackupCommand(), inStateDir(simple(runLogBackup))),
 		a.data(logMigrateCommand(), setupLogMigrate),
 	)
 }
