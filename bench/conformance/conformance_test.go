@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 
@@ -47,12 +48,13 @@ func TestPage(t *testing.T) {
 func page() []byte {
 	var b bytes.Buffer
 	b.WriteString(pageIntro)
+	writePrograms(&b)
 	for _, s := range Stores() {
 		fmt.Fprintf(&b, "\n## %s\n\n%s\n", s.Name, s.Note)
 		if s.CannotReopen != "" {
 			fmt.Fprintf(&b, "The tests that reopen the store do not run, because %s.\n", s.CannotReopen)
 		}
-		if len(s.Run)+len(s.Persistent) == 0 {
+		if len(s.Run)+len(s.Persistent)+len(s.Program) == 0 {
 			b.WriteString("It passes every check.\n")
 			continue
 		}
@@ -60,7 +62,7 @@ func page() []byte {
 		for _, part := range []struct {
 			of   string
 			list []storetest.Deviation
-		}{{"", s.Run}, {", reopened", s.Persistent}} {
+		}{{"", s.Run}, {", reopened", s.Persistent}, {"", s.Program}} {
 			for _, d := range part.list {
 				sometimes := ""
 				if d.Sometimes {
@@ -72,6 +74,37 @@ func page() []byte {
 	}
 	return b.Bytes()
 }
+
+// writePrograms writes the results of TestProgram.
+func writePrograms(b *bytes.Buffer) {
+	b.WriteString(programIntro)
+	for _, s := range Stores() {
+		if s.CannotReopen != "" {
+			continue
+		}
+		fmt.Fprintf(b, "| %s |", s.Name)
+		for _, step := range []string{"Bootstrap", "Snapshot", "Compaction", "Restore", "Installation"} {
+			if slices.ContainsFunc(s.Program, func(d storetest.Deviation) bool { return d.Check == "CrashIn"+step }) {
+				b.WriteString(" **no** |")
+			} else {
+				b.WriteString(" yes |")
+			}
+		}
+		b.WriteString("\n")
+	}
+}
+
+const programIntro = `
+## Crashes of a whole program
+
+` + "`storetest.RunProgram(t, newMachine)`" + ` runs hashicorp/raft on a store, crashes it at every point of five steps, and
+starts it again. The node must have every acknowledged command, lead and write. The stores below are stopped before
+each call that writes. jsonlstore's own tests also cut the power at each file operation, on hashicorp/raft v1.7.3 and
+v1.8.0. The program bootstraps with ` + "`logstore.Bootstrap`" + `: with Raft's own call, no store passes the first column.
+
+| recovers from a crash in | a bootstrap | a snapshot | a compaction | a restore | the installation of a snapshot |
+| --- | --- | --- | --- | --- | --- |
+`
 
 const pageIntro = `# Deviations of each store
 

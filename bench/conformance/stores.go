@@ -12,6 +12,7 @@ type Listed struct {
 
 	Run        []storetest.Deviation // from storetest.Run, in the order of the checks
 	Persistent []storetest.Deviation // from storetest.RunPersistent
+	Program    []storetest.Deviation // from storetest.RunProgram
 
 	open storetest.OpenDir
 
@@ -37,7 +38,7 @@ func Stores() []Listed {
 		},
 		{
 			Name: "raft-boltdb v2.3.1, checked", Note: "The same, wrapped in `logstore.Checked`.",
-			open: openCheckedBolt, Persistent: forgetful(commitLost),
+			open: openCheckedBolt, Program: refusesGap(), Persistent: forgetful(commitLost),
 			Run: []storetest.Deviation{
 				{Check: "EmptyKey", Reason: noEmptyKey},
 			},
@@ -45,13 +46,13 @@ func Stores() []Listed {
 		{
 			Name: "boltdb, of this module",
 			Note: "`migrate/boltstore`, for the same files, wrapped in `logstore.Checked`: `boltdb:PATH`.",
-			open: openBoltstore, Persistent: forgetful(commitLost),
+			open: openBoltstore, Program: refusesGap(), Persistent: forgetful(commitLost),
 			Run: []storetest.Deviation{{Check: "EmptyKey", Reason: noEmptyKey}},
 		},
 		{
 			Name: "raft-wal v0.4.2",
 			Note: "`github.com/hashicorp/raft-wal` without changes. It has no commit index and no `WriteInFlight`.",
-			open: openRawWAL, Run: rawWAL(),
+			open: openRawWAL, Program: refusesGap(), Run: rawWAL(),
 			Persistent: []storetest.Deviation{
 				{Check: "EntryRoundTrip", Reason: absentIsEmpty},
 				{Check: "StableRoundTrip", Reason: "numbers are little endian"},
@@ -61,7 +62,7 @@ func Stores() []Listed {
 		{
 			Name: "wal, of this module",
 			Note: "`migrate/walstore`, for the same files, wrapped in `logstore.Checked`: `wal:PATH`.",
-			open: openWalstore,
+			open: openWalstore, Program: refusesGap(),
 			Run: []storetest.Deviation{
 				{Check: "NilAndEmptyBytes", Reason: absentIsEmpty},
 				{Check: "EmptyKey", Reason: noEmptyKey},
@@ -82,6 +83,13 @@ const (
 
 func forgetful(reason string) []storetest.Deviation {
 	return []storetest.Deviation{{Check: "MatchesReference", Reason: reason}}
+}
+
+func refusesGap() []storetest.Deviation {
+	return []storetest.Deviation{
+		{Check: "CrashInRestore", Reason: "the old log stays before the snapshot, and every later entry is refused"},
+		{Check: "CrashInInstallation", Reason: "as for CrashInRestore: the follower does not catch up"},
+	}
 }
 
 func rawBolt() []storetest.Deviation {
