@@ -27,6 +27,8 @@
 //     index. It is never returned as data, and never removed silently.
 //   - After a failed sync, the store rejects writes until it is reopened. A full
 //     disk is only an error: writes succeed again when there is space.
+//   - After a crash during the restore of a snapshot, Raft can append again; see
+//     [WithSnapshots].
 //   - Reads run concurrently with writes and never wait for a sync.
 //
 // DESIGN.md in this directory describes the format, the effect of a crash at each
@@ -36,6 +38,7 @@
 //
 // [Verify], [Cat], [Stat] and [Tail] read a directory without changing it, even
 // while a node uses it. They see all parts of the log at one point in time.
+// [Backup] copies a directory in use, which cp, tar and rsync cannot do safely.
 // [Repair] makes a damaged directory usable again and keeps a copy of every file
 // that it changes. [PlanRepair] returns what it would do, and the [Plan] in the
 // report of Verify also says what Open would do.

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore"
+	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 func main() {
@@ -45,15 +46,10 @@ func run(dir string, numbers []string, out io.Writer) (err error) {
 	conf.Logger = hclog.NewNullLogger()
 	addr, trans := raft.NewInmemTransport("")
 	snapshots := raft.NewDiscardSnapshotStore() // the log has the complete history
-	used, err := raft.HasExistingState(store, store, snapshots)
-	if err != nil {
+	self := raft.Configuration{Servers: []raft.Server{{ID: conf.LocalID, Address: addr}}}
+	err = logstore.Bootstrap(conf, store, store, snapshots, trans, self)
+	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) { // ErrCantBootstrap: the node was started before
 		return err
-	}
-	if !used {
-		self := raft.Configuration{Servers: []raft.Server{{ID: conf.LocalID, Address: addr}}}
-		if err := raft.BootstrapCluster(conf, store, store, snapshots, trans, self); err != nil {
-			return err
-		}
 	}
 	sum := &counter{}
 	node, err := raft.NewRaft(conf, sum, store, store, snapshots, trans)

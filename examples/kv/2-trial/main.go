@@ -24,6 +24,10 @@ func main() { kv.Main(start) }
 
 // start starts the node whose log is in dir.
 func start(dir string, fsm raft.FSM) (*raft.Raft, io.Closer, error) {
+	snapshots, err := raft.NewFileSnapshotStore(dir, 2, io.Discard)
+	if err != nil {
+		return nil, nil, err
+	}
 	inUse, err := raftboltdb.NewBoltStore(filepath.Join(dir, "raft.db"))
 	if err != nil {
 		return nil, nil, err
@@ -35,10 +39,6 @@ func start(dir string, fsm raft.FSM) (*raft.Raft, io.Closer, error) {
 	store := logstore.Shadow(logstore.Checked(inUse), onTrial, func(m logstore.Mismatch) {
 		fmt.Fprintln(os.Stderr, "the trial differs:", m)
 	})
-	snapshots, err := raft.NewFileSnapshotStore(dir, 2, io.Discard)
-	if err != nil {
-		return nil, store, errors.Join(err, store.Close())
-	}
 	node, err := raft.NewRaft(kv.Config(), fsm, store, store, snapshots, kv.Transport())
 	if err != nil {
 		return nil, store, errors.Join(err, store.Close())
