@@ -163,8 +163,8 @@ func (e *InUseError) Error() string {
 	if holder == "" {
 		holder = "another process"
 	}
-	return fmt.Sprintf("the state directory %s is in use by %s: stop it first; only another node needs a directory of its own",
-		e.Dir, holder)
+	return fmt.Sprintf("the state directory %s is in use by %s: stop it first; "+
+		"only another node needs a directory of its own", e.Dir, holder)
 }
 
 // Unwrap returns ErrInUse.

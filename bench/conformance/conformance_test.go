@@ -97,10 +97,13 @@ func writePrograms(b *bytes.Buffer) {
 const programIntro = `
 ## Crashes of a whole program
 
-` + "`storetest.RunProgram(t, newMachine)`" + ` runs hashicorp/raft on a store, crashes it at every point of five steps, and
-starts it again. The node must have every acknowledged command, lead and write. The stores below are stopped before
-each call that writes. jsonlstore's own tests also cut the power at each file operation, on hashicorp/raft v1.7.3 and
-v1.8.0. The program bootstraps with ` + "`logstore.Bootstrap`" + `: with Raft's own call, no store passes the first column.
+` + "`storetest.RunProgram(t, newMachine)`" + ` runs hashicorp/raft on a store, crashes it at every point
+of five steps, and starts it again. The node must have every acknowledged command, lead and write.
+The stores below are stopped before each call that writes. jsonlstore's own tests also cut the power
+at each file operation, on hashicorp/raft v1.7.3 and v1.8.0.
+
+The program bootstraps with ` + "`logstore.Bootstrap`" + `. With Raft's own call, no store passes the
+first column.
 
 | recovers from a crash in | a bootstrap | a snapshot | a compaction | a restore | the installation of a snapshot |
 | --- | --- | --- | --- | --- | --- |

@@ -41,8 +41,9 @@ type process struct {
 func (p *process) Open() (logstore.Store, error)       { return stoppable{p.open(), p}, nil }
 func (p *process) Ops() int                            { return int(p.ops.Load()) }
 func (p *process) CrashAt(n int)                       { p.crashAt.Store(p.ops.Load() + int64(n)) }
-func (p *process) Crashed() bool                       { return p.crashAt.Load() > 0 && p.ops.Load() >= p.crashAt.Load() }
 func (p *process) AfterCrash(uint64) storetest.Machine { return &process{open: p.open} }
+
+func (p *process) Crashed() bool { return p.crashAt.Load() > 0 && p.ops.Load() >= p.crashAt.Load() }
 
 func (p *process) write(do func() error) error {
 	if p.ops.Add(1); p.Crashed() {

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -108,7 +107,7 @@ func newOtherNode() nodeConfig {
 
 func (r *trial) start(c nodeConfig) *node {
 	conf := raft.DefaultConfig()
-	conf.LocalID, conf.Logger = raft.ServerID(c.id), hclog.NewNullLogger()
+	conf.LocalID, conf.LogOutput, conf.LogLevel = raft.ServerID(c.id), io.Discard, "off"
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = time.Hour, time.Hour, time.Hour
 	conf.CommitTimeout, conf.TrailingLogs = time.Millisecond, trailingLogs
 	n := &node{state: &commandList{}}
