@@ -297,12 +297,13 @@ fuzz: ## run every fuzz target for a minute (FUZZTIME=10m changes the time)
 	done
 
 .PHONY: bench bench-full
-bench: ## compare the store with raft-wal and raft-boltdb in a minute; FULL=1 writes docs/benchmarks.md
+bench: ## compare the store with raft-wal, raft-boltdb and the release OLD in a minute; FULL=1 writes docs/benchmarks.md
+	GO=$(GO) tools/bench-store $(OLD) bin/bench-store
 ifeq ($(FULL),1)
-	cd bench && GOWORK=off $(GO) run . -full -markdown > ../docs/benchmarks.md.tmp
+	bin/bench-store -full -markdown $(BENCHFLAGS) > docs/benchmarks.md.tmp
 	mv docs/benchmarks.md.tmp docs/benchmarks.md
 else
-	cd bench && GOWORK=off $(GO) run . -quick
+	bin/bench-store -quick $(BENCHFLAGS)
 endif
 
 bench-full:

@@ -38,7 +38,8 @@ type bench struct {
 	scale    scale
 	dir      string // temporary; removed by the caller
 	only     *regexp.Regexp
-	listing  bool // only collect the names of the measurements
+	pause    time.Duration // between the calls in the rows of StoreLogs
+	listing  bool          // only collect the names of the measurements
 	names    []string
 	progress io.Writer
 	rows     []row

@@ -140,6 +140,21 @@ func TestGoals(t *testing.T) {
 	}
 }
 
+func TestReleaseGetsAColumnOfRatios(t *testing.T) {
+	ours, release := series{name: nameJSONL, values: []float64{3}}, series{name: nameRelease, values: []float64{4}}
+	for want, all := range map[string][]series{
+		"÷ raft-boltdb | goal |  |\n| --- |" + strings.Repeat(" ---: |", 6) + " --- | --- |\n": {ours},
+		"÷ release | goal |  |\n| --- |" + strings.Repeat(" ---: |", 7) +
+			" --- | --- |\n| row | 3 ns |  |  |  |  |  | 0.75 |": {ours, release},
+	} {
+		var out strings.Builder
+		makeTable([]row{makeRow("group", "row", nanoseconds, all)}).writeMarkdown(&out)
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("want %q in:\n%s", want, &out)
+		}
+	}
+}
+
 func TestFlags(t *testing.T) {
 	var out bytes.Buffer
 	if err := execute([]string{"-list"}, &out, io.Discard); err != nil || !strings.Contains(out.String(),

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"math/rand/v2"
 	"os"
@@ -266,12 +268,31 @@ func (l *large) getLog() error {
 	lanes, done := l.opened()
 	defer done()
 	for _, random := range []bool{true, false} {
+		if err := loadPageCache(l.dir); err != nil {
+			return err
+		}
 		all := alternate(l.bench.scale.rounds, l.each(func(k kind) func(int) (float64, error) {
 			return lanes[k.name].readRound(random, l.bench.scale.reads)
 		}))
 		l.report("GetLog, "+orderText(random), nanoseconds, all, atMost(0.8, nameWAL), atMost(0.8, nameBolt))
 	}
 	return nil
+}
+
+// loadPageCache reads all files in dir. Some machines evict pages that were not used for seconds, and the store that
+// was filled first would then read from the disk while the others read from memory.
+func loadPageCache(dir string) error {
+	return filepath.WalkDir(dir, func(name string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() {
+			return err
+		}
+		f, err := os.Open(name) //nolint:gosec // G122: a directory that we created
+		if err != nil {
+			return err
+		}
+		_, err = io.Copy(io.Discard, f)
+		return errors.Join(err, f.Close())
+	})
 }
 
 // growthLen is the length of the small log that is compared with the large one.

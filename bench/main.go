@@ -9,7 +9,9 @@
 //	go run .                     a log of 200,000 entries
 //	go run . -full               a log of a million entries
 //	go run . -only 'getlog|vote' only matching measurements; -list prints all names
-//	go run . -full -markdown > ../docs/benchmarks.md
+//	go run . -full -markdown     the text of docs/benchmarks.md
+//
+// tools/bench-store builds it with an earlier jsonlstore as a further contender, as make bench does.
 package main
 
 import (
@@ -41,11 +43,12 @@ func execute(args []string, out, progress io.Writer) (err error) {
 	asJSON := flags.Bool("json", false, "print JSON")
 	asMarkdown := flags.Bool("markdown", false, "print the text of docs/benchmarks.md")
 	from := flags.String("from", "", "print the results in a `file` written with -json, without measuring")
+	pause := flags.Duration("pause", 0, "wait this `long` between the calls in the rows of StoreLogs")
 	profile := flags.String("cpuprofile", "", "write a CPU profile to `file`")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	b := &bench{scale: scales["standard"], listing: *list, progress: progress}
+	b := &bench{scale: scales["standard"], listing: *list, pause: *pause, progress: progress}
 	switch {
 	case *quick && *full:
 		return fmt.Errorf("-quick and -full exclude each other")

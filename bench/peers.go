@@ -31,6 +31,8 @@ const (
 	nameWAL   = "raft-wal"
 	nameBolt  = "raft-boltdb"
 	nameDisk  = "disk"
+
+	nameRelease = "release" // an earlier jsonlstore, which tools/bench-store adds to kinds
 )
 
 // kinds lists the stores. Each is opened as its documentation recommends, with

@@ -73,7 +73,8 @@ func slowAppends(b *bench) error {
 type appendLoad struct {
 	calls, count int // count entries in each call
 	readers      int
-	quantile     float64 // of the calls, which is the value of the round
+	pause        time.Duration // after each call
+	quantile     float64       // of the calls, which is the value of the round
 }
 
 func sizeText(size int) string {
@@ -85,6 +86,7 @@ func sizeText(size int) string {
 
 // pairedAppends measures appends to all stores and the raw disk in turn.
 func pairedAppends(b *bench, dir string, data payloads, load appendLoad) (all []series, err error) {
+	load.pause = b.pause
 	var cs []contender
 	for _, k := range kinds {
 		l, err := openLane(k, filepath.Join(dir, k.name), data)
@@ -127,6 +129,7 @@ func appendRound(load appendLoad, read burst, app appendFunc) func(int) (float64
 					return err
 				}
 				took = append(took, float64(t))
+				time.Sleep(load.pause)
 			}
 			return nil
 		})

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"unicode/utf8"
 )
@@ -17,8 +18,19 @@ type table struct {
 // columns lists the stores in the order of the columns.
 var columns = []string{nameJSONL, nameWAL, nameBolt, nameDisk}
 
+// goalColumns is the number of columns after the numbers: the goal and the verdict.
+const goalColumns = 2
+
 func makeTable(rows []row) table {
-	t := table{header: []string{"", nameJSONL, nameWAL, nameBolt, nameDisk, "÷ raft-wal", "÷ raft-boltdb", "goal", ""}}
+	peers := []string{nameWAL, nameBolt}
+	if slices.ContainsFunc(rows, func(r row) bool { _, ok := r.Cells[nameRelease]; return ok }) {
+		peers = append(peers, nameRelease)
+	}
+	t := table{header: append([]string{""}, columns...)}
+	for _, peer := range peers {
+		t.header = append(t.header, "÷ "+peer)
+	}
+	t.header = append(t.header, "goal", "")
 	group := ""
 	for _, r := range rows {
 		if r.Group != group {
@@ -29,7 +41,7 @@ func makeTable(rows []row) table {
 		for _, name := range columns {
 			line = append(line, t.cell(r, name))
 		}
-		for _, peer := range []string{nameWAL, nameBolt} {
+		for _, peer := range peers {
 			text := ""
 			if ratio, ok := r.Ratios[peer]; ok {
 				text = formatRatio(ratio)
@@ -106,7 +118,7 @@ func (t table) writeText(w io.Writer) {
 		var b strings.Builder
 		for i, c := range line {
 			pad := strings.Repeat(" ", max(0, widths[i]-utf8.RuneCountInString(c)))
-			if i == 0 || i >= 7 {
+			if i == 0 || i >= len(line)-goalColumns {
 				b.WriteString(c + pad + "  ")
 			} else {
 				b.WriteString(pad + c + "  ")
@@ -132,7 +144,7 @@ func (t table) writeMarkdown(w io.Writer) {
 	for _, line := range t.lines {
 		if len(line) == 1 {
 			fmt.Fprintf(w, "\n### %s\n\n| %s |\n|%s\n", line[0], strings.Join(t.header, " | "),
-				" --- |"+strings.Repeat(" ---: |", 6)+" --- | --- |")
+				" --- |"+strings.Repeat(" ---: |", len(t.header)-1-goalColumns)+" --- | --- |")
 			continue
 		}
 		cells := make([]string, len(line))
