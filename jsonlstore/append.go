@@ -68,6 +68,7 @@ func (s *Store) StoreLogs(logs []*raft.Log) error {
 	if next.file != cur.file && len(next.parts) == len(cur.parts) { // the open part was restored
 		s.free(cur.file)
 	}
+	s.planRoom(start, size)
 	measure(s.metrics.storeLogs, start)
 	sample(s.metrics.logsPerBatch, len(logs))
 	sample(s.metrics.logBatchSize, size)
@@ -89,10 +90,10 @@ func (s *Store) storeBatch(cur *snapshot, logs []*raft.Log) (*snapshot, int, err
 		}
 	}
 	next, buf := s.encodeBatch(cur, logs)
-	if err := s.appendBytes(cur, buf); err != nil {
-		return nil, 0, err
+	inPlace, err := s.appendBytes(cur, buf)
+	if err == nil && !inPlace {
+		next, err = s.checkAfterAppend(cur, next)
 	}
-	next, err := s.checkAfterAppend(cur, next)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -131,25 +132,38 @@ func (s *Store) encodeBatch(cur *snapshot, logs []*raft.Log) (*snapshot, []byte)
 }
 
 // appendBytes writes after the last entry and syncs. It undoes a failed write, so
-// that the log is unchanged.
-func (s *Store) appendBytes(cur *snapshot, buf []byte) error {
+// that the log is unchanged. inPlace is true if the file still had its name after the
+// write. That check and new room overlap the work of the disk, where it can start early.
+func (s *Store) appendBytes(cur *snapshot, buf []byte) (inPlace bool, err error) {
 	n, err := cur.file.WriteAt(buf, cur.end)
 	if err == nil && n < len(buf) {
 		err = io.ErrShortWrite
 	}
 	if err != nil {
 		if undoErr := s.takeBack(cur); undoErr != nil {
-			return s.latch(errors.Join(err, undoErr))
+			return false, s.latch(errors.Join(err, undoErr))
 		}
-		return err
+		return false, err
+	}
+	early, overlaps := cur.file.(syncStarter)
+	if overlaps {
+		if err := early.StartSync(cur.end, int64(len(buf))); err != nil {
+			return false, s.latch(err)
+		}
 	}
 	if end := cur.end + int64(len(buf)); end > s.size {
 		s.size = logfile.MakeRoom(cur.file, end, roomAfter(len(buf), s.nextRoom()))
 	}
+	inPlace = overlaps && named(cur.file, s.live.log)
 	if err := cur.file.Sync(); err != nil {
-		return s.latch(err)
+		return false, s.latch(err)
 	}
-	return nil
+	return inPlace, nil
+}
+
+// syncStarter is a file that can begin to write a range to the disk before Sync. An error counts as a failed sync.
+type syncStarter interface {
+	StartSync(offset, length int64) error
 }
 
 // firstRoomBytes is the room after a deletion has truncated or replaced the open part. To write the whole

@@ -189,7 +189,6 @@ func (s *Store) free(file vfs.File) {
 // again after an error.
 func (s *Store) removePart(p *sealedPart) error {
 	s.cache.drop(p)
-	defer s.free(s.hold(p.path))
 	for _, path := range []string{logfile.IndexPath(s.dir, p.First), p.path} {
 		if err := fileutil.RemoveIfThere(s.fs, path); err != nil {
 			return fmt.Errorf("removing a part of the log that is no longer needed: %w", err)

@@ -61,6 +61,7 @@ type Store struct {
 	freeing sync.WaitGroup // closes of deleted files in progress
 	held    atomic.Int64   // number of them
 
+	turn       sync.Mutex // held while a write waits for mu, so that a busy writer cannot overtake it
 	mu         sync.Mutex // held during writes
 	lock       vfs.Lock
 	size       int64                // length of the open part with the spaces after the last entry
@@ -74,6 +75,7 @@ type Store struct {
 	buf        []byte               // reused by encodeBatch
 	stateFiles stateFiles
 	live       liveFiles
+	ahead      roomAhead
 	failed     error // set by latch; wraps logstore.ErrFailed
 	closeOnce  sync.Once
 	closeErr   error
@@ -155,7 +157,9 @@ func (s *Store) Close() error {
 
 // beginWrite locks the store for a write. Call endWrite unless it returns an error.
 func (s *Store) beginWrite() error {
+	s.turn.Lock()
 	s.mu.Lock()
+	s.turn.Unlock()
 	err := s.failed
 	if s.closed.Load() {
 		err = logstore.ErrClosed

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -73,9 +74,19 @@ func (s *Store) cutFront(cur *snapshot, first uint64) error {
 	return nil
 }
 
-// removeStale removes the parts in s.stale.
+// removeStale removes the parts in s.stale. Their blocks are freed only afterwards and in the background, because each
+// removal would wait for the disk to discard those of the previous one.
 func (s *Store) removeStale() error {
+	var held []vfs.File
+	defer func() {
+		for _, file := range held {
+			s.free(file)
+		}
+	}()
 	for len(s.stale) > 0 {
+		if p := s.stale[0]; int(s.held.Load())+len(held)+2 <= maxHeld {
+			held = append(held, s.hold(p.path), s.hold(logfile.IndexPath(s.dir, p.First)))
+		}
 		if err := s.removePart(s.stale[0]); err != nil {
 			return err
 		}
