@@ -71,7 +71,7 @@ func setupCertCA(flags *pflag.FlagSet) runner {
 			return err
 		}
 		dir := in.args[0]
-		if err := os.MkdirAll(dir, 0o700); err != nil {
+		if err := a.asOwnerOfFile(dir, func() error { return os.MkdirAll(dir, 0o700) }); err != nil {
 			return err
 		}
 		return a.writePair(dir, caName, pair, false)
@@ -91,6 +91,9 @@ func setupCertNode(flags *pflag.FlagSet) runner {
 			return misused("%v", err)
 		}
 		dir := in.args[1]
+		if err := checkLinksIn(dir); err != nil {
+			return err
+		}
 		var ca pki.Pair
 		if ca.Cert, err = credentials.ReadPEM(filepath.Join(dir, caName+".pem")); err != nil {
 			return fmt.Errorf("no CA in %s (%w): make one with `aiondb-ha cert ca`", dir, err)
@@ -116,7 +119,10 @@ func (a *app) writePair(dir, name string, pair pki.Pair, replace bool) error {
 			}
 		}
 	}
-	if err := errors.Join(writeFile(key, pair.Key, 0o600), writeFile(cert, pair.Cert, 0o644)); err != nil {
+	if err := a.asOwnerOfFile(key, func() error { return writeFile(key, pair.Key, 0o600) }); err != nil {
+		return err
+	}
+	if err := a.asOwnerOfFile(cert, func() error { return writeFile(cert, pair.Cert, 0o644) }); err != nil {
 		return err
 	}
 	_, err := fmt.Fprintf(a.stdout, "%s\n%s\n", cert, key)

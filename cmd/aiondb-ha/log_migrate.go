@@ -56,8 +56,12 @@ func setupLogMigrate(fs *pflag.FlagSet) runner {
 		}
 		p := progress{out: a.stderr, shown: term.IsTerminal(a.stderr)}
 		start := time.Now()
-		report, err := migrate.Run(a.ctx, source, target, migrate.Options{From: *index, Progress: p.tell})
-		p.end()
+		var report logstore.CopyReport
+		err = a.asOwnerOfCopy(source.Path, target.Path, func() (err error) {
+			defer p.end()
+			report, err = migrate.Run(a.ctx, source, target, migrate.Options{From: *index, Progress: p.tell})
+			return err
+		})
 		if errors.Is(err, logstore.ErrHole) {
 			err = fmt.Errorf("%w: give --from-index", err)
 		}

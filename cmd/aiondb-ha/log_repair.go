@@ -92,7 +92,11 @@ func setupLogRepair(fs *pflag.FlagSet) runner {
 			}
 			return a.repairReport(in, p, false, nil)
 		}
-		res, err := jsonlstore.Repair(in.args[0], options, foreignCommands)
+		var res jsonlstore.RepairResult
+		err := a.asOwnerOfLog(in.args[0], func() (err error) {
+			res, err = jsonlstore.Repair(in.args[0], options, foreignCommands)
+			return err
+		})
 		if errors.Is(err, jsonlstore.ErrNeedsReset) {
 			return fmt.Errorf("%w; `aiondb-ha log repair %s` explains what --reset-state would do, and its danger",
 				err, term.Safe(in.args[0]))

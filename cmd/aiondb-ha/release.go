@@ -45,6 +45,9 @@ func setupRelease(fs *pflag.FlagSet) runner {
 		if err := daemon.CheckOwner(dir); err != nil {
 			return err
 		}
+		if err := checkRootOwns(*to); err != nil {
+			return err
+		}
 		end, err := aiondb.End(dir)
 		switch {
 		case err != nil:

@@ -102,18 +102,24 @@ func (a *app) showContents(in *input, c contents) error {
 
 func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadOption) error {
 	path := a.path(in.args[0])
-	dir, toOutput := filepath.Dir(path), path == "-" || path == "/dev/stdout"
-	if info, err := os.Stat(path); toOutput {
-		dir = os.TempDir() // a pipe gets nothing before all is checked
+	if info, err := os.Stat(path); path == "-" || path == "/dev/stdout" {
+		return a.saveSnapshot(in, client, os.TempDir(), "", options) // a pipe gets nothing before all is checked
 	} else if err == nil && !info.Mode().IsRegular() {
 		return misused("%s is not a regular file: name one, or - for standard output", term.Safe(path))
 	} else if _, err := os.Readlink(path); err == nil { // the rename would replace the link, and leave the old backup
+		if err := checkLinks(path); err != nil {
+			return err
+		}
 		if path, err = filepath.EvalSymlinks(path); err != nil {
 			return fmt.Errorf("%s is a broken link (%w): name the file itself", term.Safe(in.args[0]), err)
 		}
-		dir = filepath.Dir(path)
 	}
-	file, err := os.CreateTemp(dir, filepath.Base(path)+".part-*") // mode 0600
+	return a.asOwnerOfFile(path, func() error { return a.saveSnapshot(in, client, filepath.Dir(path), path, options) })
+}
+
+// saveSnapshot writes and checks a snapshot in dir. Then it renames the file to path, or prints it if path is "".
+func (a *app) saveSnapshot(in *input, client *api.Client, dir, path string, options []api.ReadOption) error {
+	file, err := os.CreateTemp(dir, filepath.Base(cmp.Or(path, "snapshot"))+".part-*") // mode 0600
 	if err != nil {
 		return err
 	}
@@ -130,7 +136,7 @@ func runSnapshotSave(a *app, in *input, client *api.Client, options ...api.ReadO
 	if err != nil {
 		return err
 	}
-	if toOutput {
+	if path == "" {
 		return a.printSnapshot(in, file.Name(), c)
 	}
 	if err := durable.Rename(file.Name(), path); err != nil {

@@ -74,7 +74,7 @@ func setupToken(flags *pflag.FlagSet) runner {
 			_, err := a.stdout.Write([]byte(token))
 			return err
 		}
-		return writeSecret(*out, token)
+		return a.asOwnerOfFile(*out, func() error { return writeSecret(*out, token) })
 	}
 }
 
@@ -108,7 +108,7 @@ func (a *app) deriveToken(admin, read, ca bool, out string) error {
 		text = string(token.Bytes()) + "\n"
 	}
 	if out != "" {
-		return writeSecret(out, text)
+		return a.asOwnerOfFile(out, func() error { return writeSecret(out, text) })
 	}
 	_, err := a.stdout.Write([]byte(text))
 	return err
