@@ -133,8 +133,8 @@ type Config struct {
 	// Logger receives the log. Default: no log.
 	Logger hclog.Logger
 
-	// The next six fields count as part of Credentials: a value replaces the one there, and a list
-	// extends it. Reading one does not read Credentials.
+	// The next six fields count as part of Credentials. A value replaces the one there and a list extends it,
+	// with a warning. Reading one does not read Credentials; see docs/upgrading.md.
 
 	// Deprecated: Use Credentials.Secret.
 	Secret Secret `json:"-"`

@@ -1,13 +1,18 @@
 package ha
 
 import (
+	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // CertificateStatus describes the certificate of a node.
@@ -69,8 +74,92 @@ func (c Config) folded() Config {
 	if c.Reload != nil && hasTokens(c.API) {
 		c.Reload = keepingTokens(c.Reload, to.API)
 	}
+	if c.Reload != nil && (c.Secret.Len() > 0 || c.Key.Len() > 0) {
+		c.Reload = c.keepingShortForms(c.Reload)
+	}
 	c.Secret, c.OtherSecrets, c.CA, c.Certificate, c.Key, c.API = Secret{}, nil, nil, nil, Secret{}, APITokens{}
 	return c
+}
+
+// warnOfDifferences warns of what differs between a deprecated field and c.Credentials. In the release 10eab9f both
+// were one variable, and nothing shows which of the two the program has set last.
+func (c Config) warnOfDifferences() {
+	long := c.Credentials
+	for _, f := range []struct {
+		name        string
+		short, long Secret
+	}{
+		{"Secret", c.Secret, long.Secret}, {"CA", NewSecret(c.CA), NewSecret(long.CA)},
+		{"Certificate", NewSecret(c.Certificate), NewSecret(long.Certificate)}, {"Key", c.Key, long.Key},
+	} {
+		if f.short.Len() > 0 && f.long.Len() > 0 && !f.short.Equal(f.long) {
+			c.warnOfShortForm(f.name, "the node ignores the value of the second")
+		}
+	}
+	for _, f := range []struct {
+		name        string
+		short, long []Secret
+	}{
+		{"OtherSecrets", c.OtherSecrets, long.OtherSecrets}, {"API.Admin", c.API.Admin, long.API.Admin},
+		{"API.Read", c.API.Read, long.API.Read},
+	} {
+		if len(f.short) > 0 && len(f.long) > 0 && !slices.EqualFunc(f.short, f.long, Secret.Equal) {
+			c.warnOfShortForm(f.name, "the node accepts the secrets of both lists")
+		}
+	}
+}
+
+// guardShortForms keeps the program from using an empty deprecated field for a secret that is in c.Credentials alone.
+func (c Config) guardShortForms() error {
+	long := c.Credentials
+	if long.Secret.Len() > 0 && c.Secret.Len() == 0 || long.Key.Len() > 0 && c.Key.Len() == 0 {
+		return protocol.RejectEmptySecrets("write cfg.Credentials.Secret for cfg.Secret and cfg.Credentials.Key " +
+			"for cfg.Key, which are separate variables; if the secret is optional, check its Len first")
+	}
+	return nil
+}
+
+// warnOfShortForm logs what follows from a deprecated field. A program without a logger must see that too.
+func (c Config) warnOfShortForm(field, effect string) {
+	logger := c.Logger
+	if logger == nil {
+		logger = hclog.Default()
+	}
+	logger.Warn(fmt.Sprintf("cfg.%[1]s and cfg.Credentials.%[1]s are separate variables, and %s: "+
+		"write cfg.Credentials.%[1]s wherever the program has cfg.%[1]s", field, effect))
+}
+
+// keepingShortForms adds the secrets and certificates in the deprecated fields of c to what reload returns, until it
+// has returned some itself. A Reload written for the release 10eab9f may return a copy of cfg.Credentials.
+func (c Config) keepingShortForms(reload func() (Credentials, error)) func() (Credentials, error) {
+	var ownSecret, ownKey atomic.Bool
+	var warning sync.Once
+	lacks := func(field string, short, returned Secret, own *atomic.Bool) bool {
+		if returned.Len() > 0 {
+			own.Store(true)
+		}
+		if short.Len() == 0 || own.Load() {
+			return false
+		}
+		warning.Do(func() { c.warnOfShortForm(field, "Reload returns none, so the node keeps the first") })
+		return true
+	}
+	return func() (Credentials, error) {
+		got, err := reload()
+		if err != nil {
+			return got, err
+		}
+		if lacks("Secret", c.Secret, got.Secret, &ownSecret) {
+			got.Secret, got.API.Required = c.Secret, got.API.Required || c.API.Required
+			if len(got.OtherSecrets) == 0 {
+				got.OtherSecrets = c.OtherSecrets
+			}
+		}
+		if lacks("Key", c.Key, got.Key, &ownKey) && len(got.CA)+len(got.Certificate) == 0 {
+			got.CA, got.Certificate, got.Key = c.Credentials.CA, c.Credentials.Certificate, c.Key
+		}
+		return got, nil
+	}
 }
 
 func hasTokens(t APITokens) bool {

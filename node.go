@@ -57,10 +57,11 @@ type Prepared struct {
 // Call Prepare and Prepared.Open instead of Open if the database must not touch its own
 // files before these checks.
 func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
-	cfg = cfg.folded()
-	if err := cfg.Validate(); err != nil {
+	if err := errors.Join(cfg.Validate(), cfg.guardShortForms()); err != nil {
 		return nil, fmt.Errorf("settings: %w", err)
 	}
+	cfg.warnOfDifferences()
+	cfg = cfg.folded()
 	p := &Prepared{config: cfg.withDefaults(),
 		timed: cfg.HealthCheckTimeout != 0 || cfg.ElectionTimeout != 0 || cfg.Profile != ""}
 	p.nodes = newAddressBook(p.config.Nodes)

@@ -29,9 +29,11 @@ func NewSecret[T ~string | ~[]byte](raw T) Secret {
 	return Secret{&text}
 }
 
-// Bytes returns a copy of the secret, nil if it is empty.
+// Bytes returns a copy of the secret, nil if it is empty. Check Len first if the secret is optional:
+// see RejectEmptySecrets.
 func (s Secret) Bytes() []byte {
 	if s.hidden == nil {
+		noteEmptyRead()
 		return nil
 	}
 	return []byte(*s.hidden)

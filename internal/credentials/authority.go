@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/pem"
+	"errors"
 	"fmt"
 	"math/big"
 	"net"
@@ -45,6 +46,9 @@ type Authority struct {
 // NewAuthority derives the authority of a cluster secret. The same secret gives
 // the same certificate, byte for byte.
 func NewAuthority(secret []byte) (*Authority, error) {
+	if len(secret) == 0 {
+		return nil, errors.New("no authority can be derived from an empty cluster secret: set the secret")
+	}
 	key, err := deriveP256(secret, labelAuthority)
 	if err != nil {
 		return nil, err

@@ -126,7 +126,11 @@ func DeriveTokens(secret []byte) (admin, read protocol.Secret) {
 	return derive(secret, labelAdminToken), derive(secret, labelReadToken)
 }
 
+// derive returns the empty secret for an empty one, because everybody could compute anything else.
 func derive(secret []byte, label string) protocol.Secret {
+	if len(secret) == 0 {
+		return protocol.Secret{}
+	}
 	raw, err := hkdf.Key(sha256.New, secret, []byte(transport.DerivationSalt), label, derivedTokenSize)
 	if err != nil { // impossible: HKDF fails only for keys longer than this constant
 		panic(err)

@@ -69,3 +69,13 @@ func TestDerivedTokens(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestEmptySecretDerivesNothing(t *testing.T) {
+	admin, read := DeriveTokens(nil)
+	if n := admin.Len() + read.Len() + DerivePassword(nil).Len(); n > 0 {
+		t.Errorf("%d bytes of tokens and password", n)
+	}
+	if _, err := NewAuthority(nil); err == nil {
+		t.Error("it derives an authority")
+	}
+}

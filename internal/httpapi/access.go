@@ -106,6 +106,9 @@ func (a *Access) SetSecrets(secrets [][]byte) {
 	var list []credential
 	for _, secret := range secrets {
 		admin, read := credentials.DeriveTokens(secret)
+		if admin.Len() == 0 { // an empty secret derives no token
+			continue
+		}
 		list = append(list, newCredential(derivedName, ScopeAdmin, admin.Bytes()),
 			newCredential(derivedName, ScopeRead, read.Bytes()))
 	}

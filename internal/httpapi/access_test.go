@@ -360,3 +360,9 @@ func TestWrongTokensInTheLog(t *testing.T) {
 		t.Error(found)
 	}
 }
+
+func TestEmptySecretGrantsNoAccess(t *testing.T) {
+	if _, derived := NewAccess([][]byte{nil}, credentials.Tokens{}).credentials(); len(derived) > 0 {
+		t.Errorf("%d tokens are accepted", len(derived))
+	}
+}
