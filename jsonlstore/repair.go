@@ -26,7 +26,8 @@ type RepairResult struct {
 
 // Repair makes a damaged state directory usable again. It removes the log from the
 // first damage on and adapts the state file, as described by PlanRepair. Before it
-// changes a file, it makes a copy next to it.
+// changes a file, it makes a copy next to it. New files get the owner and group of
+// the old ones, as far as the process may.
 //
 // It locks the directory; the error wraps logstore.ErrInUse if a store has it open.
 // If no repair is needed, it changes nothing. After a crash the directory is either
@@ -112,7 +113,7 @@ func (r repairing) apply() error {
 	}
 	for _, x := range r.found.Parts {
 		if r.Log.rebuilds(x) {
-			_, err := logfile.WriteIndex(r.fs, r.Dir, &x.Index)
+			_, err := logfile.WriteIndex(r.likeTheLog(), r.Dir, &x.Index)
 			if err = r.synced(err); err != nil {
 				return fmt.Errorf("rebuilding the index of %s: %w", x.Path, err)
 			}
@@ -140,7 +141,7 @@ func (r repairing) synced(err error) error {
 // writeState replaces the state file. Then it removes the twin, which may have been the only valid state.
 func (r repairing) writeState(st *statefile.State) error {
 	path, text := r.State.File, bytes.NewReader(statefile.Encode(st))
-	if err := fileutil.ReplaceFile(r.fs, path, path+copyTemp, text, 0, text.Size()); err != nil {
+	if err := fileutil.ReplaceFile(r.likeTheLog(), path, path+copyTemp, text, 0, text.Size()); err != nil {
 		return fmt.Errorf("replacing %s: %w", path, err)
 	}
 	return r.synced(fileutil.RemoveIfThere(r.fs, path+fileutil.TempSuffix))
@@ -229,7 +230,25 @@ func (r repairing) copyFile(path, temp, source string, from, to int64) error {
 		return err
 	}
 	defer func() { _ = src.Close() }() // read only
-	return fileutil.ReplaceFile(r.fs, path, temp, src, from, to)
+	access, err := fileutil.AccessOf(r.fs, r.Dir, src) // of the source, which may be a link to somebody else's file
+	if err != nil {
+		return err
+	}
+	return fileutil.ReplaceFile(access.OnNewFiles(r.fs), path, temp, src, from, to)
+}
+
+// likeTheLog returns a file system whose new files have the owner and the permissions of the log, or else of the
+// state file.
+func (r repairing) likeTheLog() vfs.FS {
+	for _, path := range []string{r.found.LogPath(), r.Log.File, r.State.File} {
+		if file, err := r.fs.Open(path); err == nil {
+			access, err := fileutil.AccessOf(r.fs, r.Dir, file)
+			if errors.Join(err, file.Close()) == nil {
+				return access.OnNewFiles(r.fs)
+			}
+		}
+	}
+	return r.fs
 }
 
 // setAside renames a file to the name of a copy.

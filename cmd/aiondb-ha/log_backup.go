@@ -22,7 +22,15 @@ func logBackupCommand() *cobra.Command {
 }
 
 func runLogBackup(a *app, in *input) error {
-	r, err := jsonlstore.Backup(a.ctx, in.args[0], a.path(in.args[1]), foreignCommands)
+	from, to := in.args[0], a.path(in.args[1])
+	if err := checkLinksIn(from); err != nil {
+		return err
+	}
+	var r jsonlstore.Report
+	err := a.asOwnerOfFile(to, func() (err error) {
+		r, err = jsonlstore.Backup(a.ctx, from, to, foreignCommands)
+		return err
+	})
 	switch {
 	case err != nil && a.ctx.Err() != nil:
 		return errors.New("interrupted: there is no copy")

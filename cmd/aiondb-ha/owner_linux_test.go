@@ -78,6 +78,7 @@ func TestRootKeepsTheOwner(t *testing.T) {
 			"log migrate --from jsonl:DIR --to boltdb:APP/raft.db",
 			"log migrate --from boltdb:APP/raft.db --to wal:APP/wal",
 			"log migrate --from wal:APP/wal --to jsonl:APP/new/raft",
+			"log backup DIR APP/backup",
 			"token -o APP/secret", "cert ca APP/a/pki", "cert node 1 APP/a/pki", "cert node 1 APP/a/pki --replace",
 		} {
 			b.expect(0, "", command)
@@ -132,6 +133,19 @@ func TestRepairOnAVolumeOfRoot(t *testing.T) {
 	b.expectServiceOwns(b.path)
 }
 
+// Programs call Repair without the command around it.
+func TestRepairKeepsOwnerAndGroupAccess(t *testing.T) {
+	b := newOwnerBench(t, true)
+	b.damage()
+	b.each(b.path, func(path string, _ owner) { must(t, os.Chmod(path, 0o770)) })
+	_, err := jsonlstore.Repair(b.path, jsonlstore.RepairOptions{ResetState: true}, foreignCommands)
+	must(t, err)
+	b.expectServiceOwns(b.path)
+	if info, err := os.Stat(filepath.Join(b.path, jsonlstore.StateFile)); err != nil || info.Mode() != 0o660 {
+		t.Errorf("the new state file: %v, %v", info, err)
+	}
+}
+
 func TestRootFollowsNoLinkOfAUser(t *testing.T) {
 	b := newOwnerBench(t, true)
 	private := newLogDir(t).path
@@ -148,6 +162,7 @@ func TestRootFollowsNoLinkOfAUser(t *testing.T) {
 	for _, command := range []string{
 		"log migrate --from jsonl:APP/other --to jsonl:APP/copy2", "log migrate --from jsonl:DIR --to jsonl:APP/copy2",
 		"log migrate --from jsonl:APP/copy --to jsonl:APP/other/copy", "log repair --yes --reset-state DIR",
+		"log backup APP/other APP/copy2",
 		"token -o APP/other/secret", "token -o TOP/indirect/secret", "cert ca APP/other", "cert node 1 APP/other",
 	} {
 		b.expect(1, "which that user does not own", command)
