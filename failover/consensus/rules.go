@@ -15,9 +15,13 @@ func Rules(s *fsm.State) machine.Rules {
 		out.Maintenance = append(out.Maintenance, m.NodeID)
 	}
 	for _, c := range s.MemberChanges() {
-		if c.Identity == "" { // a primary that is removed hands over first
-			out.Maintenance = append(out.Maintenance, c.NodeID)
+		if c.Identity != "" {
+			continue
 		}
+		if !c.Removed && !slices.Contains(out.Maintenance, c.NodeID) {
+			out.Leaving = append(out.Leaving, c.NodeID)
+		}
+		out.Maintenance = append(out.Maintenance, c.NodeID) // a primary that is removed hands over first
 	}
 	slices.Sort(out.Maintenance)
 	out.Maintenance = slices.Compact(out.Maintenance)

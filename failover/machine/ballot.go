@@ -169,7 +169,7 @@ func (o *Orchestrator) noQuorum(outcome election.Outcome) {
 	switch {
 	case needed == protocol.NoNode:
 		o.rest(o.backoff(o.failedBallots), "no quorum: "+granted+"; asking again", plan{do: resumePrepare})
-	case slices.Contains(o.rules.NeverPrimary(), needed):
+	case slices.Contains(o.rules.barred(), needed):
 		o.emit(Event{Name: EventNoEligiblePrimary, Epoch: o.epoch,
 			Detail: fmt.Sprintf("no node can be promoted: node %d is ahead, and is in maintenance", needed)})
 		o.rest(o.backoff(o.failedBallots),

@@ -21,7 +21,7 @@ func (o *Orchestrator) ineligible(reachable []protocol.NodeID) (why string, to p
 	switch {
 	case slices.Contains(o.rules.Witnesses, o.local):
 		return "this node is a witness and has no data", to
-	case slices.Contains(o.rules.Maintenance, o.local) && !o.rules.irreplaceable(o.local):
+	case slices.Contains(o.rules.barred(), o.local) && !o.rules.irreplaceable(o.local):
 		return "this node is in maintenance", to
 	case permitted == o.local:
 		return "", protocol.NoNode

@@ -18,6 +18,9 @@ type Rules struct {
 	Paused bool
 	// Maintenance lists the nodes that must not become primary, ascending.
 	Maintenance []protocol.NodeID
+	// Leaving lists those of them that are in maintenance only because they are being removed, ascending. No operator
+	// can end that, so such a node may become primary in a failover. It then hands over.
+	Leaving []protocol.NodeID
 	// Witnesses lists the voters without data, ascending. They never become primary.
 	Witnesses []protocol.NodeID
 	// WriteSet replaces the write quorum while too few voters with data answer.
@@ -87,13 +90,21 @@ func (p Permit) Permits(id protocol.NodeID, last protocol.Epoch) bool {
 
 func (r Rules) equal(other Rules) bool {
 	return r.Paused == other.Paused && r.Permit == other.Permit && r.WriteSet.Equal(other.WriteSet) &&
-		slices.Equal(r.Maintenance, other.Maintenance) && slices.Equal(r.Witnesses, other.Witnesses)
+		slices.Equal(r.Maintenance, other.Maintenance) && slices.Equal(r.Witnesses, other.Witnesses) &&
+		slices.Equal(r.Leaving, other.Leaving)
 }
 
 // WithWitness returns the rules with id among the witnesses.
 func (r Rules) WithWitness(id protocol.NodeID) Rules {
 	r.Witnesses = sorted(append(slices.Clone(r.Witnesses), id))
 	return r
+}
+
+// barred returns the nodes that do not become primary even if they alone have all writes, ascending.
+func (r Rules) barred() []protocol.NodeID {
+	return slices.DeleteFunc(r.NeverPrimary(), func(id protocol.NodeID) bool {
+		return slices.Contains(r.Leaving, id) && !slices.Contains(r.Witnesses, id)
+	})
 }
 
 // NeverPrimary returns the nodes in maintenance and the witnesses, ascending.

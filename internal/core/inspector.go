@@ -70,8 +70,8 @@ func (c *Custodian) successor(epoch protocol.Epoch, copies map[protocol.NodeID]c
 	rules := c.rules()
 	candidates := slices.DeleteFunc(slices.Sorted(maps.Keys(copies)), func(id protocol.NodeID) bool {
 		eligible := rules.Permit.Permits(id, f.LastEpoch()) || !rules.Paused && !rules.WriteSet.Lacks(id)
-		return !eligible || !c.roster.last(id).Joined || slices.Contains(rules.Maintenance, id) ||
-			f.Candidate(id, copies[id]) != nil
+		barred := slices.Contains(rules.Maintenance, id) && !slices.Contains(rules.Leaving, id)
+		return !eligible || barred || !c.roster.last(id).Joined || f.Candidate(id, copies[id]) != nil
 	})
 	unready := func(id protocol.NodeID) bool { return c.roster.reports.Obstacle(id) != "" }
 	if ready := slices.DeleteFunc(slices.Clone(candidates), unready); len(ready) > 0 {

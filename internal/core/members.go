@@ -180,8 +180,7 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 				return all.RemoveServer(id, at, timeout)
 			})
 		case plan.FreeSeat:
-			c.Removed = true
-			return m.commitChange(ctx, c)
+			return m.freeSeat(ctx, c)
 		case plan.Forget:
 			_, err := m.proposer.propose(ctx, command.RemoveNode{NodeID: c.NodeID}, nil)
 			return errors.Join(err, m.proposer.commitRule(ctx, fsm.NoWitnessCommand(c.NodeID), nil),
@@ -196,6 +195,22 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 			return wait
 		}
 	}
+}
+
+// freeSeat commits that a node has left Raft's configuration. That change may not be committed yet, and another
+// leader may undo it. So the entry is appended only behind it, in the same log, and is never forwarded.
+func (m *Members) freeSeat(ctx context.Context, c fsm.MemberChange) error {
+	c.Removed = true
+	write, err := fsm.MemberChangeCommand(c)
+	if err != nil {
+		return err
+	}
+	return m.proposer.commitHere(ctx, write, entry{holds: func(s *fsm.State) error {
+		if slices.Contains(m.listed(), c.NodeID) {
+			return fmt.Errorf("node %s is still in Raft's configuration", c.NodeID)
+		}
+		return hasRevision(write.Key, c.Revision)(s)
+	}})
 }
 
 // ChangeVoters gives one node a vote or takes one away. It works only on a primary whose

@@ -123,6 +123,7 @@ func (r *Reports) own() Readiness {
 		own.Fitness = r.cfg.Fitness()
 	}
 	own.Storage = cmp.Or(r.disk.Full(), own.Storage)
+	leaving := slices.Contains(r.rules().Leaving, r.cfg.Local)
 	var db failover.Condition
 	if own.Database != nil {
 		db = *own.Database
@@ -141,6 +142,8 @@ func (r *Reports) own() Readiness {
 		own.Obstacle = own.Storage
 	case db.Fault != "" && !db.Disconnected:
 		own.Obstacle = db.Fault
+	case leaving:
+		own.Obstacle = "it is being removed"
 	case shutOut != "":
 		own.Obstacle = shutOut
 	case backlog != "":

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -166,6 +168,33 @@ func TestReadinessNeverOverridesAPosition(t *testing.T) {
 			r.primary.stop()
 			time.Sleep(5 * time.Second)
 			r.expectPrimary(r.replica)
+		})
+	}
+}
+
+// Nobody can end the maintenance that a removal begins, so it must not keep the cluster without a primary.
+func TestNodeThatIsBeingRemovedIsTheLastChoice(t *testing.T) {
+	for round := range 12 {
+		inRig(t, func(r *rig) {
+			r.commit(fsm.MemberChangeCommand(fsm.MemberChange{NodeID: r.replica.id}))
+			want := r.third
+			if round%2 == 0 {
+				ahead := *r.end.Load()
+				r.third.position.Store(r.end.Load())
+				ahead.LSN += 5
+				r.end.Store(&ahead)
+				want = r.replica
+			}
+			r.exchange()
+			var first shared[*host]
+			for _, h := range r.founders() {
+				h.promoted.store(func(failover.Promotion) { first.store(cmp.Or(first.load(), h)) })
+			}
+			r.primary.stop()
+			time.Sleep(5 * time.Second)
+			if got := first.load(); got != want {
+				t.Errorf("round %d: node %s was not promoted first: %+v", round, want.id, want.Driver.Status())
+			}
 		})
 	}
 }

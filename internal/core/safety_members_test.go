@@ -62,6 +62,32 @@ func TestSuccessorWaitsUntilTheOldDirectoryCountsNoMore(t *testing.T) {
 	})
 }
 
+// A primary plans with its latest configuration, which a failover may undo before the plan is carried out.
+func TestSeatIsNotFreedWhileItsNodeIsListed(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.commit(fsm.MemberChangeCommand(fsm.MemberChange{NodeID: r.third.id, Identity: "new", Address: "n9:1"}))
+		change, _ := r.primary.Members.planner().Last(r.third.id)
+		r.refused(r.primary.Members.freeSeat(r.Context(), change), "still in Raft's configuration")
+		if err := r.replica.Members.freeSeat(r.Context(), change); err == nil {
+			r.Error("a deposed primary has freed the seat through its successor")
+		}
+		if seats := r.primary.Roster.introduction().Seats; len(seats) > 0 {
+			r.Errorf("the seats %v are offered while the old directory votes", seats)
+		}
+	})
+}
+
+func TestRemovalEndsWhoseSeatWasFreedTooEarly(t *testing.T) {
+	inRig(t, func(r *rig) {
+		change := fsm.MemberChange{NodeID: r.third.id, Removed: true}
+		r.commit(fsm.MemberChangeCommand(change))
+		r.must(r.primary.Members.step(change, plan.Evidence{}))
+		if slices.Contains(r.primary.Consensus.Voters(), r.third.id) {
+			r.Error("the removed node keeps its vote")
+		}
+	})
+}
+
 func TestNewcomerVotesWhenItHasCaughtUp(t *testing.T) {
 	inRig(t, func(r *rig) {
 		p := r.primary

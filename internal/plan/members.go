@@ -77,6 +77,8 @@ func (m Members) Next(c fsm.MemberChange, e Evidence) (MemberStep, error) {
 		return "", errors.New("this node is primary, and hands over first")
 	case !c.Removed && listed:
 		return m.unlist(id, e.Answers)
+	case c.Identity == "" && listed: // the releases could free a seat although its removal from Raft was lost
+		return m.unlist(id, e.Answers)
 	case !c.Removed && slices.Contains(m.Rules.WriteSet.Nodes, id):
 		return "", fmt.Errorf("the data of node %s still counts", id) // Copies ends that
 	case !c.Removed:
