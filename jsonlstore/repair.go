@@ -229,7 +229,7 @@ func (r repairing) copyFile(path, temp, source string, from, to int64) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = src.Close() }() // read only
+	defer func() { _ = src.Close() }()                 // read only
 	access, err := fileutil.AccessOf(r.fs, r.Dir, src) // of the source, which may be a link to somebody else's file
 	if err != nil {
 		return err
