@@ -2,6 +2,8 @@ package ha
 
 import (
 	"context"
+	"iter"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
@@ -47,4 +49,22 @@ func (b backend) Watch(filter fsm.Filter, after fsm.Cursor) (*fsm.Watcher, error
 func (b backend) Failovers(ctx context.Context) ([]failover.Failover, map[protocol.NodeID]error) {
 	all, silent := b.core.Failovers(ctx)
 	return b.recorder.Failovers(all...), silent
+}
+
+// WatchPrimary implements httpapi.Backend.
+func (b backend) WatchPrimary(ctx context.Context, parks bool) iter.Seq[api.PrimaryState] {
+	return func(yield func(api.PrimaryState) bool) {
+		for s := range b.core.Driver.WatchPrimary(ctx, parks) {
+			state := api.PrimaryState{Node: b.config.NodeID, Epoch: s.Epoch, Primary: s.Primary, Address: s.Address,
+				Engine: b.config.Engine, Phase: api.PhaseNone, Awaited: s.Awaited}
+			if s.Serving {
+				state.Phase = api.PhaseServing
+			} else if !s.DrainEnds.IsZero() {
+				state.Phase, state.LeftMS = api.PhaseDraining, max(0, time.Until(s.DrainEnds).Milliseconds())
+			}
+			if !yield(state) {
+				return
+			}
+		}
+	}
 }

@@ -29,7 +29,11 @@ const maxReportAge = 5 * time.Second
 
 // condition returns the condition of this node's database, nil on a witness.
 func (n *Node) condition() *api.Condition {
-	return apiCondition(n.core.Reports.Condition())
+	c := apiCondition(n.core.Reports.Condition())
+	if c != nil {
+		c.Handover = n.core.Driver.Status().Handover
+	}
+	return c
 }
 
 func apiCondition(c *Condition) *api.Condition {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
@@ -24,6 +25,7 @@ const (
 	DefaultHealthCheckInterval = 50 * time.Millisecond
 	DefaultHealthCheckTimeout  = 250 * time.Millisecond
 	DefaultElectionTimeout     = 600 * time.Millisecond
+	DefaultDrainTimeout        = failover.DefaultDrainTimeout
 )
 
 // Bounds of Config.
@@ -34,6 +36,7 @@ const (
 	MinHealthCheckTimeout = 20 * time.Millisecond
 	MaxElectionTimeout    = 10 * time.Minute
 	MaxPriority           = 100
+	MaxDrainTimeout       = 30 * time.Second
 )
 
 // Config configures a node and names the cluster that it belongs to. A zero field means
@@ -123,12 +126,19 @@ type Config struct {
 	// MaxElectionTimeout. Default: from Profile.
 	ElectionTimeout time.Duration
 
+	// DrainTimeout is how long proxies and open transactions may delay a planned end of this
+	// primary's sessions, at most MaxDrainTimeout. Default: DefaultDrainTimeout.
+	DrainTimeout time.Duration
+
 	// MaxFailoverLag is how many LSNs a node may be behind the last known position
 	// of the primary and still be promoted. Default: 0, no limit.
 	MaxFailoverLag uint64
 
 	// Version is shown in the status of the cluster. Default: "dev".
 	Version string
+
+	// Engine tells proxies the kind of the database, such as "postgres". Default: none.
+	Engine string
 
 	// Logger receives the log. Default: no log.
 	Logger hclog.Logger
@@ -220,6 +230,9 @@ func (c Config) Validate() error {
 	credentials.Set(c.folded().Credentials).Check(func(field string, err error) { fault(field, "%w", err) })
 	if c.Priority < 0 || c.Priority > MaxPriority {
 		fault("Priority", "%d: want 0 to %d", c.Priority, MaxPriority)
+	}
+	if c.DrainTimeout < 0 || c.DrainTimeout > MaxDrainTimeout {
+		fault("DrainTimeout", "%s: want at most %s", c.DrainTimeout, MaxDrainTimeout)
 	}
 	if c.DataDir == "" {
 		fault("DataDir", "missing: set the directory that holds this node's state")

@@ -375,6 +375,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Quick:          clock.Quick,
 		Settings:       p.settings,
 		Priority:       n.config.Priority,
+		DrainTimeout:   n.config.DrainTimeout,
 		MaxFailoverLag: n.config.MaxFailoverLag,
 		Logger:         log,
 		RaftLogger:     raftLog,

@@ -27,8 +27,6 @@ const (
 	compactBytes = 4 << 20
 	// peerTimeout ends a stream between two nodes that has stalled.
 	peerTimeout = 2 * time.Second
-	// drainTimeout is how long a switchover waits for open transactions. Those that remain are rolled back.
-	drainTimeout = time.Second
 	// restartDelay lets a former primary answer the request for a switchover before its Host restarts.
 	// restartLimit is how long one that has failed waits for its successor, which may need it for a quorum.
 	restartDelay = 200 * time.Millisecond
@@ -37,7 +35,7 @@ const (
 
 var (
 	_ failover.Database          = (*DB)(nil)
-	_ failover.WriteStopper      = (*DB)(nil)
+	_ failover.Drainer           = (*DB)(nil)
 	_ failover.WriteWatcher      = (*DB)(nil)
 	_ failover.ConditionReporter = (*DB)(nil)
 	_ failover.Identifier        = (*DB)(nil)
@@ -56,7 +54,6 @@ type DB struct {
 	standby    *standby
 
 	tenure atomic.Pointer[tenure] // nil on a standby
-	resume atomic.Pointer[func()] // undoes StopWrites at the gate
 
 	fullSince atomic.Pointer[time.Time] // nil while the disk has space
 
@@ -245,26 +242,6 @@ func (db *DB) restartHost(delay time.Duration) bool {
 	}
 	db.restart = time.AfterFunc(delay, db.cfg.Host.Restart)
 	return true
-}
-
-// StopWrites implements failover.WriteStopper. It holds new transactions, and waits up to a second for open ones.
-func (db *DB) StopWrites(ctx context.Context) error {
-	if t := db.tenure.Load(); t != nil {
-		resume := t.gate.Hold()
-		if earlier := db.resume.Swap(&resume); earlier != nil {
-			(*earlier)()
-		}
-		t.gate.AwaitIdle(ctx, drainTimeout)
-	}
-	return db.log.StopWrites(ctx)
-}
-
-// ResumeWrites implements failover.WriteStopper.
-func (db *DB) ResumeWrites() {
-	db.log.ResumeWrites()
-	if resume := db.resume.Swap(nil); resume != nil {
-		(*resume)()
-	}
 }
 
 // WriteInFlight implements failover.WriteWatcher.

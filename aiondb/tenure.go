@@ -35,6 +35,7 @@ type tenure struct {
 	busy     atomic.Bool               // the probe waits for the work of clients
 	stuck    atomic.Bool               // it waits neither for them nor for a quorum
 	asked    atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
+	held     atomic.Pointer[func()]    // ends the hold of a handover at the gate; nil: there is none
 }
 
 func (db *DB) newTenure(p failover.Promotion) *tenure {

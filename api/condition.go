@@ -7,6 +7,8 @@ type Condition struct {
 	ReplayLag uint64        `json:"replay_lag"`         // LSNs that it has stored and queries cannot see yet
 	Warnings  []string      `json:"warnings,omitempty"` // those of another node may be shortened
 	Copy      *CopyProgress `json:"copy,omitempty"`     // while it is copied from another node
+	// Handover is the reason and the present step while a primary ends its sessions on purpose.
+	Handover string `json:"handover,omitempty"`
 }
 
 // CopyProgress is how far the copy of a database has got.

@@ -57,6 +57,12 @@ type Timeouts struct {
 	// Handover bounds each of the two phases of a switchover: until the target has caught
 	// up, and from then until it is primary. 0: DefaultHandoverTimeout.
 	Handover time.Duration
+	// Drain is how long proxies and open transactions may delay a planned end of the sessions. 0:
+	// DefaultDrainTimeout.
+	Drain time.Duration
+	// Resign bounds two phases of Resign: the preparation, and all that follows when writes have
+	// stopped. 0: only the context does.
+	Resign time.Duration
 }
 
 // The defaults of DriverConfig.
@@ -65,6 +71,7 @@ const (
 	DefaultStallTimeout    = time.Second
 	DefaultCommitTimeout   = 5 * time.Second
 	DefaultHandoverTimeout = 5 * time.Second
+	DefaultDrainTimeout    = 3 * time.Second
 	DefaultPollInterval    = 20 * time.Millisecond
 )
 
@@ -90,7 +97,8 @@ func (c DriverConfig) Validate() error {
 	if err := c.Timing.Validate(); err != nil {
 		faults = append(faults, fmt.Errorf("failover: %w", err))
 	}
-	if min(c.Timeouts.Database, c.Timeouts.Stall, c.Timeouts.Commit, c.Timeouts.Handover, c.PollInterval) < 0 {
+	if min(c.Timeouts.Database, c.Timeouts.Stall, c.Timeouts.Commit, c.Timeouts.Handover, c.Timeouts.Drain,
+		c.Timeouts.Resign, c.PollInterval) < 0 {
 		faults = append(faults, fmt.Errorf("failover: timeouts %+v and poll interval %v must not be negative",
 			c.Timeouts, c.PollInterval))
 	}
@@ -113,6 +121,7 @@ func (c DriverConfig) withDefaults() DriverConfig {
 	c.Timeouts.Stall = cmp.Or(c.Timeouts.Stall, DefaultStallTimeout)
 	c.Timeouts.Commit = cmp.Or(c.Timeouts.Commit, DefaultCommitTimeout)
 	c.Timeouts.Handover = cmp.Or(c.Timeouts.Handover, DefaultHandoverTimeout)
+	c.Timeouts.Drain = cmp.Or(c.Timeouts.Drain, DefaultDrainTimeout)
 	c.PollInterval = cmp.Or(c.PollInterval, DefaultPollInterval)
 	return c
 }

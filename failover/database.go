@@ -119,6 +119,10 @@ type Promotion struct {
 	// process has died. The node gives up the primacy of Epoch at once. Any goroutine may
 	// call it. It does not block.
 	Failed func(error)
+
+	// Restart drains the sessions as for a switchover, and calls StopWrites and ResumeWrites. The
+	// node stays primary of Epoch. It is for a database that these two calls restart.
+	Restart func(context.Context) error
 }
 
 // Demotion is the argument of Database.Demote.

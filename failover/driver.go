@@ -30,6 +30,9 @@ type Driver struct {
 	cancel context.CancelCauseFunc
 	calls  sync.WaitGroup // every goroutine of the driver
 
+	leaving context.Context // ends with Resign
+	leave   context.CancelFunc
+
 	mu             sync.Mutex
 	queue          []machine.Input // inputs from calls and messages
 	clusterChanged bool            // the replicated state has changed since run last read it
@@ -39,15 +42,18 @@ type Driver struct {
 	declined       []protocol.NodeID // have not taken over leadership, since the last node that did
 	confirmedBy    protocol.WriteQuorum
 	promoted       machine.EpochSeen // the latest completed promotion that another node reported
-	changed        chan struct{}     // closed and replaced when status or promoted changes
-	running        bool              // Start was called
-	closed         chan struct{}     // nil before Close; closed when Close has finished
-	closeErr       error             // the result of Close
+	proxies        map[uint64]bool   // the loops of WatchPrimary that park sessions
+	lastProxy      uint64
+	announced      *announcement // nil: no drain
+	changed        chan struct{} // closed and replaced when status, promoted, announced or the cluster changes
+	running        bool          // Start was called
+	closed         chan struct{} // nil before Close; closed when Close has finished
+	closeErr       error         // the result of Close
 
 	wake          chan struct{}
 	promised      chan struct{} // a promise is to be settled; see settlePromises
 	promising     chan struct{} // semaphore: one promise at a time
-	switching     chan struct{} // semaphore: one switchover at a time
+	switching     chan struct{} // semaphore: one handover at a time
 	position      atomic.Pointer[protocol.Position]
 	lastRead      atomic.Pointer[positionRead] // of the position, by pollPosition
 	seenRead      *positionRead                // lastRead, as last seen by run
@@ -59,6 +65,10 @@ type Driver struct {
 	resigning     atomic.Bool                  // Resign was called
 	establishing  atomic.Bool                  // pollEstablished is committing
 	vacating      atomic.Bool                  // a switchover for maintenance is in progress
+	stopVacating  context.CancelFunc           // ends that switchover; owned by run
+	renewing      atomic.Bool                  // a drain for a new write quorum is in progress
+	drainedFor    atomic.Uint64                // the last epoch in which that drain has taken place
+	progress      atomic.Pointer[string]       // see DriverStatus.Handover
 	databaseCalls *databaseWorker
 }
 
@@ -70,7 +80,10 @@ func NewDriver(cfg DriverConfig) (*Driver, error) {
 	d := &Driver{cfg: cfg.withDefaults(), started: time.Now(),
 		tally:   Tally{Failovers: map[string]uint64{}, Steps: map[string]StepTally{}},
 		changed: make(chan struct{}), wake: make(chan struct{}, 1), promised: make(chan struct{}, 1),
-		promising: make(chan struct{}, 1), switching: make(chan struct{}, 1)}
+		promising: make(chan struct{}, 1), switching: make(chan struct{}, 1),
+		proxies: map[uint64]bool{}, stopVacating: func() {}}
+	d.leaving, d.leave = context.WithCancel(context.Background())
+	d.progress.Store(new(string))
 	d.ctx, d.cancel = context.WithCancelCause(context.Background())
 	d.databaseCalls = newDatabaseWorker(d)
 	d.times.Store(&times{d.cfg.Timing, d.cfg.Timeouts.Stall, d.cfg.PollInterval})
@@ -209,6 +222,9 @@ func (d *Driver) drain(due *time.Timer) {
 		d.step(machine.PrimaryKnown{Primary: machine.Primary{Node: last.NodeID, Epoch: last.Epoch,
 			Address: d.cfg.Cluster.Address(last.NodeID)}}, due)
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.notifyWatchers()
 }
 
 // step feeds one input to the machine, starts its actions and sets the timer due.

@@ -232,7 +232,10 @@ func (w *databaseWorker) tryPromote(ctx context.Context, a machine.Promote) {
 	answer := make(chan error, 1)
 	promotion := Promotion{Epoch: a.Epoch, Guard: d.cfg.Guard, Lineage: lineage, Quorum: a.Quorum,
 		Acknowledging: sync.OnceFunc(func() { d.post(machine.Acknowledging{Epoch: a.Epoch}) }),
-		Failed:        func(err error) { d.databaseFailed(a.Epoch, fmt.Errorf("the database has failed: %w", err)) }}
+		Failed:        func(err error) { d.databaseFailed(a.Epoch, fmt.Errorf("the database has failed: %w", err)) },
+		Restart: func(ctx context.Context) error {
+			return d.Interrupt(ctx, "a restart of the database", func(context.Context) error { return nil })
+		}}
 	d.calls.Go(func() {
 		for {
 			err := d.cfg.Database.Promote(ctx, promotion)

@@ -132,7 +132,7 @@ func (d *Driver) pollVoters(due *time.Timer) {
 			preparer.PrepareQuorum(quorum)
 		}
 	}
-	if promoted {
+	if promoted && !d.drainsForQuorum(voters) {
 		d.step(machine.VotersCommitted{Voters: voters}, due)
 	}
 }
@@ -156,13 +156,19 @@ func (d *Driver) pollEstablished() {
 // node stays primary until another one takes over, so a healthy database is not demoted
 // without a successor.
 func (d *Driver) vacateForMaintenance() {
-	if !d.machine.Status().InMaintenance || d.Status().Role != protocol.RolePrimary ||
-		d.resigning.Load() || !d.vacating.CompareAndSwap(false, true) {
+	if !d.machine.Status().InMaintenance {
+		d.stopVacating() // a preparation can outlast the maintenance
 		return
 	}
+	if d.Status().Role != protocol.RolePrimary || d.resigning.Load() || !d.vacating.CompareAndSwap(false, true) {
+		return
+	}
+	ctx, cancel := context.WithCancel(d.ctx)
+	d.stopVacating = cancel
 	d.calls.Go(func() {
 		defer d.vacating.Store(false)
-		if err := d.Switchover(d.ctx, protocol.NoNode); err == nil || errors.Is(err, ErrNotPrimary) {
+		defer cancel()
+		if err := d.Switchover(ctx, protocol.NoNode); err == nil || errors.Is(err, ErrNotPrimary) {
 			return
 		}
 		select { // wait before the next attempt

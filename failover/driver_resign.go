@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -18,16 +19,23 @@ import (
 // Resign does not wait for nodes that cannot take over. When the whole cluster shuts down, the
 // last nodes have no successor. While failover is paused, the primacy is reserved for the
 // return of this node.
+//
+// Sessions are drained first, also if there is no successor.
 func (d *Driver) Resign(ctx context.Context) {
 	d.resigning.Store(true)
-	switch {
-	case d.Status().Role != protocol.RolePrimary:
-	case d.cfg.Cluster.Rules().Paused:
-		d.cfg.Logger.Info("failover is paused: this node keeps the primacy for its return")
-	default:
-		d.handOverBeforeShutdown(ctx)
-	}
-	d.cfg.Guard.CloseBelow(math.MaxUint64, errors.New("this node is shutting down"))
+	d.leave()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	limit := time.AfterFunc(math.MaxInt64, cancel)
+	defer limit.Stop()
+	stopped := sync.OnceFunc(func() {
+		if d.cfg.Timeouts.Resign > 0 {
+			limit.Reset(d.cfg.Timeouts.Resign)
+		}
+	})
+	d.endSessions(ctx, stopped)
+	stopped()
+	d.cfg.Guard.CloseBelow(math.MaxUint64, errShuttingDown)
 	d.post(machine.ShuttingDown{})
 	poll := time.NewTicker(resignPoll)
 	defer poll.Stop()
@@ -62,14 +70,46 @@ func (d *Driver) GiveUp(epoch protocol.Epoch, reason error) { d.databaseFailed(e
 // resignPoll is the interval at which a node that shuts down checks for a successor.
 const resignPoll = 100 * time.Millisecond
 
-func (d *Driver) handOverBeforeShutdown(ctx context.Context) {
+// endSessions drains a primary that shuts down, and hands over if it can. It calls stopped when writes have stopped.
+func (d *Driver) endSessions(ctx context.Context, stopped func()) {
+	if d.Status().Role != protocol.RolePrimary {
+		return
+	}
+	select {
+	case d.switching <- struct{}{}: // another handover gives up its preparation, or else finishes
+		defer func() { <-d.switching }()
+	case <-ctx.Done():
+		return
+	}
+	err := d.asPrimary(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
+		h, tried := handover{epoch: epoch, why: "the shutdown", inevitable: true, final: true}, false
+		if d.cfg.Cluster.Rules().Paused {
+			d.cfg.Logger.Info("failover is paused: this node keeps the primacy for its return")
+		} else {
+			d.handOverBeforeShutdown(ctx, h, func() { tried = true; stopped() })
+		}
+		if tried || d.cfg.Guard.Check(epoch) != nil { // without a lease, no transaction could end
+			return nil
+		}
+		h.act = func(context.Context) error {
+			d.cfg.Guard.CloseBelow(math.MaxUint64, errShuttingDown)
+			return nil
+		}
+		return d.carryOut(ctx, h)
+	})
+	if err != nil && !errors.Is(err, ErrNotPrimary) {
+		d.cfg.Logger.Warn("shutting down without a drain", "error", err)
+	}
+}
+
+func (d *Driver) handOverBeforeShutdown(ctx context.Context, h handover, stopped func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	watched := make(chan struct{})
 	go func() {
 		defer close(watched)
 		d.cancelWithoutSuccessor(ctx, cancel)
 	}()
-	err := d.Switchover(ctx, protocol.NoNode)
+	err := d.trySwitchover(ctx, h, stopped)
 	cancel(nil)
 	<-watched
 	if err != nil && !errors.Is(err, ErrNotPrimary) {

@@ -33,6 +33,9 @@ type DriverStatus struct {
 	Aside string
 	// CoolDownUntil is the end of the time in which other nodes are preferred to this one.
 	CoolDownUntil time.Time
+	// Handover is the reason and the present step of a planned end of this primary's sessions. It is empty if there is
+	// none.
+	Handover string
 }
 
 // Status returns the current status. It does not block.
@@ -96,6 +99,7 @@ func (d *Driver) watch() (DriverStatus, <-chan struct{}) {
 	d.mu.Unlock()
 	status.Floor = d.cfg.Floor.Current().Epoch
 	status.Position = *d.position.Load()
+	status.Handover = *d.progress.Load()
 	status.Role = protocol.RoleReplica
 	if d.isWitness() {
 		status.Role = protocol.RoleStandalone

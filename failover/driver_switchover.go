@@ -15,25 +15,24 @@ import (
 // best position if to is NoNode. It returns nil when that node is primary.
 //
 // While the target is not ready, this node serves on. Switchover waits for most of the time that
-// ctx has left, or for Timeouts.Handover if ctx has no deadline.
+// ctx has left, or for Timeouts.Handover if ctx has no deadline. A Drainer gets most of the rest
+// for its preparation.
 //
-// Next it holds back new writes, if the database can do that, and waits until the target has all
-// earlier ones. Then it closes the guard for good in this epoch and transfers leadership. An
-// error before the guard closes means that nothing has changed, and writes continue. After
-// that, an error means that another node becomes primary instead, or this one again in a new
-// epoch.
+// Next it drains the sessions for at most Timeouts.Drain, holds back new writes if the database
+// can do that, and waits until the target has all earlier ones. Then it closes the guard for good
+// in this epoch and transfers leadership. An error before the guard closes means that this node
+// stays primary, and writes continue. After that, an error means that another node becomes primary
+// instead, or this one again in a new epoch.
 //
 // The error is a *NotPrimaryError, ErrBusy, ErrClosed, ErrNoSuccessor with the cause, or the reason
 // why the target could not take over.
 func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
-	patience := d.cfg.Timeouts.Handover
-	if deadline, has := ctx.Deadline(); has {
-		left := time.Until(deadline)
-		patience = left - min(left/4, d.cfg.Timeouts.Handover) // the rest is for the handover, or for the refusal
-	}
 	var unready unreadyError
-	for end := time.Now().Add(patience); ; {
-		err, waited := d.trySwitchover(ctx, to), unready != ""
+	for end := time.Now().Add(d.share(ctx, d.cfg.Timeouts.Handover)); ; {
+		waited := unready != ""
+		err := d.inTurn(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
+			return d.trySwitchover(ctx, handover{epoch: epoch, to: to}, func() {})
+		})
 		if !errors.As(err, &unready) || time.Until(end) < readinessPoll {
 			return err
 		}
@@ -54,61 +53,75 @@ func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
 const readinessPoll = 100 * time.Millisecond
 
 // trySwitchover is Switchover without the wait for a ready target. A node that shuts down hands over to one
-// that is not ready too, because it cannot serve on.
-func (d *Driver) trySwitchover(ctx context.Context, to protocol.NodeID) error {
-	select {
-	case d.switching <- struct{}{}:
-		defer func() { <-d.switching }()
-	default:
-		return ErrBusy
-	}
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer context.AfterFunc(d.ctx, func() { cancel(ErrClosed) })()
-
-	status := d.Status()
-	if status.Role != protocol.RolePrimary {
-		return &NotPrimaryError{Primary: status.Primary, Address: status.PrimaryAddress}
-	}
-	to, err := d.target(ctx, to)
-	if err != nil && (to == protocol.NoNode || !d.resigning.Load()) {
+// that is not ready too, because it cannot serve on. It calls stopped when the database has stopped its writes.
+func (d *Driver) trySwitchover(ctx context.Context, h handover, stopped func()) error {
+	to, err := d.target(ctx, h.to)
+	if err != nil && (to == protocol.NoNode || !h.final) {
 		return err
 	}
-	d.record(machine.Event{Name: machine.EventSwitchoverStarted, Epoch: status.Epoch, Node: to, At: time.Now(),
+	d.record(machine.Event{Name: machine.EventSwitchoverStarted, Epoch: h.epoch, Node: to, At: time.Now(),
 		Detail: fmt.Sprintf("handing over to node %d", to)})
-	if err := d.handOver(ctx, status.Epoch, to); err != nil {
-		d.record(machine.Event{Name: machine.EventSwitchoverFailed, Epoch: status.Epoch, Node: to, At: time.Now(),
+	h.to, h.why = to, fmt.Sprintf("the switchover to node %d", to)
+	h.ready = func(ctx context.Context) error { return d.awaitFollower(ctx, h) }
+	h.check = func(ctx context.Context) error { return d.checkTarget(ctx, h) }
+	h.act = func(ctx context.Context) error {
+		stopped()
+		return d.handOver(ctx, h.epoch, to)
+	}
+	if err = d.carryOut(ctx, h); err == nil {
+		err = d.awaitSuccessor(ctx, h.epoch, to)
+	}
+	if err != nil {
+		d.record(machine.Event{Name: machine.EventSwitchoverFailed, Epoch: h.epoch, Node: to, At: time.Now(),
 			Detail: "not handed over: " + err.Error()})
-		return err
+	}
+	return err
+}
+
+// checkTarget asks the target again, because much can happen during a preparation or a drain.
+func (d *Driver) checkTarget(ctx context.Context, h handover) error {
+	if !h.final {
+		if _, err := d.target(ctx, h.to); err != nil {
+			return err
+		}
+	}
+	permit := machine.Permit{Node: h.to, After: h.epoch, Lossless: true}
+	if rules := d.cfg.Cluster.Rules(); rules.Paused && rules.Permit != permit { // a pause stops only automatic failovers
+		if err := d.cfg.Raft.CommitPermit(ctx, permit); err != nil {
+			return fmt.Errorf("permit the switchover while failover is paused: %w", err)
+		}
 	}
 	return nil
 }
 
+// handOver waits until the target has all writes, and offers it the primacy.
 func (d *Driver) handOver(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) error {
-	if d.cfg.Cluster.Rules().Paused { // a pause stops automatic failovers, not this one
-		if err := d.cfg.Raft.CommitPermit(ctx, machine.Permit{Node: to, After: epoch, Lossless: true}); err != nil {
-			return fmt.Errorf("permit the switchover while failover is paused: %w", err)
-		}
-	}
-	if err := d.awaitFollower(ctx, to); err != nil {
+	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeouts.Handover)
+	defer cancel()
+	if err := d.catchUp(ctx, to, d.times.Load().BallotTimeout); err != nil {
 		return err
 	}
-	if !d.resigning.Load() { // the change to this timeline may have restarted its database
-		if _, err := d.target(ctx, to); err != nil {
-			return err
-		}
-	}
-	if err := d.catchUp(ctx, epoch, to); err != nil {
+	if err := d.cfg.Guard.Wait(ctx, epoch); err != nil { // another epoch has begun meanwhile
 		return err
 	}
 	d.cfg.Guard.CloseBelow(epoch+1, fmt.Errorf("handing over to node %d", to)) // the point of no return
 	d.post(machine.HandOver{Epoch: epoch, To: to})
-	return d.awaitSuccessor(ctx, epoch, to)
+	return nil
 }
 
-// awaitFollower waits until the target has a record of the present timeline. Soon after a failover, its
-// database may still be changing to it, which can take seconds. Writes continue meanwhile.
-func (d *Driver) awaitFollower(ctx context.Context, to protocol.NodeID) error {
+// awaitFollower waits until the target has what this node has written so far, while writes continue. So no session ends
+// for a target that receives nothing. Soon after a failover, its database may still be changing to the present
+// timeline, which can take seconds. A node that shuts down waits only for that.
+func (d *Driver) awaitFollower(ctx context.Context, h handover) error {
+	d.reportProgress(h, fmt.Sprintf("preparing: node %d catches up", h.to))
+	if err := d.awaitTimeline(ctx, h.to); err != nil || h.final || d.cannotCommit() {
+		return err
+	}
+	return d.catchUp(ctx, h.to, d.cfg.Timeouts.Handover)
+}
+
+// awaitTimeline waits until the target has a record of the present timeline.
+func (d *Driver) awaitTimeline(ctx context.Context, to protocol.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeouts.Handover)
 	defer cancel()
 	for {
@@ -133,21 +146,9 @@ func (d *Driver) awaitFollower(ctx context.Context, to protocol.NodeID) error {
 // clients are waiting.
 const catchUpPoll = 2 * time.Millisecond
 
-// catchUp holds back writes and waits until the target has all earlier ones. If it fails,
-// writes continue. It gives up when the target has made no progress for a whole ballot timeout.
-func (d *Driver) catchUp(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeouts.Handover)
-	defer cancel()
-	if stopper, can := d.cfg.Database.(WriteStopper); can {
-		defer func() {
-			if err != nil {
-				stopper.ResumeWrites()
-			}
-		}()
-		if err := stopper.StopWrites(ctx); err != nil {
-			return fmt.Errorf("hold back writes: %w", err)
-		}
-	}
+// catchUp waits until the target has all that this node has now. It gives up when the target has made no progress
+// for the time patience.
+func (d *Driver) catchUp(ctx context.Context, to protocol.NodeID, patience time.Duration) error {
 	own, err := d.readPosition(ctx)
 	if err != nil {
 		return err
@@ -156,7 +157,7 @@ func (d *Driver) catchUp(ctx context.Context, epoch protocol.Epoch, to protocol.
 	for {
 		position, err := d.positionOf(ctx, to)
 		if err == nil && position.Compare(own) >= 0 {
-			return d.cfg.Guard.Wait(ctx, epoch) // fails if another epoch has begun meanwhile
+			return nil
 		}
 		if err == nil && position.Compare(last) > 0 {
 			last, advanced = position, time.Now()
@@ -164,7 +165,7 @@ func (d *Driver) catchUp(ctx context.Context, epoch protocol.Epoch, to protocol.
 		behind := func(why error) error {
 			return fmt.Errorf("node %d did not catch up in time: it is at %v, this node at %v: %w", to, last, own, why)
 		}
-		if patience := d.times.Load().BallotTimeout; time.Since(advanced) >= patience {
+		if time.Since(advanced) >= patience {
 			return behind(cmp.Or(err, fmt.Errorf("no progress for %v", patience)))
 		}
 		select {

@@ -21,7 +21,7 @@ const closeTimeout = 5 * time.Second
 
 var (
 	_ failover.Database          = (*DB)(nil)
-	_ failover.WriteStopper      = (*DB)(nil)
+	_ failover.Drainer           = (*DB)(nil)
 	_ failover.QuorumPreparer    = (*DB)(nil)
 	_ failover.Identifier        = (*DB)(nil)
 	_ failover.Discarder         = (*DB)(nil)
@@ -64,6 +64,7 @@ type standing struct {
 
 	primacy *primacy       // nil: this node is a replica
 	phase   phase          // of primacy
+	planned planned        // for the next StopWrites
 	led     protocol.Epoch // the epoch of the last primacy, until a successor is known
 
 	cutting protocol.Epoch // not 0: data is being changed to follow the primary of that epoch

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
@@ -110,7 +111,7 @@ func (g *gate) serve(ctx context.Context, node net.Conn) error {
 	if len(greeting) > 0 {
 		_, _ = node.Write(greeting) // after an error, the copy ends at once
 	}
-	joinUntilExit(node, server)
+	joinUntilExit(node, server, &g.server.sent)
 	return nil
 }
 
@@ -183,17 +184,29 @@ func (g *gate) login(ctx context.Context, hello pgwire.Startup) (net.Conn, []byt
 }
 
 // joinUntilExit is join for a server on this machine. It returns only after the server has closed its
-// side, which a backend does by exiting.
-func joinUntilExit(node, server net.Conn) {
+// side, which a backend does by exiting. It adds to sent what the node has taken.
+func joinUntilExit(node, server net.Conn, sent *atomic.Int64) {
 	var copying sync.WaitGroup
 	copying.Go(func() {
 		_, _ = io.Copy(onlyWriter{server}, onlyReader{node})
 		closeWrite(server)
 	})
-	_, _ = io.CopyBuffer(onlyWriter{node}, onlyReader{server}, make([]byte, relayBuffer))
+	_, _ = io.CopyBuffer(countingWriter{node, sent}, onlyReader{server}, make([]byte, relayBuffer))
 	closeWrite(node)
 	_, _ = io.Copy(io.Discard, server)
 	copying.Wait()
+}
+
+// countingWriter adds the bytes that were written to a count.
+type countingWriter struct {
+	to    io.Writer
+	count *atomic.Int64
+}
+
+func (w countingWriter) Write(p []byte) (int, error) {
+	n, err := w.to.Write(p)
+	w.count.Add(int64(n))
+	return n, err
 }
 
 func closeWrite(conn net.Conn) {

@@ -4,16 +4,62 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"slices"
+	"sync"
+	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// stopWritesLimit is how long a shutdown for a switchover may take, replicas included.
-const stopWritesLimit = 4 * time.Second
+const (
+	// stopWritesLimit is how long a shutdown for a switchover may take, replicas included.
+	stopWritesLimit = 4 * time.Second
+	// quickCheckpoint is the time of a checkpoint that leaves little for the one of the shutdown.
+	quickCheckpoint = 500 * time.Millisecond
+	// consumerGrace is how long backups, logical consumers and other standbys may delay that shutdown.
+	consumerGrace = 500 * time.Millisecond
+	// stallLimit is how long that shutdown may send nothing to the other nodes, unless it writes its checkpoint.
+	stallLimit = time.Second
+	// shutdownPoll is the time between two looks at that shutdown.
+	shutdownPoll = 50 * time.Millisecond
+	// resumeLimit is how long ResumeWrites waits until the server accepts connections.
+	resumeLimit = 5 * time.Second
+)
 
-// StopWrites implements failover.WriteStopper. PostgreSQL cannot hold back writes, so it is
-// shut down: it then ends all sessions, and sends all WAL to the replicas first.
+// planned is what the earlier steps of a handover have told StopWrites.
+type planned struct {
+	stays     bool // no other node takes over
+	drainEnds time.Time
+}
+
+// PrepareHandover implements failover.Drainer. It writes checkpoints until they are quick or get no quicker, so that
+// the one of the shutdown is short.
+func (db *DB) PrepareHandover(ctx context.Context, h failover.Handover) error {
+	db.update(func() { db.planned = planned{stays: h.To == protocol.NoNode} })
+	h.Progress("writing a checkpoint")
+	for last := forever; ; {
+		began := time.Now()
+		_, err := db.chores.query(ctx, forever, "CHECKPOINT")
+		took := time.Since(began)
+		if err != nil && ctx.Err() != nil && last == forever {
+			return fmt.Errorf("PostgreSQL still writes a checkpoint after %v; it goes on, and `aiondb-ha node drain` "+
+				"would wait for it: %w", took.Round(time.Second/10), context.Cause(ctx))
+		}
+		// The checkpoints only shorten the shutdown, so a refusal does not matter.
+		if deadline, has := ctx.Deadline(); err != nil || took < quickCheckpoint || took > last/2 ||
+			has && time.Until(deadline) < took {
+			return nil
+		}
+		last = took
+		h.Progress(fmt.Sprintf("writing another checkpoint, because the last one took %v", took.Round(time.Second/10)))
+	}
+}
+
+// StopWrites implements failover.WriteStopper. PostgreSQL cannot hold back writes, so its sessions
+// are ended and it is shut down. It sends all WAL to the replicas first.
 func (db *DB) StopWrites(ctx context.Context) error {
 	if err := db.lock(ctx); err != nil {
 		return err
@@ -23,12 +69,18 @@ func (db *DB) StopWrites(ctx context.Context) error {
 	if now.primacy == nil || now.phase != serving {
 		return errors.New("PostgreSQL does not run as a primary")
 	}
-	// This one only shortens the checkpoint of the shutdown, so a refusal does not matter.
-	if _, err := db.chores.query(ctx, forever, "CHECKPOINT"); err != nil && ctx.Err() != nil {
-		return fmt.Errorf("write a checkpoint before the shutdown: %w", err)
-	}
-	db.update(func() { db.phase, db.led = handingOver, 0 })
-	if !db.server.stop(fastShutdown, stopWritesLimit) {
+	db.update(func() {
+		if db.phase, db.planned = handingOver, (planned{}); !now.planned.stays {
+			db.led = 0
+		}
+	})
+	senders := db.endSessions(ctx, now.primacy.Quorum, now.planned.drainEnds)
+	watching, stop := context.WithCancel(db.ctx)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { db.hurryShutdown(watching, now, senders) })
+	inTime := db.server.stop(fastShutdown, stopWritesLimit)
+	stop()
+	if watcher.Wait(); !inTime {
 		db.log.Warn("PostgreSQL did not shut down in time for the switchover, and was stopped at once")
 	}
 	if now.primacy.current.Err() != nil {
@@ -37,12 +89,47 @@ func (db *DB) StopWrites(ctx context.Context) error {
 	return nil
 }
 
-// ResumeWrites implements failover.WriteStopper.
+// hurryShutdown keeps a shutdown from waiting for a receiver of WAL or an archive that has stalled, until ctx ends.
+func (db *DB) hurryShutdown(ctx context.Context, now standing, senders []backend) {
+	s, began := db.server, time.Now()
+	var consumers []*os.Process // unlike an ID, a Process never means a later process
+	for _, b := range senders {
+		member := func(id protocol.NodeID) bool { return b.name == s.senderName(id) }
+		if slices.ContainsFunc(now.primacy.Quorum.Nodes, member) {
+			continue
+		}
+		if p, err := os.FindProcess(b.pid); err == nil {
+			consumers = append(consumers, p)
+		}
+	}
+	for sent, flowed := s.sent.Load(), began; sleep(ctx, shutdownPoll) == nil; {
+		if time.Since(began) >= consumerGrace {
+			for _, p := range consumers { // again and again, because its farewell can block on the same full socket
+				_, _ = p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT) // an error means that it has ended
+			}
+		}
+		if more := s.sent.Load(); more != sent {
+			sent, flowed = more, time.Now()
+		}
+		// A server that starts again as primary waits for its checkpoint, because a recovery would take longer.
+		control, err := readControlHead(s.path(dataDir))
+		if err == nil && time.Since(flowed) >= stallLimit &&
+			(control.clean() || control.state == inProduction && !now.planned.stays) {
+			db.log.Warn("the shutdown of PostgreSQL has stalled, so it is stopped at once", "checkpoint", control.clean())
+			s.signal(immediateShutdown)
+			return
+		}
+	}
+}
+
+// ResumeWrites implements failover.WriteStopper. It waits until the server accepts connections, because proxies are
+// told so next.
 func (db *DB) ResumeWrites() {
 	if db.lock(db.ctx) != nil {
 		return
 	}
 	defer db.unlock()
+	db.update(func() { db.planned = planned{} })
 	now := db.look()
 	p := now.primacy
 	if p == nil || now.phase != handingOver {
@@ -55,6 +142,23 @@ func (db *DB) ResumeWrites() {
 	if err != nil && p.current.Err() == nil {
 		p.fail(fmt.Errorf("start PostgreSQL again: %w", err))
 	}
+	ctx, cancel := context.WithTimeout(p.current, resumeLimit)
+	defer cancel()
+	for err == nil && db.server.running() && !db.server.ready() {
+		err = sleep(ctx, promotePoll)
+	}
+}
+
+// restartPrimary restarts the server of a primacy, after a drain if a driver has promoted it.
+func (db *DB) restartPrimary(ctx context.Context, p *primacy) error {
+	if p.Restart != nil {
+		return p.Restart(ctx)
+	}
+	if err := db.PrepareHandover(ctx, failover.Handover{Progress: func(string) {}}); err != nil {
+		return err
+	}
+	defer db.ResumeWrites()
+	return db.StopWrites(ctx)
 }
 
 // settle leaves the data of the last primary of a cluster as after a clean shutdown, which pg_upgrade

@@ -237,9 +237,14 @@ type flushedBy map[protocol.NodeID]protocol.LSN
 func (f flushedBy) of(id protocol.NodeID) protocol.LSN { return f[id] }
 
 func askFlushed(ctx context.Context, primary *session, q protocol.WriteQuorum) (flushedBy, error) {
+	return askReached(ctx, primary, q, "flush_lsn")
+}
+
+// askReached is askFlushed with any position of pg_stat_replication for the replicas.
+func askReached(ctx context.Context, primary *session, q protocol.WriteQuorum, column string) (flushedBy, error) {
 	// The view pg_stat_replication would wait for a lock on pg_authid.
 	rows, err := primary.query(ctx, sampleEvery, `SELECT pg_current_wal_flush_lsn();
-		SELECT a.application_name, s.flush_lsn FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a
+		SELECT a.application_name, s.`+column+` FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a
 		WHERE s.state IN ('streaming', 'stopping')`)
 	if err != nil {
 		return nil, err

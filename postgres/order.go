@@ -168,12 +168,8 @@ func (db *DB) obey(order string) error {
 }
 
 func (db *DB) restartServer(ctx context.Context) error {
-	if db.look().primacy != nil {
-		err := db.StopWrites(ctx)
-		if err == nil {
-			db.ResumeWrites()
-		}
-		return err
+	if p := db.look().primacy; p != nil {
+		return db.restartPrimary(ctx, p)
 	}
 	_, _ = db.chores.query(ctx, forever, "CHECKPOINT") // so that the one of the shutdown is short
 	if err := db.lock(ctx); err != nil {

@@ -19,6 +19,7 @@ import (
 
 // The signals by which PostgreSQL shuts down.
 const (
+	smartShutdown     = syscall.SIGTERM // refuses new sessions, and waits for the present ones
 	fastShutdown      = syscall.SIGINT  // ends all sessions and writes a checkpoint
 	immediateShutdown = syscall.SIGQUIT // ends at once; the next start recovers
 )

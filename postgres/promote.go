@@ -127,6 +127,7 @@ func (db *DB) beginPrimacy(ctx context.Context, p *primacy) (protocol.Position, 
 	}
 	p.current, p.end = context.WithCancel(db.ctx)
 	db.primacy, db.phase, db.quorum, db.led, db.foreign, db.trouble = p, promoting, p.Quorum, 0, "", nil
+	db.planned = planned{}
 	db.target.end()
 	return end.Position, nil
 }

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -54,6 +55,8 @@ type server struct {
 	repaired time.Time
 
 	restoring sync.Mutex // see restorePartials
+
+	sent atomic.Int64 // bytes that other nodes have taken from the server, through the gate
 
 	mu      sync.Mutex
 	process *process // nil: it does not run

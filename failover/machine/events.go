@@ -47,6 +47,7 @@ const (
 	EventStaleEpochDetected = "StaleEpochDetected" // a higher epoch has begun than the one this node leads in
 	EventSwitchoverStarted  = "SwitchoverStarted"
 	EventSwitchoverFailed   = "SwitchoverFailed"
+	EventDrainTimedOut      = "DrainTimedOut" // sessions end although a proxy or a transaction has not finished
 	EventCommitFailed       = "CommitFailed"
 	EventPrepareFailed      = "PrepareFailed"
 	EventOfferFailed        = "OfferFailed" // no other node took over leadership

@@ -13,8 +13,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, Locate and
-// MaxFailoverLag.
+// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, Locate,
+// DrainTimeout and MaxFailoverLag.
 // The caller has validated the settings. It closes what it passes here after the node; the
 // node closes only Wire.
 type Config struct {
@@ -57,6 +57,8 @@ type Config struct {
 	Derive func(Settings) Timing
 	// Priority is how much this node should be primary, compared with the others.
 	Priority int
+	// DrainTimeout bounds the drain before a planned end of the sessions. 0: failover.DefaultDrainTimeout.
+	DrainTimeout time.Duration
 	// MaxFailoverLag is how many LSNs a node may be behind the last known position of the
 	// primary and still be promoted. 0 means no limit.
 	MaxFailoverLag uint64

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -16,7 +17,7 @@ import (
 const (
 	// priorityInterval is the time between two comparisons of priorities.
 	priorityInterval = time.Second
-	// resignTimeout bounds how long Close waits for another node to take over.
+	// resignTimeout bounds how long Close prepares a handover, and how long it waits for another node to take over.
 	resignTimeout = 3 * time.Second
 	// commitCheckInterval is the time between two checks whether the primary can commit.
 	commitCheckInterval = 200 * time.Millisecond
@@ -26,7 +27,7 @@ const (
 
 // Handovers starts every handover that a node asks of its driver: for an operator, for a change of the timing, for a
 // higher priority, for a primary that cannot commit, and at the shutdown. The driver itself vacates a primary in
-// maintenance, also without a Node.
+// maintenance and drains for a new write quorum, also without a Node.
 type Handovers struct {
 	*env
 	roster  *Roster
@@ -118,8 +119,18 @@ func (h *Handovers) stall() (reason string, replaying bool) {
 	return "", false
 }
 
-func (h *Handovers) resign() {
-	ctx, cancel := context.WithTimeout(context.Background(), resignTimeout)
-	defer cancel()
-	h.driver.Resign(ctx)
+func (h *Handovers) resign() { h.driver.Resign(context.Background()) }
+
+// interrupt runs act, which ends the primacy of this node, after a drain. act also runs if there can be no drain,
+// unless another handover is in progress.
+func (h *Handovers) interrupt(ctx context.Context, why string, act func(context.Context) error) error {
+	ran := false
+	err := h.driver.Interrupt(ctx, why, func(ctx context.Context) error {
+		ran = true
+		return act(ctx)
+	})
+	if ran || errors.Is(err, failover.ErrBusy) {
+		return err
+	}
+	return act(ctx)
 }

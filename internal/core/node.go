@@ -109,7 +109,7 @@ func Construct(cfg Config) *Parts {
 		Health:         answering{n.Health, n.Reports},
 		Logger:         cfg.Logger.Named("failover"),
 		Timing:         now.driver(),
-		Timeouts:       failover.Timeouts{Stall: now.Stall},
+		Timeouts:       failover.Timeouts{Stall: now.Stall, Drain: cfg.DrainTimeout, Resign: resignTimeout},
 		PollInterval:   now.Poll,
 		MaxFailoverLag: cfg.MaxFailoverLag,
 	}}

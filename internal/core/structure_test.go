@@ -50,7 +50,7 @@ func TestNodeIsWiring(t *testing.T) {
 func TestEachActionHasOneOwner(t *testing.T) {
 	files := sources(t, ".")
 	for pattern, want := range map[string]string{
-		`[dD]river\.(Switchover|Resign|GiveUp)\b`:                  "handovers.go",
+		`[dD]river\.(Switchover|Resign|GiveUp|Interrupt)\b`:        "handovers.go",
 		`(raft|Consensus)\.(Propose|ProposeIf|Submit)\b|\)\.Apply`: "propose.go",
 		`\.(AddVoter|AddNonvoter|RemoveServer|ChangeVoters)\b`:     "members.go",
 		`(raft|Consensus)\.Restart\b`:                              "timing.go",

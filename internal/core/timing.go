@@ -21,7 +21,7 @@ const (
 	// timingRetry is how long it waits after a failure. Most nodes that do not adopt a timing
 	// are down.
 	timingRetry = time.Second
-	// adoptTimeout bounds how long a node may take to adopt a timing, and a switchover for it.
+	// adoptTimeout bounds how long a node may take to adopt a timing.
 	adoptTimeout = 5 * time.Second
 	// orderTimeout bounds how long a primary waits for that. It asks again later.
 	orderTimeout = 2 * time.Second
@@ -218,7 +218,7 @@ func (k *Timekeeper) spread() {
 		committed, revision := k.state().Timing()
 		leader, _ := k.raft.Leader()
 		rollout.Begin(v, plan.Timings{Own: own.basis(), Revision: revision, HasLeader: leader != protocol.NoNode,
-			Same:    k.cfg.timesFor(&AdoptedTiming{Timing: committed}).settings == own.settings,
+			Same:    k.uses(own),
 			Shorter: committed.CheckTimeout < own.settings.CheckTimeout})
 		wait = timingInterval
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
@@ -231,6 +231,12 @@ func (k *Timekeeper) spread() {
 	}
 }
 
+// uses reports whether the committed timing has the durations of own, so that its adoption does not restart Raft.
+func (k *Timekeeper) uses(own *times) bool {
+	committed, _ := k.state().Timing()
+	return k.cfg.timesFor(&AdoptedTiming{Timing: committed}).settings == own.settings
+}
+
 // take carries out a step that was planned with this node's timing and the revision of the committed one.
 func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) error {
 	switch {
@@ -241,9 +247,11 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 	case step.Do == plan.CommitReset:
 		return k.commit(*own.reset, revision)
 	case step.Do == plan.HandOver:
-		ctx, cancel := context.WithTimeout(k.life, adoptTimeout)
-		defer cancel()
-		return k.handovers.start(ctx, step.Node)
+		return k.handovers.start(k.life, step.Node)
+	case step.Node == k.cfg.Local && !k.uses(own):
+		return k.handovers.interrupt(k.life, "a change of the timing", func(ctx context.Context) error {
+			return k.adopt(ctx, revision)
+		})
 	case step.Node == k.cfg.Local:
 		return k.adopt(k.life, revision)
 	}

@@ -3,6 +3,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,8 +29,8 @@ const (
 	// node survives a parent that dies.
 	exitEnv = "AIONDB_HA_EXIT_WITH_STDIN"
 
-	// closeTimeout limits a clean exit, including the handover to another node.
-	closeTimeout = 10 * time.Second
+	// closeTimeout limits a clean exit, including the handover to another node. The time of the drain is added.
+	closeTimeout = 14 * time.Second
 	// drainTimeout limits the requests that are still running at the end.
 	drainTimeout = time.Second
 )
@@ -129,13 +130,14 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 	stop()
 	closed := make(chan error, 1)
 	go func() { closed <- srv.close() }()
-	limit := time.NewTimer(closeTimeout)
+	patience := closeTimeout + cmp.Or(s.Node.DrainTimeout, ha.DefaultDrainTimeout)
+	limit := time.NewTimer(patience)
 	defer limit.Stop()
 	select {
 	case err := <-closed:
 		return errors.Join(failure, err)
 	case <-limit.C:
-		return errors.Join(failure, fmt.Errorf("the node did not close within %s", closeTimeout))
+		return errors.Join(failure, fmt.Errorf("the node did not close within %s", patience))
 	}
 }
 

@@ -77,6 +77,7 @@ func (s *server) openData(ctx context.Context, cfg ha.Config) (err error) {
 	if s.process.Adapt != nil {
 		s.engine = s.process.Adapt(s.engine)
 	}
+	cfg.Engine = string(s.engine.Name)
 	node := engines.Node{Settings: s.settings, Config: cfg, Environ: s.process.Environ, Prepare: s.prepare}
 	s.data, err = s.engine.Open(ctx, node, filepath.Join(cfg.DataDir, s.engine.Dir))
 	return err

@@ -62,6 +62,7 @@ var parameters = map[string][2]string{
 	"kind":         {"string", "key, setting, shard or node; all by default"},
 	"from":         {"integer", "Begin with the updates of this revision"},
 	"follow":       {"boolean", "Stream new events; true by default"},
+	"parks":        {"boolean", "The caller is a proxy: a drain waits until it closes this stream"},
 	"partial":      {"boolean", "Accept a restore that cannot be complete"},
 	"move_shards":  {"string", "Give the shards of nodes to others, such as 4=1,5=2"},
 	"node":         {"integer", "The node whose maintenance ends"},

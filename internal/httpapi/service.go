@@ -11,6 +11,7 @@ package httpapi
 import (
 	"context"
 	"crypto/rand"
+	"iter"
 	"net/http"
 	"strings"
 	"time"
@@ -87,6 +88,9 @@ type Backend interface {
 	Overview(ctx context.Context) overview.Overview
 	// Events returns new records until ctx ends or the node closes.
 	Events(ctx context.Context) <-chan failover.Record
+	// WatchPrimary returns what the node knows about the primary, and each change, until ctx ends or the node closes.
+	// With parks, a drain waits for the end of the loop.
+	WatchPrimary(ctx context.Context, parks bool) iter.Seq[api.PrimaryState]
 }
 
 type service struct {

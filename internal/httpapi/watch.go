@@ -101,6 +101,11 @@ func (s *service) beginWatches(r *request, n int) (leave func(), err error) {
 	if err := s.upToDate(r.Context()); err != nil {
 		return nil, err
 	}
+	return s.enterWatches(r, n)
+}
+
+// enterWatches takes the places of n watches until leave is called.
+func (s *service) enterWatches(r *request, n int) (leave func(), err error) {
 	var entered []func()
 	leave = func() {
 		for _, f := range entered {

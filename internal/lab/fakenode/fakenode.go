@@ -5,7 +5,9 @@ package fakenode
 import (
 	"context"
 	"errors"
+	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -44,6 +46,9 @@ type Node struct {
 	Age     int64         // of stale reads, in milliseconds
 	// Each call of Events sends a value to Subscribed, if it is not nil.
 	Subscribed chan struct{}
+
+	Primaries chan api.PrimaryState // see WatchPrimary
+	Proxies   atomic.Int32          // the loops of WatchPrimary with parks
 
 	Proposed   []command.Command
 	SwitchedTo []protocol.NodeID
@@ -248,6 +253,26 @@ func (n *Node) Events(context.Context) <-chan failover.Record {
 		n.Subscribed <- struct{}{}
 	}
 	return n.Live
+}
+
+// WatchPrimary implements httpapi.Backend. It returns the present primary, and then what Primaries receives.
+func (n *Node) WatchPrimary(ctx context.Context, parks bool) iter.Seq[api.PrimaryState] {
+	return func(yield func(api.PrimaryState) bool) {
+		if parks {
+			n.Proxies.Add(1)
+			defer n.Proxies.Add(-1)
+		}
+		s := n.Status()
+		state := api.PrimaryState{Node: s.NodeID, Epoch: s.Epoch, Primary: s.Primary, Address: s.PrimaryAddress,
+			Phase: api.PhaseServing}
+		for open := true; open && yield(state); {
+			select {
+			case state, open = <-n.Primaries:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
 }
 
 // Probe implements httpapi.Backend.

@@ -29,6 +29,8 @@ const (
 	pullWait    = 150 * time.Millisecond // until a primary answers a replica that is up to date
 	pullRetry   = 10 * time.Millisecond
 	pullBatch   = 64
+
+	checkpointTime = 20 * time.Millisecond // before a handover
 )
 
 // database is the smallest data plane that follows the rules of failover.Database: a log
@@ -49,6 +51,7 @@ type database struct {
 	promoted  time.Time
 	pulled    map[protocol.NodeID]time.Time // the last request of each replica
 	held      bool
+	writing   int   // calls of write that have not returned
 	unfenced  bool  // it has restarted, and accepts no stream before the next Fence
 	cuts      int   // how often the log was truncated
 	bad       error // returned by Promote; nil: it works
@@ -56,8 +59,8 @@ type database struct {
 }
 
 var (
-	_ failover.Database     = (*database)(nil)
-	_ failover.WriteStopper = (*database)(nil)
+	_ failover.Database = (*database)(nil)
+	_ failover.Drainer  = (*database)(nil)
 )
 
 // newDatabase returns a database with the log that a crash has left.
@@ -281,6 +284,21 @@ func (db *database) Demote(_ context.Context, d failover.Demotion) error {
 	return nil
 }
 
+// PrepareHandover takes a moment, in which writes continue.
+func (db *database) PrepareHandover(ctx context.Context, h failover.Handover) error {
+	h.Progress("writing a checkpoint")
+	return cmp.Or(db.p.sleep(checkpointTime), db.ailing(), context.Cause(ctx))
+}
+
+// Drain holds back new writes until those in progress have their answers.
+func (db *database) Drain(ctx context.Context) {
+	db.mu.Lock()
+	db.held = true
+	db.mu.Unlock()
+	ends, _ := ctx.Deadline()
+	db.await(time.Until(ends), func() bool { return db.writing == 0 || db.promotion == nil })
+}
+
 func (db *database) StopWrites(ctx context.Context) error {
 	if err := db.p.pass(); err != nil {
 		return err
@@ -465,8 +483,15 @@ func (db *database) write(what uint64) error {
 	}
 	db.log.write(p.Epoch, what)
 	mine := db.log.upTo(db.log.end())
+	db.writing++
 	db.changed()
 	db.mu.Unlock()
+	defer func() {
+		db.mu.Lock()
+		defer db.mu.Unlock()
+		db.writing--
+		db.changed()
+	}()
 	if err := db.awaitQuorum(p, mine.end()); err != nil {
 		return err
 	}

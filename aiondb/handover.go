@@ -1,0 +1,70 @@
+package aiondb
+
+import (
+	"context"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+)
+
+const (
+	// firstHold is how long a drain holds new transactions at first. Each further attempt takes twice as long.
+	firstHold = 500 * time.Millisecond
+	// holdPause lets the held transactions through between two attempts. An open transaction may be waiting for one
+	// of them, if a thread of the application uses two connections.
+	holdPause = 20 * time.Millisecond
+	// stopGrace is how long StopWrites waits for open transactions if there was no drain.
+	stopGrace = time.Second
+)
+
+// PrepareHandover implements failover.Drainer. AionDB needs no preparation, because its server is not shut down.
+func (db *DB) PrepareHandover(context.Context, failover.Handover) error { return nil }
+
+// Drain implements failover.Drainer. It holds new transactions at the gate.
+func (db *DB) Drain(ctx context.Context) {
+	t := db.tenure.Load()
+	if t == nil {
+		return
+	}
+	for limit := firstHold; ; limit *= 2 {
+		if t.hold(); t.gate.AwaitIdle(ctx, limit) || ctx.Err() != nil {
+			return
+		}
+		t.release()
+		select {
+		case <-time.After(holdPause):
+		case <-ctx.Done():
+		}
+	}
+}
+
+// StopWrites implements failover.WriteStopper. Transactions that are still open are rolled back.
+func (db *DB) StopWrites(ctx context.Context) error {
+	if t := db.tenure.Load(); t != nil && t.held.Load() == nil {
+		t.hold()
+		t.gate.AwaitIdle(ctx, stopGrace)
+	}
+	return db.log.StopWrites(ctx)
+}
+
+// ResumeWrites implements failover.WriteStopper.
+func (db *DB) ResumeWrites() {
+	db.log.ResumeWrites()
+	if t := db.tenure.Load(); t != nil {
+		t.release()
+	}
+}
+
+// hold delays new transactions until release is called.
+func (t *tenure) hold() {
+	release := t.gate.Hold()
+	if earlier := t.held.Swap(&release); earlier != nil {
+		(*earlier)()
+	}
+}
+
+func (t *tenure) release() {
+	if release := t.held.Swap(nil); release != nil {
+		(*release)()
+	}
+}

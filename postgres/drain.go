@@ -1,0 +1,232 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"slices"
+	"syscall"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// drainPoll is the first time between two looks at the sessions. It grows to slowDrainPoll while they are awaited.
+	drainPoll, slowDrainPoll = time.Millisecond, 20 * time.Millisecond
+	// lastGrace is the time that open transactions get after the server has begun to refuse new sessions, even if an
+	// older transaction has used up the drain.
+	lastGrace = 200 * time.Millisecond
+	// answerLimit is how long commits may take after that. The shutdown ends the remaining sessions wherever they are.
+	answerLimit = time.Second
+	// suspendLimit bounds the look at suspended sessions. One of them may hold a lock that the query needs.
+	suspendLimit = 25 * time.Millisecond
+	// replayGrace is how long a suspended commit waits for the replay, in case it has asked for remote_apply.
+	replayGrace = 50 * time.Millisecond
+)
+
+// askBackends lists the sessions of clients and the WAL senders. The view pg_stat_activity would wait for a lock on
+// pg_authid. The sessions of nodes are left out.
+const askBackends = `SELECT pid, backend_type = 'walsender', application_name, state, xact_start,
+	backend_xid IS NOT NULL, wait_event_type, wait_event, query FROM pg_stat_get_activity(NULL)
+	WHERE backend_type = 'walsender' OR backend_type = 'client backend' AND application_name <> 'aiondb-ha'`
+
+// endsTransaction matches a statement that commits by itself. In the extended protocol, its answer is complete only
+// after one more message, and a backend that was told to end does not read that message.
+var endsTransaction = regexp.MustCompile(`(?is)^(\s|/\*.*?\*/|--[^\n]*\n)*(commit|end|prepare\s+transaction)\b`)
+
+// backend is a process of the server that has a connection.
+type backend struct {
+	pid            int
+	sender         bool
+	name, state    string
+	began          string // of its transaction; "": it has none
+	wrote          bool   // its transaction has an ID
+	waitType, wait string
+	query          string
+}
+
+// verdict is what a client learns if its session is ended now.
+type verdict int
+
+const (
+	inDoubt     verdict = iota // it may get an error for a commit that takes effect
+	certain                    // it gets the answer to its last commit, and an error for all that is rolled back
+	afterQuorum                // certain once the quorum has confirmed the commit
+)
+
+// judge returns the verdict for a backend that is suspended.
+func (b backend) judge() verdict {
+	switch {
+	case b.wait == "ClientRead" && b.state != "active", b.state == "idle", b.state == "idle in transaction":
+		return certain
+	case endsTransaction.MatchString(b.query):
+		return inDoubt
+	case b.wait == "SyncRep":
+		return afterQuorum
+	case !b.wrote, b.waitType == "Lock", b.waitType == "Client", b.wait == "PgSleep":
+		return certain
+	}
+	return inDoubt
+}
+
+// backends returns the sessions of clients, and the WAL senders.
+func (db *DB) backends(ctx context.Context, patience time.Duration) (clients, senders []backend, _ error) {
+	rows, err := db.quick.query(ctx, patience, askBackends)
+	for _, r := range rows {
+		b := backend{pid: number(r[0]), sender: r[1] == "t", name: r[2], state: r[3], began: r[4], wrote: r[5] == "t",
+			waitType: r[6], wait: r[7], query: r[8]}
+		switch {
+		case b.pid <= 0: // a signal to it would reach other processes
+		case b.sender:
+			senders = append(senders, b)
+		default:
+			clients = append(clients, b)
+		}
+	}
+	return clients, senders, err
+}
+
+// transactions has the start of the open transaction of each backend that has one.
+type transactions map[int]string
+
+func openTransactions(clients []backend) transactions {
+	open := transactions{}
+	for _, b := range clients {
+		if b.began != "" {
+			open[b.pid] = b.began
+		}
+	}
+	return open
+}
+
+// has reports whether a backend is still in the same transaction.
+func (t transactions) has(b backend) bool { return b.began != "" && t[b.pid] == b.began }
+
+// Drain implements failover.Drainer. PostgreSQL cannot hold back new transactions, so clients go on meanwhile.
+// StopWrites gives their new transactions the rest of the time.
+func (db *DB) Drain(ctx context.Context) {
+	ends, _ := ctx.Deadline()
+	db.update(func() { db.planned.drainEnds = ends })
+	clients, _, err := db.backends(ctx, forever)
+	open := openTransactions(clients)
+	for wait := drainPoll; err == nil && slices.ContainsFunc(clients, open.has); wait = min(2*wait, slowDrainPoll) {
+		if err = sleep(ctx, wait); err == nil {
+			clients, _, err = db.backends(ctx, forever)
+		}
+	}
+}
+
+// endSessions makes the server refuse new sessions, and ends each present one at a moment that leaves its client in no
+// doubt. A shutdown would end them wherever they are, and a busy session is mostly in a commit that waits for its
+// quorum. Transactions that are open may end until drainEnds. endSessions returns the WAL senders.
+func (db *DB) endSessions(ctx context.Context, q protocol.WriteQuorum, drainEnds time.Time) (senders []backend) {
+	// The first query also connects the session, which the server would refuse later.
+	if _, _, err := db.backends(ctx, answerLimit); err != nil {
+		db.log.Warn("cannot see the sessions, so a commit may lose its answer", "error", err)
+		return nil
+	}
+	grace := time.Now().Add(max(time.Until(drainEnds), lastGrace))
+	limit := grace.Add(answerLimit)
+	db.server.refuseSessions(ctx)
+	var spared transactions
+	for ended := map[int]bool{}; ; {
+		clients, all, err := db.backends(ctx, answerLimit)
+		if err != nil {
+			db.log.Warn("cannot see the sessions, so a commit may lose its answer", "error", err)
+			return senders
+		}
+		clients, senders = slices.DeleteFunc(clients, func(b backend) bool { return ended[b.pid] }), all
+		if spared == nil {
+			spared = openTransactions(clients)
+		}
+		due := clients
+		if time.Now().Before(grace) && slices.ContainsFunc(clients, spared.has) {
+			due, limit = slices.DeleteFunc(slices.Clone(clients), spared.has), time.Now().Add(answerLimit)
+		} else if time.Until(limit) > answerLimit {
+			limit = time.Now().Add(answerLimit)
+		}
+		for _, pid := range db.endCertain(ctx, q, due, limit) {
+			ended[pid] = true
+		}
+		left := len(slices.DeleteFunc(clients, func(b backend) bool { return ended[b.pid] }))
+		if left == 0 {
+			return senders
+		}
+		if time.Now().After(limit) || sleep(ctx, drainPoll) != nil {
+			db.log.Warn("sessions are still writing, and a commit of theirs may lose its answer", "sessions", left)
+			return senders
+		}
+	}
+}
+
+// endCertain ends those of the sessions whose verdict is certain, and returns their process IDs. It suspends them for
+// the look, because a session can pass from idle to a commit before a signal arrives.
+func (db *DB) endCertain(ctx context.Context, q protocol.WriteQuorum, due []backend, limit time.Time) []int {
+	if len(due) == 0 {
+		return nil
+	}
+	var suspended, ended, waiting []int
+	for _, b := range due {
+		suspended = append(suspended, b.pid)
+	}
+	slices.Sort(suspended)
+	signalAll(suspended, syscall.SIGSTOP)
+	clients, _, _ := db.backends(ctx, suspendLimit) // after an error there are none, and the next round looks again
+	for _, b := range clients {
+		at, is := slices.BinarySearch(suspended, b.pid)
+		switch v := b.judge(); {
+		case is && v == certain:
+			ended = append(ended, b.pid)
+		case is && v == afterQuorum:
+			waiting, suspended = append(waiting, b.pid), slices.Delete(suspended, at, at+1)
+		}
+	}
+	signalAll(ended, syscall.SIGTERM)
+	signalAll(suspended, syscall.SIGCONT)
+	defer signalAll(waiting, syscall.SIGCONT)
+	// A WAL sender marks a suspended commit as confirmed too. Its backend sees that mark before the signal, and answers.
+	if len(waiting) > 0 && db.awaitQuorum(ctx, q, "flush_lsn", limit) == nil {
+		_ = db.awaitQuorum(ctx, q, "replay_lsn", time.Now().Add(replayGrace)) // a replica may replay late on purpose
+		signalAll(waiting, syscall.SIGTERM)
+		ended = append(ended, waiting...)
+	}
+	return ended
+}
+
+// awaitQuorum waits until a column of pg_stat_replication shows that a quorum has all WAL that is flushed now.
+func (db *DB) awaitQuorum(ctx context.Context, q protocol.WriteQuorum, column string, limit time.Time) error {
+	ctx, cancel := context.WithDeadline(ctx, limit)
+	defer cancel()
+	for wanted := protocol.LSN(0); ctx.Err() == nil; _ = sleep(ctx, drainPoll) {
+		reached, err := askReached(ctx, db.quick, q, column)
+		if errors.Is(err, context.DeadlineExceeded) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		if wanted == 0 {
+			wanted = reached[db.server.cfg.NodeID]
+		}
+		if q.Durable(reached.of) >= wanted {
+			return nil
+		}
+	}
+	return ctx.Err()
+}
+
+// refuseSessions begins a smart shutdown, in which present sessions and WAL senders continue. The caller calls stop.
+func (s *server) refuseSessions(ctx context.Context) {
+	s.mu.Lock()
+	p := s.process
+	if p != nil {
+		p.expected = true
+	}
+	s.mu.Unlock()
+	s.signal(smartShutdown)
+	ctx, cancel := context.WithTimeout(ctx, lastGrace) // the postmaster may hang
+	defer cancel()
+	for s.ready() && ctx.Err() == nil {
+		_ = sleep(ctx, drainPoll/4)
+	}
+}
