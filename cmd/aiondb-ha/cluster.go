@@ -48,7 +48,8 @@ func (a *app) clusterCommands() []*cobra.Command {
 			Long: "You can use any node. The command returns when the new primary has been promoted. If another node has a\n" +
 				"higher priority, the cluster soon hands over to that one; `aiondb-ha node drain ID` prevents it.\n" +
 				"\n" +
-				"While no target is ready to serve, the primary stays and the command waits, for most of --timeout.",
+				"While no target is ready to serve, the primary stays and the command waits, for most of --timeout.\n" +
+				"The same holds while the database prepares, for example with a checkpoint." + endsSessions,
 			Example: "aiondb-ha switchover --to 2",
 		}, setupSwitchover),
 		a.remote(&cobra.Command{
@@ -57,7 +58,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 				"there is none until it returns, until you resume, or until you permit a failover. Switchovers\n" +
 				"still work. A primary without a quorum acknowledges nothing, paused or not.\n" +
 				"\n" +
-				"With --node, only that node is affected. If it is primary, it hands over.",
+				"With --node, only that node is affected. If it is primary, it hands over, which ends its sessions.",
 			Example: "aiondb-ha pause --reason 'new switch'\naiondb-ha pause --node 2",
 		}, setupPause),
 		a.remote(&cobra.Command{
@@ -84,7 +85,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 					"All nodes adopt the change while they run, one after the other. The primary hands over once. The\n" +
 					"settings of the nodes count only when a cluster begins.\n" +
 					"\n" +
-					"A timeout that the round trips between the voters, or missing voters, rule out is refused.",
+					"A timeout that the round trips between the voters, or missing voters, rule out is refused." + endsSessions,
 				Example: "aiondb-ha timing set 500ms --reason 'a busy machine'\naiondb-ha timing set fast",
 			}, setupTimingSet),
 			a.remote(&cobra.Command{
@@ -135,9 +136,10 @@ func runSwitchover(a *app, in *input, to protocol.NodeID) error {
 			fmt.Fprintf(a.stderr, "waiting for node %s, which is not ready: %s\n", n.NodeID, term.Safe(n.NotReady))
 		}
 	}
-	start := time.Now()
+	a.noteSessions(before, "the switchover")
+	start, stop := time.Now(), a.showHandover(c)
 	after, err := c.Switchover(a.ctx, to)
-	if err != nil {
+	if stop(); err != nil {
 		return err
 	}
 	tick := time.NewTicker(switchoverPoll)
@@ -199,9 +201,19 @@ func setupPause(fs *pflag.FlagSet) runner {
 			sentence = fmt.Sprintf("node %d will not become primary", *node)
 		}
 		return requestLine(a, in,
-			func(c *api.Client) (api.Rules, error) { return c.Pause(a.ctx, protocol.NodeID(*node), *reason) },
+			func(c *api.Client) (api.Rules, error) { return a.pauseNode(c, protocol.NodeID(*node), *reason) },
 			func(api.Rules) string { return sentence })
 	}
+}
+
+// pauseNode pauses failover, or begins the maintenance of a node.
+func (a *app) pauseNode(c *api.Client, id protocol.NodeID, reason string) (api.Rules, error) {
+	if id != protocol.NoNode {
+		if s, err := c.Status(a.ctx); err == nil && s.Primary == id { // after an error, the pause reports the cause
+			a.noteSessions(s, "the handover")
+		}
+	}
+	return c.Pause(a.ctx, id, reason)
 }
 
 func setupResume(fs *pflag.FlagSet) runner {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"time"
 
@@ -19,7 +18,8 @@ func (a *app) memberCommand() *cobra.Command {
 			Use: "add [ID] ADDRESS", Short: "add a node to the cluster",
 			Long: "Start the new node with --join and an empty directory first. ADDRESS is that of its HA port. The\n" +
 				"node gets its vote when its log and its database have caught up. Until then, `aiondb-ha status`\n" +
-				"shows what it waits for. With --replica it never gets a vote and never becomes primary.\n\n" +
+				"shows what it waits for. With --replica it never gets a vote and never becomes primary." +
+				endsSessions + "\n\n" +
 				"With ID (deprecated), it only registers the ADDRESS of a database that can be given shards.",
 			Example: "aiondb-ha serve --node-id 4 --join 10.0.0.1:7600,10.0.0.2:7600 --advertise-addr 10.0.0.4:7600 \\\n" +
 				"    --auth-token-file secret --data-dir /var/lib/aiondb\n" +
@@ -28,14 +28,15 @@ func (a *app) memberCommand() *cobra.Command {
 		a.remote(&cobra.Command{
 			Use: "drain ID", Short: "hand over from a node, and keep it from becoming primary",
 			Long: "The command returns when another node is primary. The drained node still votes, and its database\n" +
-				"follows the primary. `aiondb-ha resume --node ID` reverts this.",
+				"follows the primary. `aiondb-ha resume --node ID` reverts this." + endsSessions,
 			Example: "aiondb-ha node drain 2",
 		}, simple(withNodeID(runNodeDrain))),
 		a.remote(&cobra.Command{
 			Use: "remove ID", Short: "remove a node from the cluster for good",
 			Long: "A primary hands over first. The command returns when the node has no vote. Then stop the node. Its\n" +
 				"ID is never used again. A removal after which no quorum would answer is refused. One after which\n" +
-				"the loss of one more node would stop all writes needs --yes. So does one that drops shards.",
+				"the loss of one more node would stop all writes needs --yes. So does one that drops shards." +
+				endsSessions,
 			Example: "aiondb-ha node remove 3",
 		}, setupNodeRemove),
 		a.remote(&cobra.Command{
@@ -49,7 +50,8 @@ func (a *app) memberCommand() *cobra.Command {
 			Use: "replace ID", Short: "make a node that has lost its state directory a voter again",
 			Long: "Start the node with an empty directory first. It does not take part in the cluster until this command. " +
 				"Then the lost directory loses its vote, and the new one gets it when it has caught up; " +
-				"`aiondb-ha nodes` shows who has a vote. A majority of the voters must still have their directories.",
+				"`aiondb-ha nodes` shows who has a vote. A majority of the voters must still have their directories." +
+				endsSessions,
 			Example: "aiondb-ha node replace 2",
 		}, setupNodeReplace),
 	)
@@ -70,8 +72,12 @@ func setupNodeAdd(fs *pflag.FlagSet) runner {
 			next = "follows the primary, and gets no vote"
 		}
 		add := api.AddMember{Address: in.args[0], Replica: *replica, AcceptRisk: *yes, Reason: "`aiondb-ha node add`"}
-		return requestLine(a, in, func(c *api.Client) (api.MemberChanged, error) { return c.AddMember(a.ctx, add) },
-			func(m api.MemberChanged) string { return fmt.Sprintf("node %s %s", m.NodeID, next) })
+		return requestLine(a, in, func(c *api.Client) (api.MemberChanged, error) {
+			if !*replica {
+				a.askAndNoteSessions(c, "a new voter")
+			}
+			return c.AddMember(a.ctx, add)
+		}, func(m api.MemberChanged) string { return fmt.Sprintf("node %s %s", m.NodeID, next) })
 	}
 }
 
@@ -95,14 +101,17 @@ func runNodeDrain(a *app, in *input, id protocol.NodeID) error {
 	if err != nil {
 		return err
 	}
-	if _, err := c.Pause(a.ctx, id, "`aiondb-ha node drain`"); err != nil {
+	if _, err := a.pauseNode(c, id, "`aiondb-ha node drain`"); err != nil {
 		return err
 	}
+	stop := a.showHandover(c)
+	defer stop()
 	limit := time.Now().Add(cmp.Or(time.Duration(in.timeout), switchoverTimeout))
 	for {
 		s, err := c.Status(a.ctx)
 		switch {
 		case err == nil && s.Primary != id && s.Primary != protocol.NoNode:
+			stop()
 			return a.result(in, api.MemberChanged{NodeID: id}, "node %s is drained; the primary is node %s", id, s.Primary)
 		case time.Now().After(limit) && err != nil:
 			return err
@@ -130,8 +139,10 @@ func setupNodeRemove(fs *pflag.FlagSet) runner {
 				fmt.Fprintf(a.stderr, "the removal drops the assignment of shard %d of table %d\n", s.ShardID, s.TableID)
 			}
 		}
-		if err := c.RemoveMember(a.ctx, api.RemoveMember{Node: id, AcceptRisk: *yes,
-			Reason: "`aiondb-ha node remove`"}); err != nil {
+		a.askAndNoteSessions(c, "the removal of a voter")
+		stop := a.showHandover(c)
+		err = c.RemoveMember(a.ctx, api.RemoveMember{Node: id, AcceptRisk: *yes, Reason: "`aiondb-ha node remove`"})
+		if stop(); err != nil {
 			return err
 		}
 		return a.result(in, api.MemberChanged{NodeID: id}, "node %s is removed: stop it", id)
@@ -141,23 +152,24 @@ func setupNodeRemove(fs *pflag.FlagSet) runner {
 func setupNodeReplace(fs *pflag.FlagSet) runner {
 	yes := riskFlag(fs)
 	return nodeOrder("replaced", "gets its vote back when it has caught up",
-		func(ctx context.Context, c *api.Client, id protocol.NodeID) error {
-			return c.ReplaceMember(ctx, api.Replace{Node: id, AcceptRisk: *yes, Reason: "`aiondb-ha node replace`"})
+		func(a *app, c *api.Client, id protocol.NodeID) error {
+			a.askAndNoteSessions(c, "the replacement of a voter")
+			return c.ReplaceMember(a.ctx, api.Replace{Node: id, AcceptRisk: *yes, Reason: "`aiondb-ha node replace`"})
 		})
 }
 
 func setupNodeDiscard(*pflag.FlagSet) runner {
 	return nodeOrder("discarded", "gives its data up, and copies that of the primary: see aiondb-ha status",
-		func(ctx context.Context, c *api.Client, id protocol.NodeID) error {
-			return c.DiscardData(ctx, id, "`aiondb-ha node discard`")
+		func(a *app, c *api.Client, id protocol.NodeID) error {
+			return c.DiscardData(a.ctx, id, "`aiondb-ha node discard`")
 		})
 }
 
 // nodeOrder runs a call about one node. It prints what the node does next, or with --json its ID under field.
-func nodeOrder(field, next string, call func(context.Context, *api.Client, protocol.NodeID) error) runner {
+func nodeOrder(field, next string, call func(*app, *api.Client, protocol.NodeID) error) runner {
 	return withNodeID(func(a *app, in *input, id protocol.NodeID) error {
 		return requestLine(a, in, func(c *api.Client) (any, error) {
-			return map[string]protocol.NodeID{field: id}, call(a.ctx, c, id)
+			return map[string]protocol.NodeID{field: id}, call(a, c, id)
 		}, func(any) string { return fmt.Sprintf("node %s %s", id, next) })
 	})
 }

@@ -34,7 +34,8 @@ func (a *app) postgresCommand() *cobra.Command {
 			Example: "aiondb-ha postgres reload /var/lib/aiondb"}, simple(func(a *app, in *input) error {
 			return a.orderServers(in, "reloaded", postgres.Reload, false)
 		})),
-		a.remote(&cobra.Command{Use: "restart DIR", Short: "restart the servers one by one, the primary last", Long: where,
+		a.remote(&cobra.Command{Use: "restart DIR", Short: "restart the servers one by one, the primary last",
+			Long:    where + endsSessions,
 			Example: "aiondb-ha postgres restart /var/lib/aiondb"}, simple(func(a *app, in *input) error {
 			return a.orderServers(in, "restarted", postgres.Restart, true)
 		})),
@@ -63,6 +64,9 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 	if i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.Primary }); i >= 0 {
 		nodes = slices.Concat(nodes[:i], nodes[i+1:], nodes[i:i+1])
 	}
+	if interrupts {
+		a.askAndNoteSessions(c, "the restart")
+	}
 	var finished []protocol.NodeID
 	for _, n := range nodes {
 		ctx, cancel := context.WithTimeout(a.ctx, cmp.Or(time.Duration(in.timeout), orderTimeout))
@@ -70,7 +74,9 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 			err = awaitServers(ctx, c)
 		}
 		if err == nil {
+			stop := a.showHandover(c)
 			err = send(ctx, filepath.Join(a.path(in.args[0]), engines.Postgres.Dir), n.NodeID)
+			stop()
 		}
 		if cancel(); err != nil {
 			return fmt.Errorf("stopped at node %s, after %d of %d: %s", n.NodeID, len(finished), len(nodes),

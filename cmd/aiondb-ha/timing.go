@@ -23,8 +23,10 @@ func setupTimingSet(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		return requestLine(a, in,
-			func(c *api.Client) (api.ClusterTiming, error) { return c.SetTiming(a.ctx, wanted, *reason) }, describeTiming)
+		return requestLine(a, in, func(c *api.Client) (api.ClusterTiming, error) {
+			a.askAndNoteSessions(c, "a change of the timing")
+			return c.SetTiming(a.ctx, wanted, *reason)
+		}, describeTiming)
 	}
 }
 
