@@ -310,3 +310,24 @@ func TestSnapshotThatNoServerReads(t *testing.T) {
 	g.awaitCondition(1, "duplicate key")
 	g.restart().Want("SELECT n FROM t WHERE n = 0", "0")
 }
+
+// A thread with two connections ends its transaction only after a statement on the other one.
+func TestDrainLetsAHeldTransactionThrough(t *testing.T) {
+	g := newGroup(t, 1)
+	open, other := g.begin(1), g.connect()
+	open.Do("BEGIN", "SELECT 1")
+	drained := make(chan struct{})
+	go func() {
+		defer close(drained)
+		g.DBs[1].Drain(t.Context())
+	}()
+	for g.DBs[1].tenure.Load().held.Load() == nil {
+		runtime.Gosched()
+	}
+	other.Do(insert(1, 1))
+	open.Do("COMMIT")
+	<-drained
+	held := inBackground(other, insert(2, 1))
+	g.DBs[1].ResumeWrites()
+	g.Must(<-held)
+}

@@ -61,11 +61,12 @@ type Node struct {
 func New() *Node {
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	return &Node{
-		Updates: fsm.NewFeed(),
-		Age:     StaleAge,
-		state:   fsm.NewState(),
-		Live:    make(chan failover.Record),
-		Probes:  map[string]bool{},
+		Updates:   fsm.NewFeed(),
+		Age:       StaleAge,
+		state:     fsm.NewState(),
+		Live:      make(chan failover.Record),
+		Primaries: make(chan api.PrimaryState, 1),
+		Probes:    map[string]bool{},
 		Current: api.Status{
 			NodeID: 1, Version: "v1.2.3", Versions: []string{"v1.2.3"}, RestartRisk: "node 3 does not answer",
 			Role: protocol.RolePrimary, State: machine.Promoted.String(),
@@ -105,6 +106,7 @@ func New() *Node {
 
 // EndStreams ends the streams that are open now or later, as if the node was closing.
 func (n *Node) EndStreams() {
+	close(n.Primaries)
 	close(n.Live)
 	n.Updates.End(failover.ErrClosed)
 }

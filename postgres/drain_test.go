@@ -1,0 +1,209 @@
+package postgres
+
+import (
+	"context"
+	"fmt"
+	"strconv"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// client opens a session on node 1 that does not look like one of a node.
+func (c *cluster) client(settings ...string) *pgwire.Conn {
+	c.t.Helper()
+	s := c.nodes[0].server
+	conn, err := pgwire.Connect(c.within(), s.cfg.Dir, s.port, AdminRole, "postgres",
+		append([]string{"application_name", "client"}, settings...)...)
+	check(c.t, err)
+	c.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// handOver takes the steps of a handover on node 1, and returns how long its writes took to stop.
+func (c *cluster) handOver(drain time.Duration) time.Duration {
+	c.t.Helper()
+	db := c.nodes[0]
+	check(c.t, db.PrepareHandover(c.within(), failover.Handover{To: 2, Progress: func(string) {}}))
+	ctx, cancel := context.WithTimeout(c.within(), drain)
+	defer cancel()
+	db.Drain(ctx)
+	began := time.Now()
+	check(c.t, db.StopWrites(c.within()))
+	return time.Since(began)
+}
+
+func (c *cluster) resume() {
+	c.t.Helper()
+	c.nodes[0].ResumeWrites()
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
+}
+
+// suspend stops the one process of a node that matches a condition on pg_stat_activity.
+func (c *cluster) suspend(id protocol.NodeID, condition string) (resume func()) {
+	c.t.Helper()
+	pids := []int{number(c.must(id, "SELECT pid FROM pg_stat_activity WHERE "+condition)[0][0])}
+	signalAll(pids, syscall.SIGSTOP)
+	resume = sync.OnceFunc(func() { signalAll(pids, syscall.SIGCONT) })
+	c.t.Cleanup(resume)
+	return resume
+}
+
+// TestHandover has its cases share one cluster, because that takes most of the time.
+func TestHandover(t *testing.T) {
+	c := workingCluster(t, "")
+	for _, test := range []struct {
+		name string
+		run  func(*cluster)
+	}{
+		{"commits get their answers", commitsGetTheirAnswers},
+		{"an open transaction ends", openTransactionEnds},
+		{"a forgotten transaction is rolled back", forgottenTransactionIsRolledBack},
+		{"a slow checkpoint disturbs nobody", slowCheckpointDisturbsNobody},
+		{"stalled receivers are not awaited", stalledReceiversAreNotAwaited},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			outer := c.t
+			defer func() { c.t = outer }()
+			c.t = t
+			test.run(c)
+		})
+	}
+}
+
+func commitsGetTheirAnswers(c *cluster) {
+	told := make([]int, 8)
+	var clients sync.WaitGroup
+	c.must(1, "CREATE TABLE answers (client int)")
+	for i := range told {
+		conn, ctx := c.client(), c.within()
+		statements := []string{fmt.Sprintf("INSERT INTO answers VALUES (%d)", i)}
+		if i%2 == 1 {
+			statements = []string{"BEGIN", statements[0], "COMMIT"}
+		}
+		clients.Go(func() {
+			for ; ; told[i]++ {
+				for _, statement := range statements {
+					if _, err := conn.Query(ctx, statement); err != nil {
+						return
+					}
+				}
+			}
+		})
+	}
+	c.untilAnswer(1, "SELECT count(DISTINCT client) FROM answers", strconv.Itoa(len(told)))
+	c.handOver(stepTimeout)
+	clients.Wait()
+	c.resume()
+	for i, row := range c.must(1, "SELECT count(*) FROM answers GROUP BY client ORDER BY client") {
+		if number(row[0]) != told[i] {
+			c.t.Errorf("client %d was told of %d commits, and %s have taken effect", i, told[i], row[0])
+		}
+	}
+}
+
+// openTransactionEnds has one transaction that is open at the drain, and one that begins during it.
+func openTransactionEnds(c *cluster) {
+	db, first, second := c.nodes[0], c.client(), c.client()
+	run := func(conn *pgwire.Conn, statements string) {
+		if _, err := conn.Query(c.within(), statements); err != nil {
+			c.t.Errorf("%s: %v", statements, err)
+		}
+	}
+	run(first, "BEGIN; INSERT INTO t VALUES (2)")
+	var steps sync.WaitGroup
+	steps.Go(func() { db.Drain(c.within()) })
+	run(first, "SELECT pg_sleep(0.2)")
+	run(second, "BEGIN; INSERT INTO t VALUES (3)")
+	run(first, "COMMIT")
+	steps.Wait()
+	steps.Go(func() {
+		run(second, "SELECT pg_sleep(0.5)")
+		run(second, "COMMIT")
+	})
+	check(c.t, db.StopWrites(c.within()))
+	steps.Wait()
+	c.resume()
+	c.untilRows(1, "3")
+}
+
+func forgottenTransactionIsRolledBack(c *cluster) {
+	_, err := c.client().Query(c.within(), "BEGIN; INSERT INTO t VALUES (4)")
+	check(c.t, err)
+	began := time.Now()
+	if stopping := c.handOver(lastGrace); time.Since(began)-stopping < lastGrace {
+		c.t.Error("the drain has not waited for it")
+	}
+	c.resume()
+	c.untilAnswer(1, "SELECT count(*) FROM t WHERE id = 4", "0")
+}
+
+func slowCheckpointDisturbsNobody(c *cluster) {
+	session := c.client()
+	resume := c.suspend(1, "backend_type = 'checkpointer'")
+	ctx, cancel := context.WithTimeout(c.within(), lastGrace)
+	defer cancel()
+	h := failover.Handover{To: 2, Progress: func(string) {}}
+	if c.nodes[0].PrepareHandover(ctx, h) == nil {
+		c.t.Error("prepared without a checkpoint")
+	}
+	_, err := session.Query(c.within(), "UPDATE t SET id = id")
+	check(c.t, err)
+	resume()
+	check(c.t, c.nodes[0].PrepareHandover(c.within(), h))
+}
+
+// stalledReceiversAreNotAwaited stalls a backup, which keeps the checkpoint from beginning, and the third node.
+func stalledReceiversAreNotAwaited(c *cluster) {
+	c.client("replication", "true", "application_name", "backup")
+	c.suspend(1, "application_name = 'backup'")
+	resume := c.suspend(3, "backend_type = 'walreceiver'")
+	if took := c.handOver(lastGrace); took >= stopWritesLimit {
+		c.t.Errorf("the shutdown took %v", took)
+	}
+	end := c.position(1)
+	c.until("all WAL on the next primary", func() error {
+		if p := c.position(2); p != end {
+			return fmt.Errorf("it is at %v, the primary at %v", p, end)
+		}
+		return nil
+	})
+	resume()
+	c.resume()
+	c.client("replication", "true", "application_name", "backup")
+	c.suspend(1, "application_name = 'backup'")
+	c.handOver(lastGrace)
+	if control, err := readControlHead(c.nodes[0].server.path(dataDir)); err != nil || !control.clean() {
+		c.t.Errorf("a backup has prevented a clean shutdown: %+v, %v", control, err)
+	}
+}
+
+func TestVerdicts(t *testing.T) {
+	for want, backends := range map[verdict][]backend{
+		certain: {
+			{state: "idle", query: "COMMIT"},
+			{state: "idle in transaction", wrote: true},
+			{state: "disabled", wrote: true, waitType: "Client", wait: "ClientRead"},
+			{state: "active", query: "SELECT CASE WHEN true THEN 1 END"},
+			{state: "active", wrote: true, waitType: "Lock", wait: "transactionid"},
+		},
+		afterQuorum: {{state: "active", wrote: true, waitType: "IPC", wait: "SyncRep", query: "INSERT INTO commits"}},
+		inDoubt: {
+			{state: "active", wrote: true},
+			{state: "active", wrote: true, waitType: "IO", wait: "WALSync"},
+			{state: "active", wrote: true, waitType: "IPC", wait: "SyncRep", query: "/* a\nb */ -- c\n commit"},
+			{state: "active", waitType: "Client", wait: "ClientRead", query: "END"},
+		},
+	} {
+		for _, b := range backends {
+			if got := b.judge(); got != want {
+				t.Errorf("%+v: verdict %d, want %d", b, got, want)
+			}
+		}
+	}
+}
