@@ -145,6 +145,10 @@ data_dir: /var/lib/aiondb-ha
 # how often a node checks its database (default: 50)
 #health_check_interval_ms: MS
 
+# how long open transactions and proxies may delay a switchover or a shutdown; at most 30000 (default:
+# 3000)
+#drain_timeout_ms: MS
+
 # never promote a node that is further behind the primary (default: 0, no limit)
 #max_failover_lag: LSNS
 

@@ -1,6 +1,6 @@
 // Package failover keeps exactly one database of a cluster primary. An embedding server
 // implements [Database], and asks the guard that it receives before it acknowledges a
-// write. [WriteStopper] and [WriteWatcher] are optional additions to Database, and
+// write. [WriteStopper], [Drainer] and [WriteWatcher] are optional additions to Database, and
 // [Witness] is the Database of a voter without data.
 //
 // A [Driver] runs the failovers of one node:
