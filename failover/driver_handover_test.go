@@ -162,11 +162,12 @@ func TestSwitchoverTakesTheTimeThatItNeeds(t *testing.T) {
 func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 	for name, c := range map[string]struct {
 		checkpoint, transaction time.Duration
-		lagging, dies           bool
+		lagging, stalls, dies   bool
 		steps, why              string
 	}{
 		"checkpoint too slow":          {checkpoint: time.Hour, steps: "prepare", why: "preparation has not finished"},
 		"target receives nothing":      {lagging: true, why: "did not catch up"},
+		"target stalls":                {transaction: time.Hour, stalls: true, steps: "prepare drain stop resume", why: "catch up"},
 		"target dies in preparation":   {checkpoint: 2 * time.Second, dies: true, steps: "prepare", why: "does not answer"},
 		"target dies during the drain": {transaction: time.Hour, dies: true, steps: "prepare drain resume", why: "no route"},
 	} {
@@ -178,6 +179,7 @@ func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 				wait := b.switchover(20 * time.Second)
 				b.pass(time.Second)
 				b.silent.Store(c.dies)
+				b.lagging.Store(c.stalls)
 				if took, err := wait(); err == nil || !strings.Contains(err.Error(), c.why) || took >= 20*time.Second {
 					t.Errorf("%v after %v, want %q before the deadline", err, took, c.why)
 				}

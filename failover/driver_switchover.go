@@ -98,7 +98,7 @@ func (d *Driver) checkTarget(ctx context.Context, h handover) error {
 func (d *Driver) handOver(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeouts.Handover)
 	defer cancel()
-	if err := d.catchUp(ctx, to, d.times.Load().BallotTimeout); err != nil {
+	if err := d.catchUp(ctx, to); err != nil {
 		return err
 	}
 	if err := d.cfg.Guard.Wait(ctx, epoch); err != nil { // another epoch has begun meanwhile
@@ -117,7 +117,7 @@ func (d *Driver) awaitFollower(ctx context.Context, h handover) error {
 	if err := d.awaitTimeline(ctx, h.to); err != nil || h.final || d.cannotCommit() {
 		return err
 	}
-	return d.catchUp(ctx, h.to, d.cfg.Timeouts.Handover)
+	return d.catchUp(ctx, h.to)
 }
 
 // awaitTimeline waits until the target has a record of the present timeline.
@@ -147,8 +147,8 @@ func (d *Driver) awaitTimeline(ctx context.Context, to protocol.NodeID) error {
 const catchUpPoll = 2 * time.Millisecond
 
 // catchUp waits until the target has all that this node has now. It gives up when the target has made no progress
-// for the time patience.
-func (d *Driver) catchUp(ctx context.Context, to protocol.NodeID, patience time.Duration) error {
+// for a whole ballot timeout.
+func (d *Driver) catchUp(ctx context.Context, to protocol.NodeID) error {
 	own, err := d.readPosition(ctx)
 	if err != nil {
 		return err
@@ -165,7 +165,7 @@ func (d *Driver) catchUp(ctx context.Context, to protocol.NodeID, patience time.
 		behind := func(why error) error {
 			return fmt.Errorf("node %d did not catch up in time: it is at %v, this node at %v: %w", to, last, own, why)
 		}
-		if time.Since(advanced) >= patience {
+		if patience := d.times.Load().BallotTimeout; time.Since(advanced) >= patience {
 			return behind(cmp.Or(err, fmt.Errorf("no progress for %v", patience)))
 		}
 		select {

@@ -1,0 +1,37 @@
+package core
+
+import (
+	"iter"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/plan"
+)
+
+// A primary without a successor adopts a timing itself, which ends its epoch.
+func TestPrimaryDrainsBeforeItRestartsRaft(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h := r.primary
+		h.tasks.Go(h.Timing.takeTurns)
+		wanted := fsm.Timing{CheckInterval: 100 * time.Millisecond, CheckTimeout: 400 * time.Millisecond,
+			ElectionTimeout: 900 * time.Millisecond}
+		r.commit(fsm.TimingCommand(wanted))
+		_, revision := h.env.state().Timing()
+		next, park := iter.Pull(h.Driver.WatchPrimary(r.Context(), true))
+		defer park()
+		next()
+		adopted := make(chan error, 1)
+		go func() {
+			adopted <- h.Timing.take(plan.TimingStep{Do: plan.Adopt, Node: h.id}, h.env.times.Load(), revision)
+		}()
+		if state, _ := next(); !state.Awaited {
+			r.Errorf("a proxy is told %+v, want a drain", state)
+		}
+		park()
+		r.must(<-adopted)
+		if got := h.Timing.Settings().CheckTimeout; got != wanted.CheckTimeout {
+			r.Errorf("the timeout is %v", got)
+		}
+	})
+}
