@@ -1,3 +1,5 @@
+//go:build ignore
+
 /*
  * aiondb_guard keeps a PostgreSQL server from answering clients when its node is not primary.
  *
@@ -11,6 +13,8 @@
  *
  * The node writes its lease to a file that the server maps into memory; package fencing/leasefile
  * documents each byte. Timeline IDs are the epochs of the cluster, so the server knows its epoch.
+ *
+ * The module also lists the settings of a session for aiondb-ha proxy, because no view has them all.
  */
 #include "postgres.h"
 
@@ -22,8 +26,10 @@
 
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/pg_authid.h"
 #include "executor/executor.h"
 #include "fmgr.h"
+#include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "replication/syncrep.h"
 #include "replication/walsender_private.h"
@@ -31,7 +37,9 @@
 #include "tcop/dest.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
+#include "utils/acl.h"
 #include "utils/guc.h"
+#include "utils/guc_tables.h"
 
 PG_MODULE_MAGIC;
 
@@ -78,6 +86,8 @@ static const uint64 *page = NULL;
 static uint64 boot[2];
 static uint64 time_namespace;
 static bool commit_waits = false;	/* PostgreSQL waits for the quorum in the current commit */
+static char *session_listing = NULL;	/* never read: show_session computes the value */
+static bool has_loaded = false; /* this session has run LOAD */
 static ExecutorRun_hook_type previous_executor_run = NULL;
 static ExecutorEnd_hook_type previous_executor_end = NULL;
 static ProcessUtility_hook_type previous_utility = NULL;
@@ -367,9 +377,121 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only_tree, ProcessUtil
 		before_commit();
 	else if (IsA(statement, CopyStmt) || IsA(statement, FetchStmt))
 		require_lease();
+	else if (IsA(statement, LoadStmt))
+		has_loaded = true;
 	previous_utility(plan, text, read_only_tree, context, parameters, environment, receiver, completion);
 	if (second_phase)
 		after_commit(confirmed() >= XactLastRecEnd);
+}
+
+/* append_hex appends a colon and a text in hexadecimal, which no client encoding changes. */
+static void
+append_hex(StringInfo to, const char *text)
+{
+	appendStringInfoChar(to, ':');
+	for (const char *c = text; c != NULL && *c != '\0'; c++)
+		appendStringInfo(to, "%02x", (unsigned char) *c);
+}
+
+/* append_item appends an item to the listing of a session. */
+static void
+append_item(StringInfo to, char kind, const char *name, const char *value)
+{
+	appendStringInfo(to, " %c", kind);
+	append_hex(to, name);
+	append_hex(to, value);
+}
+
+/* exact_value returns the value of a setting. Unlike SHOW, it does not round. */
+static const char *
+exact_value(struct config_generic *setting)
+{
+	switch (setting->vartype)
+	{
+		case PGC_BOOL:
+			return *((struct config_bool *) setting)->variable ? "on" : "off";
+		case PGC_INT:
+			return psprintf("%d", *((struct config_int *) setting)->variable);
+		case PGC_REAL:
+			return psprintf("%.17g", *((struct config_real *) setting)->variable);
+		case PGC_ENUM:
+			return config_enum_lookup_by_value((struct config_enum *) setting,
+											   *((struct config_enum *) setting)->variable);
+		default:
+			return *((struct config_string *) setting)->variable;
+	}
+}
+
+/* is_unlisted reports whether a setting ends with its transaction, or is the identity of the session. */
+static bool
+is_unlisted(const char *name)
+{
+	static const char *const names[] = {"transaction_isolation", "transaction_read_only", "transaction_deferrable",
+	"role", "session_authorization"};
+
+	for (size_t i = 0; i < lengthof(names); i++)
+		if (strcmp(name, names[i]) == 0)
+			return true;
+	return false;
+}
+
+/*
+ * append_setting lists a setting that belongs to this session. A value that only privileged roles
+ * may read is listed only if the role that has logged in is one of them.
+ */
+static void
+append_setting(StringInfo to, struct config_generic *setting)
+{
+	bool		by_session = setting->source == PGC_S_SESSION;
+	bool		by_login = setting->source >= PGC_S_GLOBAL && setting->source <= PGC_S_CLIENT;
+
+	if (!by_session && !by_login)
+	{
+		if ((setting->flags & GUC_CUSTOM_PLACEHOLDER) != 0 && setting->source == PGC_S_DEFAULT)
+			append_item(to, 'd', setting->name, "");
+	}
+	else if (is_unlisted(setting->name))
+		return;
+	else if (strcmp(setting->name, "seed") == 0)
+		append_item(to, 'x', "a random seed", "");
+	else if ((setting->flags & GUC_SUPERUSER_ONLY) == 0 ||
+			 has_privs_of_role(GetAuthenticatedUserId(), ROLE_PG_READ_ALL_SETTINGS))
+		append_item(to, by_session ? 's' : 'l', setting->name, exact_value(setting));
+	else if (by_session)
+		append_item(to, 'x', "a setting that its user may not read", "");
+}
+
+/*
+ * show_session returns the value of aiondb_guard.session: the version of the format, and then items
+ * of the form KIND:NAME:VALUE with spaces between. The kinds are:
+ *
+ *  s  the session has set this variable
+ *  l  the login has set it, from the client's options or the defaults of the role or database
+ *  d  this custom variable is defined, but has no value any more
+ *  x  the session has state that cannot be listed; NAME describes it
+ */
+static const char *
+show_session(void)
+{
+	StringInfoData listing;
+	int			count;
+	struct config_generic **settings;
+
+	if (!IsTransactionState())
+		return "";
+#if PG_VERSION_NUM >= 160000
+	settings = get_guc_variables(&count);
+#else
+	settings = get_guc_variables();
+	count = GetNumConfigOptions();
+#endif
+	initStringInfo(&listing);
+	appendStringInfoChar(&listing, '1');
+	for (int i = 0; i < count; i++)
+		append_setting(&listing, settings[i]);
+	if (has_loaded)
+		append_item(&listing, 'x', "a library from LOAD", "");
+	return listing.data;
 }
 
 void
@@ -388,6 +510,10 @@ _PG_init(void)
 							   &lease_file, "", PGC_POSTMASTER, 0, NULL, NULL, NULL);
 	DefineCustomBoolVariable("aiondb_guard.for_node", "This connection belongs to the server's node.", NULL,
 							 &for_node, false, PGC_SU_BACKEND, 0, NULL, NULL, NULL);
+	DefineCustomStringVariable("aiondb_guard.session", "The settings of this session, for aiondb-ha proxy.", NULL,
+							   &session_listing, "", PGC_INTERNAL,
+							   GUC_NO_SHOW_ALL | GUC_NO_RESET_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
+							   NULL, NULL, show_session);
 	if (lease_file[0] == '\0')
 		ereport(ERROR, (errmsg("aiondb_guard.lease_file is not set")));
 	RegisterXactCallback(on_transaction, NULL);
