@@ -102,9 +102,22 @@ func requestLine[T any](a *app, in *input, call func(*api.Client) (T, error), li
 
 // clientWith is like client, with a different timeout.
 func (a *app) clientWith(in *input, timeout time.Duration) (*api.Client, error) {
-	a, err := a.withConfig(in.node.config)
+	cfg, err := a.clientConfig(in, timeout)
 	if err != nil {
 		return nil, err
+	}
+	c, err := api.NewClient(cfg)
+	if err != nil {
+		return nil, err
+	}
+	return c, c.Reach(a.ctx)
+}
+
+// clientConfig returns the addresses and credentials that the command line or the environment names.
+func (a *app) clientConfig(in *input, timeout time.Duration) (api.Config, error) {
+	a, err := a.withConfig(in.node.config)
+	if err != nil {
+		return api.Config{}, err
 	}
 	text, from := in.node.api, "--api"
 	if text == "" {
@@ -119,23 +132,16 @@ func (a *app) clientWith(in *input, timeout time.Duration) (*api.Client, error) 
 		address = textinput.Unquote(address)
 		u, err := api.ParseAddress(a.withScheme(address))
 		if err != nil {
-			return nil, misused("%s: %v", from, err)
+			return api.Config{}, misused("%s: %v", from, err)
 		}
 		nodes, addresses = append(nodes, u), append(addresses, u.String())
 	}
 	token, err := a.bearer(in, nodes)
 	if err != nil {
-		return nil, err
+		return api.Config{}, err
 	}
 	trust, err := a.trust(in)
-	if err != nil {
-		return nil, err
-	}
-	c, err := api.NewClient(api.Config{Addresses: addresses, Token: token, TLS: trust, Timeout: timeout})
-	if err != nil {
-		return nil, err
-	}
-	return c, c.Reach(a.ctx)
+	return api.Config{Addresses: addresses, Token: token, TLS: trust, Timeout: timeout}, err
 }
 
 // withQuorum returns a client with a long timeout, after a read with the usual one. So a missing quorum is

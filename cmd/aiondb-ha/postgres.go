@@ -46,7 +46,8 @@ func (a *app) postgresCommand() *cobra.Command {
 		a.data(&cobra.Command{Use: "check-adoption PGDATA DIR", Short: "show what --pg-adopt would change or lose",
 			Long: "PGDATA is the data directory of the server, which may still run. DIR is the one that the node will\n" +
 				"have. Run it as the user of the node. It changes nothing, and fails if the adoption would be refused.",
-			Example: "aiondb-ha postgres check-adoption /var/lib/postgresql/15/main /var/lib/aiondb"}, setupCheckAdoption))
+			Example: "aiondb-ha postgres check-adoption /var/lib/postgresql/15/main /var/lib/aiondb"}, setupCheckAdoption),
+		a.installGuardCommand())
 }
 
 // orderServers sends an order to each node with data, the primary last: replicas need its limits first.

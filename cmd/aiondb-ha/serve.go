@@ -28,6 +28,7 @@ func (a *app) nodeCommands() []*cobra.Command {
 		}, setupServe),
 		a.command(&cobra.Command{Use: torture.NodeCommand, Hidden: true,
 			Short: "run a node whose database misbehaves on request"}, setupTortureNode),
+		a.proxyCommand(),
 		a.tokenCommand(),
 		a.certCommand(),
 		a.recoverCommand(),

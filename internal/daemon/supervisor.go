@@ -27,6 +27,11 @@ func newSupervisor(getenv func(string) string, log hclog.Logger) supervisor {
 	return s
 }
 
+// Announce sends one message, such as READY=1, to the systemd that has started a program without a node.
+func Announce(getenv func(string) string, log hclog.Logger, state string) {
+	newSupervisor(getenv, log).say(state)
+}
+
 // say sends one message, such as READY=1.
 func (s supervisor) say(state string) {
 	if s.socket == "" {

@@ -1,0 +1,22 @@
+// Package proxy gives an application one address that leads to the primary. docs/proxy.md is its manual.
+//
+// Each session of a client has one server connection, its link. The proxy logs in with the client's password, and then
+// passes messages on. Three rules hold:
+//
+//  1. Nothing that was sent to a server is sent again.
+//  2. A session moves to another server only with a snapshot of its state that was taken after its last request, and
+//     only if a snapshot on the new server is equal. Any other session is closed.
+//  3. A session that loses its server gets SQLSTATE 08007 if a request was in flight, and 57P01 otherwise.
+//
+// The files, from the outside in:
+//
+//	proxy.go, listen.go   accept connections, within the limits, and stop
+//	feed.go, tracker.go   learn from the nodes where the primary is
+//	drain.go              parks the sessions when a handover is announced
+//	greeting.go, login.go the start of a session, toward the client and toward the server
+//	session.go            the life of a session
+//	requests.go           passes the client's messages on, or holds them
+//	answers.go, link.go   pass the server's messages on, and ask the proxy's own questions
+//	flow.go               knows what is in flight, without I/O
+//	snapshot.go, move.go  read the state of a session, and restore it on another server
+package proxy

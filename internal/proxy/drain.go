@@ -1,0 +1,63 @@
+package proxy
+
+import (
+	"context"
+	"time"
+)
+
+const (
+	// drainAttempt is how long a drain holds new transactions before it suspects a deadlock: a thread of the application
+	// may have a transaction open on one connection, and wait for an answer on another.
+	drainAttempt = 500 * time.Millisecond
+	// drainRelease is how long all sessions run between two attempts.
+	drainRelease = 100 * time.Millisecond
+	// drainMargin is how long before the end of a drain the proxy stops sending requests.
+	drainMargin = 100 * time.Millisecond
+	// drainPoll is the time between two counts of the sessions that are not parked.
+	drainPoll = time.Millisecond
+)
+
+// park holds new transactions until every session is idle and has its snapshot, or until the deadline.
+func (p *Proxy) park(ctx context.Context, deadline time.Time, admit func(admission), parked func()) {
+	began := time.Now()
+	deadline = deadline.Add(-drainMargin)
+	for attempt := began; ; {
+		busy, waitsForClient := p.census()
+		if busy == 0 {
+			p.metrics.drains.WithLabelValues("parked").Inc()
+			p.log.Info("all sessions are parked", "took", time.Since(began).Round(time.Millisecond))
+			parked()
+			return
+		}
+		left := time.Until(deadline)
+		if left <= 0 {
+			admit(admitNone)
+			p.metrics.drains.WithLabelValues("late").Inc()
+			p.log.Warn("transactions have outlasted the drain, and end if the handover succeeds", "sessions", busy)
+			<-ctx.Done() // the primary's own limit ends its wait, and requests in flight may finish until then
+			return
+		}
+		if waitsForClient && time.Since(attempt) > drainAttempt && left > 2*drainAttempt {
+			admit(admitSingly)
+			sleep(ctx, drainRelease)
+			admit(admitOpen)
+			attempt = time.Now()
+		}
+		if !sleep(ctx, drainPoll) {
+			return
+		}
+	}
+}
+
+// census counts the sessions that are not parked, and reports whether one of them waits for its client.
+func (p *Proxy) census() (busy int, waitsForClient bool) {
+	for _, s := range p.sessions.all() {
+		s.mu.Lock()
+		if !s.ended && !s.replication && (!s.flow.idle() || s.snapshot == nil) {
+			busy++
+			waitsForClient = waitsForClient || s.flow.pending == 0 && !s.flow.idle()
+		}
+		s.mu.Unlock()
+	}
+	return busy, waitsForClient
+}

@@ -1,0 +1,7 @@
+//go:build !linux
+
+package proxy
+
+import "golang.org/x/sys/unix"
+
+const pollHangUp = unix.POLLHUP

@@ -1,0 +1,209 @@
+package proxy
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+const (
+	// dialTimeout limits the time to open a connection to a server.
+	dialTimeout = 3 * time.Second
+	// The pause after a failed attempt to reach the primary doubles from firstRetry to lastRetry.
+	firstRetry = 5 * time.Millisecond
+	lastRetry  = 250 * time.Millisecond
+)
+
+// serverKeys are the settings that Config.Server may have.
+var serverKeys = []string{"sslmode", "sslrootcert", "sslcert", "sslkey", "sslsni", "sslnegotiation", "channel_binding",
+	"require_auth"}
+
+// serverConfig returns the configuration for a server. It reads the certificates, so new ones are used at once.
+func serverConfig(settings, address string) (*pgconn.Config, error) {
+	host, port, err := net.SplitHostPort(address)
+	// The proxy never uses a Unix socket, where the server would take it for the client.
+	if err != nil || host == "" || strings.ContainsAny(address, `/\', `) {
+		return nil, fmt.Errorf("the address of the primary is %q: want HOST:PORT in the data_addr of its node", address)
+	}
+	_, err = pgconn.ParseConfigWithOptions(settings, pgconn.ParseConfigOptions{ConnStringAllowedKeys: serverKeys})
+	if err != nil || strings.Contains(settings, "://") {
+		return nil, fmt.Errorf("the settings for the servers are wrong: want KEY=VALUE with the keys %s: %w",
+			strings.Join(serverKeys, ", "), cmp.Or(err, errors.New("not a URL")))
+	}
+	return pgconn.ParseConfig(fmt.Sprintf("host='%s' port='%s' target_session_attrs=any user=unknown password=unknown %s",
+		host, port, settings))
+}
+
+// errNotPrimary means that a server is still in recovery.
+var errNotPrimary = errors.New("the server is a replica")
+
+// connect logs in to the primary. It waits for one until ctx ends.
+func (s *session) connect(ctx context.Context) (*link, error) {
+	last := errors.New("no node has reported one")
+	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
+		v := s.proxy.feed.view.Load()
+		if v.takesLogins() {
+			l, err := s.login(ctx, v)
+			if err == nil {
+				return l, nil
+			}
+			if ctx.Err() == nil && v.reign.Err() == nil && !passes(err) {
+				return nil, refusal(err, v.address)
+			}
+			last = err
+		}
+		s.waiting.begin()
+		if !s.await(ctx, v, pause) {
+			return nil, failure(codeNotNow, "no primary within %v, and nothing was sent (%v): see aiondb-ha status",
+				s.proxy.cfg.Wait, last)
+		}
+	}
+}
+
+// await waits until a view is replaced, or for a time. It reports false if ctx has ended, or the client has left.
+func (s *session) await(ctx context.Context, v *view, limit time.Duration) bool {
+	timer := time.NewTimer(limit)
+	defer timer.Stop()
+	select {
+	case <-v.replaced:
+	case <-s.progress:
+	case <-timer.C:
+	case <-ctx.Done():
+	}
+	if hungUp(s.socket) {
+		s.end(nil)
+	}
+	return ctx.Err() == nil
+}
+
+// passes reports whether a login has failed because the server is down, starts or stops.
+func passes(err error) bool {
+	var own *sqlError
+	var answer *pgconn.PgError
+	var network *net.OpError
+	switch {
+	case errors.As(err, &own):
+		return false
+	case errors.As(err, &answer):
+		return strings.HasPrefix(answer.Code, "57") || answer.Code == codeReadOnly
+	case errors.As(err, &network):
+		return network.Op != "remote error" // an alert of TLS
+	}
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, errNotPrimary) ||
+		errors.As(err, new(*net.DNSError)) || pgconn.Timeout(err)
+}
+
+// refusal returns what the client is told about a login that cannot succeed.
+func refusal(err error, address string) *sqlError {
+	var own *sqlError
+	var answer *pgconn.PgError
+	switch {
+	case errors.As(err, &own):
+		return own
+	case errors.As(err, &answer):
+		return &sqlError{code: answer.Code, message: answer.Message, detail: answer.Detail, hint: answer.Hint}
+	}
+	return failure(codeCannotConnect, "cannot log in to the primary at %s: %v; see the proxy's flag --server",
+		address, err)
+}
+
+// login makes one attempt to log in to the primary of a view.
+func (s *session) login(ctx context.Context, v *view) (*link, error) {
+	cfg, err := serverConfig(s.proxy.cfg.Server, v.address)
+	if err != nil {
+		return nil, err
+	}
+	// Nothing comes from the environment or the files of the proxy's user, least of all a password.
+	parameters := s.startup.parameters
+	cfg.User, cfg.Database, cfg.Password, cfg.RuntimeParams = parameters["user"], parameters["database"], "", parameters
+	cfg.MinProtocolVersion, cfg.MaxProtocolVersion = "3.0", "3.0"
+	cfg.DialFunc = (&net.Dialer{Timeout: dialTimeout}).DialContext
+	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
+		return pgproto3.NewFrontend(&challengeReader{from: r, challenged: func(asks bool) error {
+			return s.authenticate(cfg, asks)
+		}}, w)
+	}
+	var notices []byte
+	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
+		notices = encode(notices, &pgproto3.NoticeResponse{Severity: n.Severity, SeverityUnlocalized: n.SeverityUnlocalized,
+			Code: n.Code, Message: n.Message, Detail: n.Detail, Hint: n.Hint})
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(v.reign, cancel)() // the server may be frozen
+	conn, err := pgconn.ConnectConfig(ctx, cfg)
+	if err != nil {
+		return nil, err
+	}
+	if conn.ParameterStatus("in_hot_standby") == "on" {
+		return nil, errors.Join(errNotPrimary, conn.Close(ctx))
+	}
+	if err := conn.SyncConn(ctx); err != nil {
+		return nil, errors.Join(err, conn.Close(ctx))
+	}
+	hijacked, err := conn.Hijack()
+	if err != nil {
+		return nil, errors.Join(err, conn.Close(ctx))
+	}
+	return newLink(hijacked, v, notices), nil
+}
+
+// authenticate runs when the server has said whether it wants a password. The client is asked only if it does.
+func (s *session) authenticate(cfg *pgconn.Config, asks bool) error {
+	if !asks && (s.proxy.exposed || hasCertificate(cfg)) {
+		return failure(codeRefused, "the server asks user %q for no password, so it would trust the proxy's address or "+
+			"certificate in place of the client: require scram-sha-256 in pg_hba.conf", cfg.User)
+	}
+	if asks && !s.hasPassword {
+		if s.welcomed {
+			return failure(codeRefused, "it asks for a password, and the first server did not")
+		}
+		if err := s.askPassword(); err != nil {
+			s.end(err)
+			return errEnded
+		}
+	}
+	cfg.Password = s.password
+	return nil
+}
+
+// hasCertificate reports whether the proxy shows a certificate to the server.
+func hasCertificate(cfg *pgconn.Config) bool {
+	has := func(c *tls.Config) bool { return c != nil && len(c.Certificates) > 0 }
+	return has(cfg.TLSConfig) || len(cfg.Fallbacks) > 0 && has(cfg.Fallbacks[0].TLSConfig)
+}
+
+// challengeReader shows the server's first message to a function before pgconn reads it. pgconn wants the password
+// before it connects, and a trial without one would count as a failed login.
+type challengeReader struct {
+	from       io.Reader
+	challenged func(asksForPassword bool) error
+}
+
+func (c *challengeReader) Read(p []byte) (int, error) {
+	if challenged := c.challenged; challenged != nil {
+		c.challenged = nil
+		first, err := readMessage(nil, c.from, headerBytes+4) // every first message has so many bytes
+		if err == nil && first[0] == 'R' {
+			err = challenged(binary.BigEndian.Uint32(first[headerBytes:]) != pgproto3.AuthTypeOk)
+		} else if err == nil && first[0] != 'E' {
+			err = fmt.Errorf("%w: the server's first one has the type %q", errMalformed, first[0])
+		}
+		if err != nil {
+			return 0, err
+		}
+		c.from = io.MultiReader(bytes.NewReader(first), c.from)
+	}
+	return c.from.Read(p)
+}

@@ -1,0 +1,149 @@
+package proxy
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/logonce"
+)
+
+// The defaults of Config.
+const (
+	DefaultMaxSessions = 10000
+	DefaultWait        = 30 * time.Second
+	DefaultStopWait    = 10 * time.Second
+)
+
+const (
+	// spareConnections may be open beyond the limit of sessions, to cancel a statement or to learn of the limit.
+	spareConnections = 256
+	// acceptPause follows a failure to accept a connection, such as a lack of file descriptors.
+	acceptPause = 50 * time.Millisecond
+)
+
+// Config configures a Proxy. Only Nodes is required.
+type Config struct {
+	// Nodes are the streams of all nodes.
+	Nodes []Node
+	// Server has the settings for connections to the servers, in libpq's form: "sslmode=verify-full sslrootcert=FILE".
+	Server string
+	// TLS is offered to clients. It is required of clients if the proxy listens beyond this machine.
+	TLS *tls.Config
+	// MaxSessions limits the sessions, with those that wait for their login.
+	MaxSessions int
+	// Wait limits how long a login or a request waits for a primary.
+	Wait time.Duration
+	// StopWait limits how long open transactions may continue when the proxy stops.
+	StopWait time.Duration
+	// CustomVariables, if not nil, declares that sessions set no other variables with a dot in their name. Then
+	// sessions move without aiondb_guard too.
+	CustomVariables []string
+	Logger          hclog.Logger
+}
+
+// Proxy leads the sessions of clients to the primary.
+type Proxy struct {
+	cfg     Config
+	log     hclog.Logger
+	perUser hclog.Logger // for lines that each session can cause
+	feed    *feed
+	metrics *metrics
+	exposed bool // other machines can connect
+
+	sessions    registry
+	chores      budget
+	connections atomic.Int64
+	admitted    atomic.Int64
+	stopping    atomic.Bool
+}
+
+// New checks a configuration, and returns its proxy.
+func New(cfg Config) (*Proxy, error) {
+	if len(cfg.Nodes) == 0 {
+		return nil, errors.New("the proxy needs the API of at least one node")
+	}
+	if _, err := serverConfig(cfg.Server, "localhost:5432"); err != nil {
+		return nil, err
+	}
+	for _, name := range cfg.CustomVariables {
+		if !customName.MatchString(name) {
+			return nil, fmt.Errorf("%q is not the name of a custom variable: want one such as app.tenant", name)
+		}
+	}
+	cfg.MaxSessions = cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
+	cfg.Wait, cfg.StopWait = cmp.Or(cfg.Wait, DefaultWait), cmp.Or(cfg.StopWait, DefaultStopWait)
+	log := cmp.Or(cfg.Logger, hclog.NewNullLogger())
+	p := &Proxy{cfg: cfg, log: log, perUser: logonce.Logger(log, time.Now), feed: newFeed(log),
+		sessions: registry{byKey: map[string]*session{}}}
+	p.metrics = newMetrics(p)
+	p.feed.park, p.feed.changed = p.park, p.rouse
+	return p, nil
+}
+
+// Serve accepts clients until ctx ends. Then it closes l, lets open transactions end, and returns when all sessions
+// are closed. Call it once.
+func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
+	defer l.Close()
+	if err := p.CheckAddress(l.Addr()); err != nil {
+		return err
+	}
+	p.exposed = !isLocal(l.Addr())
+	running, abort := context.WithCancel(context.WithoutCancel(ctx))
+	var feed, clients sync.WaitGroup
+	defer feed.Wait()
+	defer abort()
+	feed.Go(func() { p.feed.run(running, p.cfg.Nodes) })
+
+	defer context.AfterFunc(ctx, func() { l.Close() })()
+	for {
+		conn, err := l.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			break
+		} else if err != nil {
+			p.perUser.Warn("cannot accept a connection", "error", err)
+			sleep(ctx, acceptPause)
+			continue
+		}
+		if p.connections.Add(1) > int64(p.cfg.MaxSessions)+spareConnections {
+			p.connections.Add(-1)
+			p.metrics.errors.WithLabelValues(codeTooMany).Inc()
+			conn.Close()
+			continue
+		}
+		clients.Go(func() {
+			defer p.connections.Add(-1)
+			newSession(p, conn).serve(running, ctx)
+		})
+	}
+	p.stopping.Store(true)
+	p.log.Info("stopping", "sessions", p.admitted.Load())
+	for _, s := range p.sessions.all() {
+		s.stopIfIdle()
+	}
+	defer time.AfterFunc(p.cfg.StopWait, abort).Stop()
+	clients.Wait()
+	return nil
+}
+
+// rouse makes idle sessions take their snapshots when the primary drains.
+func (p *Proxy) rouse() {
+	if p.feed.view.Load().admission != admitOpen {
+		return
+	}
+	for _, s := range p.sessions.all() {
+		s.mu.Lock()
+		if s.snapshot == nil {
+			s.schedule(0)
+		}
+		s.mu.Unlock()
+	}
+}

@@ -1,0 +1,154 @@
+package proxy
+
+import (
+	"context"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+const (
+	// maxUnnamedBytes limits the unnamed statement that moves with a session. Few clients use that statement again after
+	// their transaction, and they get the server's error if it is missing.
+	maxUnnamedBytes = 1 << 20
+	// holdPoll is the time between two looks whether the client of a held request is still there.
+	holdPoll = 100 * time.Millisecond
+)
+
+// marker resolves a doubt about the answers to a COPY; see flow.
+var marker = encode(nil, &pgproto3.Close{ObjectType: 'S', Name: ownStatement}, &pgproto3.Sync{})
+
+// passRequests passes the client's messages to the server until the session ends.
+func (s *session) passRequests() error {
+	for {
+		kind, size, err := peekHeader(s.in)
+		if err != nil || kind == 'X' {
+			return err
+		}
+		if err := s.passRequest(kind, size); err != nil {
+			return err
+		}
+	}
+}
+
+// passRequest passes one message on, as soon as the primary may get it.
+func (s *session) passRequest(kind byte, size int) error {
+	// The first byte of Parse, and the first two of Close, tell whether they mean the unnamed statement.
+	head, err := s.in.Peek(min(size, headerBytes+2))
+	if err != nil {
+		return err
+	}
+	parsesUnnamed := kind == 'P' && len(head) > headerBytes && head[headerBytes] == 0
+	dropsUnnamed := kind == 'Q' || parsesUnnamed || kind == 'C' && string(head[headerBytes:]) == "S\x00"
+
+	waited := !s.gate.TryLock()
+	if waited {
+		s.setHeld()
+		s.gate.Lock()
+	}
+	defer s.gate.Unlock()
+	l, mark, err := s.admit(kind, parsesUnnamed, waited)
+	if err != nil {
+		return err
+	}
+	if dropsUnnamed {
+		if s.unnamed = s.unnamed[:0]; cap(s.unnamed) > bufferBytes {
+			s.unnamed = nil
+		}
+	}
+	if parsesUnnamed && size <= maxUnnamedBytes {
+		if s.unnamed, err = readMessage(s.unnamed, s.in, size); err == nil {
+			_, err = l.out.Write(s.unnamed)
+		}
+	} else {
+		err = pass(l.out, s.in, size)
+	}
+	if err == nil && mark {
+		_, err = l.out.Write(marker)
+	}
+	if err == nil && (kind == 'S' || kind == 'Q' || !hasMessage(s.in)) {
+		err = l.out.Flush()
+	}
+	if err != nil {
+		return s.failedRequest(l, err)
+	}
+	return nil
+}
+
+// failedRequest handles a message that has not reached the server completely. If the server is gone, its last answers
+// still go to the client, and their reader ends the session.
+func (s *session) failedRequest(l *link, err error) error {
+	if l.out.Flush() != nil {
+		select {
+		case <-l.closed:
+		case <-s.ctx.Done():
+		}
+		s.mu.Lock()
+		s.interrupt(serverGone, "")
+		s.mu.Unlock()
+	}
+	l.cut() // the server would take Terminate for the rest of the message
+	return err
+}
+
+func (s *session) setHeld() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held = true
+}
+
+// admit waits until a message may go to the server, and records it. It returns the link for the message, and whether
+// the marker must follow. The caller holds the gate.
+func (s *session) admit(kind byte, parsesUnnamed, waited bool) (l *link, mark bool, err error) {
+	var hold context.Context
+	for {
+		// A client that has given up must not have its statement run afterwards.
+		if waited && hungUp(s.socket) {
+			return nil, false, errEnded
+		}
+		s.mu.Lock()
+		v := s.proxy.feed.view.Load() // under mu, so that a drain never counts a session that is about to begin
+		if s.ended {
+			s.mu.Unlock()
+			return nil, false, errEnded
+		}
+		if !s.mustHold(kind, v) {
+			defer s.mu.Unlock()
+			s.held, s.flow.parseFailed = false, s.flow.parseFailed && !parsesUnnamed
+			if mark = s.flow.request(kind); !s.replication && !s.flow.idle() {
+				s.snapshot = nil
+			}
+			return s.link, mark, nil
+		}
+		s.held, waited = true, true
+		s.mu.Unlock()
+		if hold == nil {
+			var cancel context.CancelFunc
+			hold, cancel = context.WithTimeout(s.ctx, s.proxy.cfg.Wait)
+			defer cancel()
+			s.waiting.begin()
+			defer s.waiting.end()
+		}
+		_ = s.link.out.Flush() // the reader of the link notices a failure
+		if !s.settle(hold) && !s.await(hold, v, holdPoll) {
+			s.mu.Lock()
+			s.interrupt("no primary has taken the next request within "+s.proxy.cfg.Wait.String(), "")
+			s.mu.Unlock()
+		}
+	}
+}
+
+// mustHold reports whether a message has to wait. The caller holds mu.
+func (s *session) mustHold(kind byte, v *view) bool {
+	switch {
+	case s.link.gone() && s.flow.begins(kind):
+		return true
+	case v.admission == admitAll || s.replication || !s.flow.begins(kind):
+		return false
+	case s.flow.pending > 0: // a pipeline would never leave its session idle
+		return true
+	case s.flow.inBlock:
+		return v.admission == admitNone
+	}
+	return v.admission != admitSingly
+}

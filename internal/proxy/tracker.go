@@ -1,0 +1,79 @@
+package proxy
+
+import (
+	"time"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// switchPatience is how long a drain counts beyond its announced end if the stream of the primary has ended. After
+// that, the other nodes are believed.
+const switchPatience = 5 * time.Second
+
+// belief is what the proxy concludes from the states of all nodes.
+type belief struct {
+	epoch           protocol.Epoch
+	address, engine string
+	phase           api.Phase
+	deadline        time.Time // of a drain
+}
+
+// tracker combines the states of the nodes. It has no clock and no I/O.
+type tracker struct {
+	open    map[int]api.PrimaryState // the last state of each stream that is open
+	current belief
+}
+
+func newTracker() *tracker {
+	return &tracker{open: map[int]api.PrimaryState{}, current: belief{phase: api.PhaseNone}}
+}
+
+// hear records a state from a stream.
+func (t *tracker) hear(stream int, state api.PrimaryState, now time.Time) {
+	t.open[stream] = state
+	if state.Epoch > t.current.epoch {
+		t.current = belief{epoch: state.Epoch, engine: t.current.engine, phase: api.PhaseNone}
+	}
+	if state.Epoch != t.current.epoch {
+		return
+	}
+	if state.Address != "" {
+		t.current.address = state.Address
+	}
+	if state.Engine != "" {
+		t.current.engine = state.Engine
+	}
+	if state.Phase == api.PhaseDraining {
+		t.current.deadline = now.Add(time.Duration(state.LeftMS) * time.Millisecond)
+	}
+}
+
+// lose records that a stream has ended.
+func (t *tracker) lose(stream int) { delete(t.open, stream) }
+
+// believe returns what holds now.
+func (t *tracker) believe(now time.Time) belief {
+	t.current.phase = t.phase(now)
+	return t.current
+}
+
+func (t *tracker) phase(now time.Time) api.Phase {
+	heard, serves := false, false
+	for _, state := range t.open {
+		if state.Epoch != t.current.epoch {
+			continue
+		}
+		if state.Node == state.Primary && state.Epoch > 0 {
+			return state.Phase
+		}
+		heard, serves = true, serves || state.Phase == api.PhaseServing
+	}
+	switch {
+	case t.current.phase == api.PhaseDraining && now.Before(t.current.deadline.Add(switchPatience)):
+		return api.PhaseDraining
+	case serves, !heard && t.current.address != "": // without news, the last primary is worth a try
+		return api.PhaseServing
+	}
+	return api.PhaseNone
+}
