@@ -49,7 +49,7 @@ type PrimaryState struct {
 // that can be reached, so use a client for each node to follow a cluster.
 //
 // With parks, the caller is a proxy. A primary that drains waits for it, at most for LeftMS. The proxy parks its
-// sessions when a state is Awaited. Then it ends the loop or ctx, which closes the stream, and calls WatchPrimary again.
+// sessions when a state is Awaited. Then it ends the loop or ctx, which closes the stream, and opens a new one.
 //
 // WatchPrimary does not reconnect. Unless ctx or the loop ends first, the last value is an error. That error is
 // ErrStreamEnded if the node had accepted the request.

@@ -165,11 +165,12 @@ func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 		lagging, stalls, dies   bool
 		steps, why              string
 	}{
-		"checkpoint too slow":          {checkpoint: time.Hour, steps: "prepare", why: "preparation has not finished"},
-		"target receives nothing":      {lagging: true, why: "did not catch up"},
-		"target stalls":                {transaction: time.Hour, stalls: true, steps: "prepare drain stop resume", why: "catch up"},
-		"target dies in preparation":   {checkpoint: 2 * time.Second, dies: true, steps: "prepare", why: "does not answer"},
-		"target dies during the drain": {transaction: time.Hour, dies: true, steps: "prepare drain resume", why: "no route"},
+		"checkpoint too slow":     {checkpoint: time.Hour, steps: "prepare", why: "preparation has not finished"},
+		"target receives nothing": {lagging: true, why: "did not catch up"},
+		"target stalls": {transaction: time.Hour, stalls: true, steps: "prepare drain stop resume",
+			why: "catch up"},
+		"target dies in preparation": {checkpoint: 2 * time.Second, dies: true, steps: "prepare", why: "does not answer"},
+		"target dies in the drain":   {transaction: time.Hour, dies: true, steps: "prepare drain resume", why: "no route"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withDrainBench(t, func(b *drainBench) {

@@ -18,14 +18,14 @@ const (
 
 	// endsSessions is part of the help of each command that can do so.
 	endsSessions = "\n\nThis ends the sessions of the primary's database. Open transactions get time to end first,\n" +
-		"3 s by default. `aiondb-ha proxy` carries sessions over; other clients have to connect again."
+		"3 s by default. Direct clients have to connect again."
 )
 
 // noteSessions says that something ends the sessions of the primary, if the database of the cluster has sessions.
 func (a *app) noteSessions(s api.Status, what string) {
 	if s.Database != "" {
-		fmt.Fprintf(a.stderr, "%s ends the sessions of the primary after a drain: clients without `aiondb-ha proxy` "+
-			"have to connect again\n", what)
+		fmt.Fprintf(a.stderr, "%s ends the sessions of the primary after a drain: direct clients have to connect again\n",
+			what)
 	}
 }
 
