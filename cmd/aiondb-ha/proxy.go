@@ -54,8 +54,11 @@ func setupProxy(fs *pflag.FlagSet) runner {
 	var f proxyFlags
 	var cfg proxy.Config
 	fs.StringVar(&f.listen, "listen", "", "`ADDRESS` for clients: HOST:PORT, or the path of a Unix socket")
-	fs.StringVar(&cfg.Server, "server", "", "`SETTINGS` for the connections to the servers, as in libpq: "+
-		"\"sslmode=verify-full sslrootcert=FILE\" (default: sslmode=prefer)")
+	fs.Func("server", "`KEY=VALUE` for the connections to the servers, as in libpq; repeat it for several "+
+		"(default: sslmode=prefer)", func(setting string) error {
+		cfg.Server += " " + setting
+		return nil
+	})
 	fs.StringVar(&f.cert, "tls-cert", "", "`FILE` with a certificate for clients; needed beyond loopback")
 	fs.StringVar(&f.key, "tls-key", "", "`FILE` with the key of that certificate")
 	fs.IntVar(&cfg.MaxSessions, "max-sessions", proxy.DefaultMaxSessions, "`NUMBER` of sessions at most")
