@@ -20,7 +20,7 @@ func hungUp(conn net.Conn) (closed bool) {
 	err = raw.Control(func(fd uintptr) {
 		asked := []unix.PollFd{{Fd: int32(fd), Events: pollHangUp}} //nolint:gosec // G115: a file descriptor
 		for {
-			if _, err := unix.Poll(asked, 0); err != unix.EINTR { //nolint:errorlint // a bare errno
+			if _, err := unix.Poll(asked, 0); err != unix.EINTR {
 				break
 			}
 		}

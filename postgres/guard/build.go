@@ -107,7 +107,8 @@ func (s installation) compile(ctx context.Context, work string) (string, error) 
 	// PostgreSQL's headers need -fwrapv and -fno-strict-aliasing.
 	command = append(command, "-O2", "-fPIC", "-shared", "-fwrapv", "-fno-strict-aliasing", "-D_GNU_SOURCE",
 		"-I", s.headers, "-idirafter", s.include, "-idirafter", work, "-o", built, file)
-	if out, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
+	compiler := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // G702: the user names it
+	if out, err := compiler.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build aiondb_guard with %s: %w\n%s\nif a header is missing, install the package that has "+
 			"it, such as libc6-dev", command[0], err, strings.TrimSpace(string(out)))
 	}
