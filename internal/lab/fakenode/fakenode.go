@@ -5,7 +5,9 @@ package fakenode
 import (
 	"context"
 	"errors"
+	"iter"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -45,6 +47,9 @@ type Node struct {
 	// Each call of Events sends a value to Subscribed, if it is not nil.
 	Subscribed chan struct{}
 
+	Primaries chan api.PrimaryState // see WatchPrimary
+	Proxies   atomic.Int32          // the loops of WatchPrimary with parks
+
 	Proposed   []command.Command
 	SwitchedTo []protocol.NodeID
 
@@ -56,11 +61,12 @@ type Node struct {
 func New() *Node {
 	at := time.Date(2026, 3, 1, 12, 0, 0, 0, time.UTC)
 	return &Node{
-		Updates: fsm.NewFeed(),
-		Age:     StaleAge,
-		state:   fsm.NewState(),
-		Live:    make(chan failover.Record),
-		Probes:  map[string]bool{},
+		Updates:   fsm.NewFeed(),
+		Age:       StaleAge,
+		state:     fsm.NewState(),
+		Live:      make(chan failover.Record),
+		Primaries: make(chan api.PrimaryState, 1),
+		Probes:    map[string]bool{},
 		Current: api.Status{
 			NodeID: 1, Version: "v1.2.3", Versions: []string{"v1.2.3"}, RestartRisk: "node 3 does not answer",
 			Role: protocol.RolePrimary, State: machine.Promoted.String(),
@@ -100,6 +106,7 @@ func New() *Node {
 
 // EndStreams ends the streams that are open now or later, as if the node was closing.
 func (n *Node) EndStreams() {
+	close(n.Primaries)
 	close(n.Live)
 	n.Updates.End(failover.ErrClosed)
 }
@@ -248,6 +255,26 @@ func (n *Node) Events(context.Context) <-chan failover.Record {
 		n.Subscribed <- struct{}{}
 	}
 	return n.Live
+}
+
+// WatchPrimary implements httpapi.Backend. It returns the present primary, and then what Primaries receives.
+func (n *Node) WatchPrimary(ctx context.Context, parks bool) iter.Seq[api.PrimaryState] {
+	return func(yield func(api.PrimaryState) bool) {
+		if parks {
+			n.Proxies.Add(1)
+			defer n.Proxies.Add(-1)
+		}
+		s := n.Status()
+		state := api.PrimaryState{Node: s.NodeID, Epoch: s.Epoch, Primary: s.Primary, Address: s.PrimaryAddress,
+			Phase: api.PhaseServing}
+		for open := true; open && yield(state); {
+			select {
+			case state, open = <-n.Primaries:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
 }
 
 // Probe implements httpapi.Backend.
