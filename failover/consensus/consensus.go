@@ -12,7 +12,6 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
-	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -85,9 +84,8 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 	if err != nil {
 		return fmt.Errorf("start Raft: %w", err)
 	}
-	if last, _ := s.Log.LastIndex(); last == 0 && len(first.Servers) > 0 { // a crash may have left only the first term
-		err := logstore.Bootstrap(conf, s.Log, s.Stable, s.Snapshots, c.transport, first)
-		if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
+	if !used && len(first.Servers) > 0 {
+		if err := raft.BootstrapCluster(conf, s.Log, s.Stable, s.Snapshots, c.transport, first); err != nil {
 			return fmt.Errorf("start Raft: write the first configuration: %w", err)
 		}
 	}

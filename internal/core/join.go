@@ -9,6 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -50,6 +51,12 @@ func (t *tenure) startRaft(ctx context.Context, log *Disk) error {
 	if !joins {
 		t.dir.waiting.store("it has just started")
 		return t.raft.Start(conf, raft.Configuration{}, t.fsm, stores)
+	}
+	if last, _ := log.LastIndex(); used && last == 0 && t.cfg.Identity.Founders != nil { // only a term may be stored
+		err := logstore.Bootstrap(conf, log, log, t.cfg.Snapshots, t.cfg.Wire, firstVoters(t.cfg.Nodes))
+		if err != nil && !errors.Is(err, raft.ErrCantBootstrap) {
+			return fmt.Errorf("write the first configuration: %w", err)
+		}
 	}
 	if err := t.raft.Start(conf, firstVoters(t.cfg.Nodes), t.fsm, stores); err != nil || used {
 		return err
