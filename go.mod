@@ -4,7 +4,7 @@ go 1.26
 
 require (
 	github.com/aiondb/aiondb-ha/jsonlstore v0.0.0-20261225102334-b32b98bbc21e
-	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261225032421-ffed7a2bbb5b
+	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261226061414-49de2e382521
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/go-metrics v0.7.0
