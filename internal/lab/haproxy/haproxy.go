@@ -3,6 +3,7 @@ package haproxy
 
 import (
 	"bytes"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"net"
@@ -18,7 +19,8 @@ var ErrNotInstalled = errors.New("haproxy is not installed")
 // Server has the addresses of one of the three nodes, on the same host.
 type Server struct {
 	Data  string // for clients
-	Probe string // HTTP without TLS
+	Probe string // HTTP
+	CA    string // the file that verifies the probes of all nodes; "" means no TLS
 }
 
 // Balancer is a process of HAProxy. The caller must call Stop.
@@ -39,7 +41,7 @@ func Find() (string, error) {
 	return "", ErrNotInstalled
 }
 
-// Start runs HAProxy on a copy of the file example in dir. The copy has other addresses and no TLS.
+// Start runs HAProxy on a copy of the file example in dir. The copy has other addresses.
 func Start(example, dir string, servers []Server) (*Balancer, error) {
 	program, err := Find()
 	if err != nil {
@@ -73,17 +75,23 @@ func localize(example, path string, servers []Server) error {
 	if err != nil {
 		return err
 	}
-	local := []string{" port 7700 check-ssl verify required ca-file /etc/haproxy/aiondb-ha-ca.pem", "",
-		"bind :5000", "bind fd@3", "bind :5001", "bind fd@4"}
+	const ca, verify = "/etc/haproxy/aiondb-ha-ca.pem", "ssl verify required ca-file "
+	local := []string{"bind :5000", "bind fd@3", "bind :5001", "bind fd@4", "abns@", "abns@" + rand.Text()}
+	if servers[0].CA == "" {
+		local = append(local, " port 7700 check-"+verify+ca, " check", " "+verify+ca, "")
+	} else {
+		local = append(local, " port 7700", "", ca, servers[0].CA)
+	}
 	for i, s := range servers {
 		_, port, err := net.SplitHostPort(s.Probe)
 		if err != nil {
 			return err
 		}
-		local = append(local, fmt.Sprintf("10.0.0.%d:5432", i+1), s.Data+" port "+port)
+		local = append(local, fmt.Sprintf("10.0.0.%d:5432", i+1), s.Data+" port "+port,
+			fmt.Sprintf("10.0.0.%d:7700", i+1), s.Probe)
 	}
 	config := strings.NewReplacer(local...).Replace(string(raw))
-	for _, left := range []string{"check-ssl", "10.0.0.", "bind :"} {
+	for _, left := range []string{"port 7700", "10.0.0.", "bind :"} {
 		if strings.Contains(config, left) {
 			return fmt.Errorf("%s has %q in an unexpected place", example, left)
 		}

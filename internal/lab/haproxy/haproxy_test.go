@@ -2,6 +2,8 @@ package haproxy
 
 import (
 	"bufio"
+	"crypto/tls"
+	"encoding/pem"
 	"errors"
 	"fmt"
 	"io"
@@ -33,6 +35,15 @@ func newStage(t *testing.T) *stage {
 		t.Cleanup(node.Close)
 		servers = append(servers, Server{Data: node.Listener.Addr().String(), Probe: node.Listener.Addr().String()})
 	}
+	s.start(servers)
+	s.await("HAProxy has asked all nodes", func() bool { // until then it takes them for healthy
+		return min(s.refused[1].Load(), s.refused[2].Load(), s.refused[3].Load()) > 2
+	})
+	return s
+}
+
+func (s *stage) start(servers []Server) {
+	t := s.T
 	var err error
 	if s.Balancer, err = Start("../../../deploy/haproxy/haproxy.cfg", t.TempDir(), servers); err != nil {
 		if errors.Is(err, ErrNotInstalled) {
@@ -45,10 +56,6 @@ func newStage(t *testing.T) *stage {
 			t.Log(log)
 		}
 	})
-	s.await("HAProxy has asked all nodes", func() bool { // until then it takes them for healthy
-		return min(s.refused[1].Load(), s.refused[2].Load(), s.refused[3].Load()) > 2
-	})
-	return s
 }
 
 func (s *stage) answer(id int64, w http.ResponseWriter, r *http.Request) {
@@ -117,6 +124,33 @@ func TestSessionsSurviveAPause(t *testing.T) {
 			t.Errorf("a session to node %d has ended, although no other node was primary", node)
 		}
 	}
+}
+
+// slowHandshake is longer than the time between two probes.
+const slowHandshake = 130 * time.Millisecond
+
+func TestSlowHandshakeDropsNoPrimary(t *testing.T) {
+	t.Parallel()
+	s, ca := &stage{T: t}, t.TempDir()+"/ca.pem"
+	s.primary.Store(2)
+	var servers []Server
+	for id := int64(1); id <= 3; id++ {
+		answer := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.answer(id, w, r) })
+		data, probe := httptest.NewServer(answer), httptest.NewUnstartedServer(answer)
+		probe.TLS = &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
+			<-time.After(slowHandshake)
+			return nil, nil
+		}}
+		probe.StartTLS()
+		t.Cleanup(data.Close)
+		t.Cleanup(probe.Close)
+		os.WriteFile(ca, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: probe.Certificate().Raw}), 0o600)
+		servers = append(servers, Server{Data: data.Listener.Addr().String(), Probe: probe.Listener.Addr().String(), CA: ca})
+	}
+	s.start(servers)
+	s.await("HAProxy has asked the replicas", func() bool { return min(s.refused[1].Load(), s.refused[3].Load()) > 2 })
+	s.session(s.Primary, 2)
+	s.session(s.Replicas, 3)
 }
 
 func TestSessionsEndWithANewPrimary(t *testing.T) {
