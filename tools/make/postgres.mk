@@ -62,3 +62,11 @@ bench-postgres-release: build ## compare failover, switchover and pgbench with t
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
 		CGO_ENABLED=0 $(GO) -C $$dir build ./cmd/aiondb-ha && \
 		GOWORK=off $(GO) -C bench run ./postgres -release $$dir/aiondb-ha -rounds 21 -length 1s
+
+SWITCHOVERS ?= 50
+CRASHES     ?= 20
+
+.PHONY: postgres-proxy
+postgres-proxy: ## run four pools and pgbench through the proxy, with SWITCHOVERS=50, and CRASHES=20 kills and freezes
+	$(GO) test -count=1 -timeout 1h -v -run '^TestProxy$$' ./internal/lab/e2e \
+		-proxy-switchovers $(SWITCHOVERS) -proxy-crashes $(CRASHES) $(TESTFLAGS)

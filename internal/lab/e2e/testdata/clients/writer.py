@@ -1,0 +1,29 @@
+"""Inserts numbered rows through a pool of psycopg until its input ends. startScriptWriter describes the output."""
+import itertools, os, sys, threading
+
+import psycopg
+from psycopg_pool import ConnectionPool
+
+numbers, stop = itertools.count(), threading.Event()
+
+
+def write(pool):
+    while not stop.wait(0.01):
+        n = next(numbers)
+        try:
+            with pool.connection() as conn:
+                conn.execute("insert into written values (%s, %s)", [sys.argv[2], n])
+            line = f"{n} ok"
+        except psycopg.Error as e:
+            line = f"{n} {e.sqlstate or 'none'} {e!r}"
+        os.write(1, (line + "\n").encode())
+
+
+with ConnectionPool(sys.argv[1], min_size=2, check=ConnectionPool.check_connection) as pool:
+    threads = [threading.Thread(target=write, args=[pool]) for _ in range(2)]
+    for thread in threads:
+        thread.start()
+    sys.stdin.read()
+    stop.set()
+    for thread in threads:
+        thread.join()
