@@ -73,6 +73,8 @@ type DemoVerdict struct {
 	// ReplicaKillGapMS is the longest time without an acknowledged write around the kill
 	// of a replica. It should be as short as at any other time.
 	ReplicaKillGapMS float64 `json:"replica_kill_gap_ms"`
+	// ProxyErrors counts the errors of a client behind the proxy across the switchover. Only PostgreSQL's demo has one.
+	ProxyErrors *int `json:"proxy_errors,omitempty"`
 }
 
 // demo is one run of the demo.
@@ -150,7 +152,7 @@ func (d *demo) steps(ctx context.Context) error {
 		timeout = serverStepTimeout
 	}
 	for _, step := range []func(context.Context) error{
-		d.startNodes, d.elect, d.write, d.killPrimary, d.rejoin, d.killReplica, d.handOver, d.prove,
+		d.startNodes, d.elect, d.write, d.killPrimary, d.rejoin, d.killReplica, d.handOverWithProxy, d.prove,
 	} {
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		err := step(limited)
