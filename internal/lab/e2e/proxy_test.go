@@ -144,8 +144,11 @@ func startProxy(t *testing.T, c *localcluster.Cluster) string {
 	}
 	t.Cleanup(func() {
 		cmd.Process.Signal(syscall.SIGTERM)
-		if err := cmd.Wait(); err != nil || t.Failed() {
-			t.Errorf("the proxy has ended with %v, and logged:\n%s", err, logged())
+		if err := cmd.Wait(); err != nil {
+			t.Errorf("the proxy has ended with %v", err)
+		}
+		if t.Failed() {
+			t.Logf("log of the proxy:\n%s", logged())
 		}
 	})
 	await(t, "the proxy listens", func() bool { return strings.Contains(logged(), "listening") })
