@@ -164,7 +164,7 @@ func (s *session) lose(l *link, lastWords string) {
 	case !s.flow.idle():
 		s.interrupt(serverGone, lastWords)
 	case s.snapshot == nil:
-		s.interrupt(serverGone+" before the state of the session was read", lastWords)
+		s.interrupt(serverGone+" before the state of the session was read"+s.unread, lastWords)
 	case s.snapshot.obstacle != "":
 		s.interrupt(serverGone+", and the session cannot move because "+s.snapshot.obstacle, lastWords)
 	case l.expected || l.reign.Err() != nil:

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -68,6 +69,8 @@ type feed struct {
 
 	mu       sync.Mutex
 	tracker  *tracker
+	streams  int            // that the proxy keeps open
+	unheard  protocol.Epoch // the last one whose primary had no stream
 	drain    *drain
 	endReign context.CancelFunc
 }
@@ -82,6 +85,7 @@ func newFeed(log hclog.Logger) *feed {
 
 // run follows the nodes until ctx ends.
 func (f *feed) run(ctx context.Context, nodes []Node) {
+	f.streams = len(nodes)
 	for i, node := range nodes {
 		f.workers.Go(func() { f.follow(ctx, i, node) })
 	}
@@ -138,6 +142,11 @@ func (f *feed) update(ctx context.Context, change func(*tracker)) *drain {
 	change(f.tracker)
 	old := f.view.Load()
 	next := view{belief: f.tracker.believe(time.Now()), admission: old.admission, reign: old.reign}
+	if next.epoch > f.unheard && f.tracker.lacksPrimary(f.streams) {
+		f.unheard = next.epoch
+		f.log.Warn("--api does not name the primary's node, so its handovers come unannounced and end busy sessions: "+
+			"name all nodes", "primary", next.address)
+	}
 	if next.belief == old.belief {
 		return f.drain
 	}

@@ -41,8 +41,12 @@ func serverConfig(settings, address string) (*pgconn.Config, error) {
 		return nil, fmt.Errorf("the settings for the servers are wrong: want KEY=VALUE with the keys %s: %w",
 			strings.Join(serverKeys, ", "), cmp.Or(err, errors.New("not a URL")))
 	}
-	return pgconn.ParseConfig(fmt.Sprintf("host='%s' port='%s' target_session_attrs=any user=unknown password=unknown %s",
-		host, port, settings))
+	cfg, err := pgconn.ParseConfig(fmt.Sprintf(
+		"host='%s' port='%s' target_session_attrs=any user=unknown password=unknown %s", host, port, settings))
+	if err != nil { // its own text has the placeholders above
+		return nil, fmt.Errorf("the settings for the servers are wrong: %w", cmp.Or(errors.Unwrap(err), err))
+	}
+	return cfg, nil
 }
 
 // errNotPrimary means that a server is still in recovery.

@@ -97,12 +97,17 @@ func (s *session) settle(ctx context.Context) (done bool) {
 	}
 	state, err := s.readState(l, hasUnnamed)
 	if err != nil {
+		if answer := new(sqlError); errors.As(err, &answer) && answer.code == codeLocked {
+			s.mu.Lock()
+			s.unread = ", because a table of one of its prepared statements was locked"
+			s.mu.Unlock()
+		}
 		return false
 	}
 	s.reportParameters(l)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.snapshot = state
+	s.snapshot, s.unread = state, ""
 	return true
 }
 

@@ -52,6 +52,7 @@ type session struct {
 	link     *link
 	flow     flow
 	snapshot *snapshot         // nil if a request has come after the last one
+	unread   string            // what has kept the last attempt from taking a snapshot; "": nothing
 	told     map[string]string // the parameters that the client knows
 	timer    *time.Timer
 	tending  bool
@@ -213,7 +214,8 @@ func (s *session) cancelRequest(ctx context.Context) {
 	s.mu.Lock()
 	l, inFlight := s.link, s.flow.inFlight()
 	if s.held && !inFlight {
-		s.endLocked(failure(codeCanceled, "the request was canceled while it waited for the primary, and was not sent"))
+		s.endLocked(failure(codeCanceled, "the request was canceled while it waited for the primary, and was not sent; "+
+			"that ends the session: connect again"))
 	}
 	s.mu.Unlock()
 	if !inFlight {

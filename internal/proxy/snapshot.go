@@ -146,6 +146,8 @@ func (s *session) readItems(l *link) (*snapshot, error) {
 		}
 	case !withoutGuard:
 		state.obstacle = "the server has no aiondb_guard that lists its settings (see aiondb-ha postgres install-guard)"
+		s.proxy.perUser.Warn("the primary has no aiondb_guard, or an older one, so sessions that have run a statement " +
+			"cannot move: run `aiondb-ha postgres install-guard` on the nodes, or give --custom-variables")
 	case state.role != "none" || state.user != s.startup.parameters["user"]:
 		state.obstacle = "it has changed its role, which can hide settings, and the server has no aiondb_guard"
 	default:
@@ -221,7 +223,7 @@ func (state *snapshot) describe(l *link, hasUnnamed bool) error {
 	if messages != nil {
 		r, err := l.run(append(own(nil, limitsSQL), messages...))
 		if err != nil {
-			return fmt.Errorf("a prepared statement no longer works: %w", err)
+			return fmt.Errorf("a prepared statement, perhaps in the driver's cache, fails outside a transaction: %w", err)
 		}
 		state.shapes = string(r.shapes)
 	}

@@ -52,6 +52,16 @@ func (t *tracker) hear(stream int, state api.PrimaryState, now time.Time) {
 // lose records that a stream has ended.
 func (t *tracker) lose(stream int) { delete(t.open, stream) }
 
+// lacksPrimary reports whether all streams of the proxy are open, and none of them leads to the primary.
+func (t *tracker) lacksPrimary(streams int) bool {
+	for _, state := range t.open {
+		if state.Epoch != t.current.epoch || state.Primary == protocol.NoNode || state.Node == state.Primary {
+			return false
+		}
+	}
+	return len(t.open) == streams
+}
+
 // believe returns what holds now.
 func (t *tracker) believe(now time.Time) belief {
 	t.current.phase = t.phase(now)
