@@ -79,13 +79,13 @@ func TestWhatCannotMoveIsClosed(t *testing.T) {
 	r := newRig(t)
 	clients := map[string]*client{}
 	for part, sql := range map[string]string{
-		"temporary objects": "create temp table x ()",
-		"WITH HOLD":         "declare k cursor with hold for select 1",
-		"advisory lock":     "select pg_advisory_lock_shared(1)",
-		"LISTEN":            "listen news",
-		"LOAD":              "load 'plpgsql'",
-		"random seed":       "set seed = 0.5",
-		"exceed 4 MiB":      "prepare big as select '" + strings.Repeat("x", maxStateBytes) + "'",
+		"it has temporary objects":     "create temp table x ()",
+		"it has a cursor WITH HOLD":    "declare k cursor with hold for select 1",
+		"it has an advisory lock":      "select pg_advisory_lock_shared(1)",
+		"it has a channel from LISTEN": "listen news",
+		"it has a library from LOAD":   "load 'plpgsql'",
+		"it has a random seed":         "set seed = 0.5",
+		"exceed 4 MiB":                 "prepare big as select '" + strings.Repeat("x", maxStateBytes) + "'",
 	} {
 		clients[part] = r.connect("admin")
 		clients[part].must(sql)
