@@ -13,8 +13,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
 )
 
 // rowWriter is a client that inserts numbered rows into the table written, and what became of each.
@@ -64,35 +64,30 @@ func (w *rowWriter) failures() (all []string) {
 	return all
 }
 
-// startPgxWriter writes with pgx, and connects again after each error.
+// startPgxWriter writes through a pool of pgx with its default settings.
 func startPgxWriter(t *testing.T, name, url string) *rowWriter {
 	w := &rowWriter{name: name, outcomes: map[int]string{}}
+	pool, err := pgxpool.New(context.Background(), url)
+	if err != nil {
+		t.Fatal(err)
+	}
 	stopping, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() {
-		var conn *pgx.Conn
+		defer pool.Close()
 		tick := time.NewTicker(5 * time.Millisecond)
 		defer tick.Stop()
 		for n := 0; stopping.Err() == nil; n++ {
 			<-tick.C
 			ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-			var err error
-			if conn == nil {
-				conn, err = pgx.Connect(ctx, url)
-			}
-			if err == nil {
-				_, err = conn.Exec(ctx, "insert into written values ($1, $2)", name, n)
-			}
+			_, err := pool.Exec(ctx, "insert into written values ($1, $2)", name, n)
 			outcome := "ok"
 			if answer := new(pgconn.PgError); errors.As(err, &answer) {
 				outcome = answer.Code + " " + answer.Message
 			} else if err != nil {
 				outcome = "none " + err.Error()
 			}
-			if w.record(n, outcome); conn != nil && (err != nil || stopping.Err() != nil) {
-				conn.Close(ctx)
-				conn = nil
-			}
+			w.record(n, outcome)
 			cancel()
 		}
 	})
