@@ -1,28 +1,19 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/bench/turns"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// memoryMB returns a size from the status of a process, such as VmRSS.
-func memoryMB(pid int, field string) (float64, error) {
-	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	_, rest, _ := strings.Cut(string(status), field+":")
-	var kib float64
-	_, missing := fmt.Sscan(rest, &kib)
-	return kib * 1024 / 1e6, cmp.Or(err, missing)
-}
-
 // treeMemoryMB returns the resident memory of a process and its descendants.
 func treeMemoryMB(pid int) float64 {
-	mb, _ := memoryMB(pid, "VmRSS") // a child may have ended
+	mb, _ := turns.MemoryMB(pid, "VmRSS") // a child may have ended
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	for _, list := range lists {
 		children, _ := os.ReadFile(list)
@@ -48,7 +39,7 @@ func (c *cluster) standbyMemoryMB(primary protocol.NodeID) (mb float64) {
 // peakMemoryMB returns the most memory that a node has had since its start, without its servers.
 func (c *cluster) peakMemoryMB() (mb float64, err error) {
 	for _, n := range c.Nodes() {
-		peak, err := memoryMB(c.PID(n.ID), "VmHWM")
+		peak, err := turns.MemoryMB(c.PID(n.ID), "VmHWM")
 		if err != nil {
 			return 0, err
 		}

@@ -1,11 +1,13 @@
 // Command postgres measures with pgbench what a node costs the PostgreSQL server beside it. It
 // compares a cluster of aiondb-ha with the same three servers without it: the same settings, and the
 // same number of replicas that must confirm a commit. One of them runs at a time, and they take turns.
+// With -proxy it measures `aiondb-ha proxy` instead.
 package main
 
 import (
 	"cmp"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -37,6 +39,9 @@ type options struct {
 	scale   int
 	rounds  int
 	length  time.Duration
+
+	proxy    bool
+	balancer string
 }
 
 func main() { turns.Main("bench/postgres", execute) }
@@ -47,6 +52,8 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	flags.SetOutput(progress)
 	flags.StringVar(&o.binary, "binary", "../bin/aiondb-ha", "the `program` aiondb-ha")
 	flags.StringVar(&o.release, "release", "", "compare with this `program` of an earlier release, also in failovers")
+	flags.BoolVar(&o.proxy, "proxy", false, "compare the proxy with HAProxy in pgbench -S, and measure its memory")
+	flags.StringVar(&o.balancer, "haproxy-config", "../deploy/haproxy/haproxy.cfg", "the example `file` for HAProxy")
 	flags.StringVar(&o.dir, "dir", "", "`directory` for the data of both, on the disk to measure "+
 		"(default: the system's temporary directory)")
 	flags.IntVar(&o.scale, "scale", 10, "pgbench's scale factor; 10 makes 150 MB of data")
@@ -58,6 +65,9 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	if o.rounds < 1 || o.length < time.Second || o.scale < 1 {
 		return fmt.Errorf("%d rounds of %v with scale %d: want at least 1 round of 1s with scale 1", o.rounds, o.length,
 			o.scale)
+	}
+	if o.proxy && o.release != "" {
+		return errors.New("give either -proxy or -release")
 	}
 	if o.bin, err = pgbench.Find(); err != nil {
 		return err
@@ -76,6 +86,9 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	const enter = 0o711 // the user that runs PostgreSQL must be able to enter this directory
 	if err := os.Chmod(o.dir, enter); err != nil {
 		return err
+	}
+	if o.proxy {
+		return measureProxy(ctx, o, out, progress)
 	}
 	if o.release != "" {
 		return compareRelease(ctx, o, out, progress)

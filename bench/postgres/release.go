@@ -21,6 +21,9 @@ const acksBeforeFault = 100
 var defaultTiming = []string{"AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=", "AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=",
 	"AIONDB_HA_ELECTION_TIMEOUT_MS="}
 
+// patientTiming keeps the primary while pgbench takes all cores.
+var patientTiming = []string{"AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=2000", "AIONDB_HA_ELECTION_TIMEOUT_MS=5000"}
+
 // figure is one measurement of a running cluster.
 type figure struct {
 	name    string
@@ -42,8 +45,7 @@ func compareRelease(ctx context.Context, o options, out, progress io.Writer) err
 		return err
 	}
 	filled := map[cluster]bool{}
-	patient := []string{"AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=2000", "AIONDB_HA_ELECTION_TIMEOUT_MS=5000"}
-	return comparePair(ctx, o, "rates", patient, out, progress, rate(o, 1, filled), rate(o, 16, filled))
+	return comparePair(ctx, o, "rates", patientTiming, out, progress, rate(o, 1, filled), rate(o, 16, filled))
 }
 
 // comparePair starts a cluster of each version, and prints a line for each figure.
