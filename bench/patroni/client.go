@@ -25,15 +25,22 @@ type client struct {
 	name, url string
 	timeout   time.Duration // for an answer
 
-	mu      sync.Mutex
-	acks    []ack
-	failure error // the last one
+	mu       sync.Mutex
+	acks     []ack
+	failures []failure
 }
 
 // ack is an acknowledged row.
 type ack struct {
 	id            string
 	connected, at time.Time
+}
+
+// failure is an error that a client has seen.
+type failure struct {
+	id  string // of the row; empty if the client could not connect
+	at  time.Time
+	err error
 }
 
 // direct returns a client that tries a list of hosts.
@@ -43,24 +50,35 @@ func direct(hosts, password string) *client {
 }
 
 // balanced returns a client that relies on a balancer to end its connections.
-func balanced(address, password string) *client {
-	return &client{name: "HAProxy", timeout: patience, url: fmt.Sprintf(login, password, address)}
+func balanced(name, address, password string) *client {
+	return &client{name: name, timeout: patience, url: fmt.Sprintf(login, password, address)}
+}
+
+// runAll lets clients write. stop returns when they have ended.
+func runAll(ctx context.Context, clients []*client) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var writers sync.WaitGroup
+	for _, c := range clients {
+		writers.Go(func() { c.run(ctx) })
+	}
+	return func() { cancel(); writers.Wait() }
 }
 
 func (c *client) run(ctx context.Context) {
 	for sleep(ctx, connectEvery) == nil {
-		err := c.session(ctx)
-		c.mu.Lock()
-		c.failure = err
-		c.mu.Unlock()
+		if id, err := c.session(ctx); ctx.Err() == nil {
+			c.mu.Lock()
+			c.failures = append(c.failures, failure{id, time.Now(), err})
+			c.mu.Unlock()
+		}
 	}
 }
 
-// session writes on one connection until that fails.
-func (c *client) session(ctx context.Context) error {
+// session writes on one connection until that fails. It returns the row that it was writing, if any.
+func (c *client) session(ctx context.Context) (string, error) {
 	conn, err := pgconn.Connect(ctx, c.url)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer func() { _ = conn.Close(ctx) }()
 	for connected := time.Now(); err == nil; err = sleep(ctx, writeEvery) {
@@ -69,13 +87,13 @@ func (c *client) session(ctx context.Context) error {
 		_, err := conn.Exec(once, "INSERT INTO writes VALUES ('"+id+"')").ReadAll()
 		cancel()
 		if err != nil {
-			return err
+			return id, err
 		}
 		c.mu.Lock()
 		c.acks = append(c.acks, ack{id, connected, time.Now()})
 		c.mu.Unlock()
 	}
-	return err
+	return "", err
 }
 
 // steady returns nil if the last commit was on a connection that began after since, and had lasted for d.
@@ -87,7 +105,26 @@ func (c *client) steady(since time.Time, d time.Duration) error {
 			return nil
 		}
 	}
-	return errors.Join(fmt.Errorf("the %s client cannot write", c.name), c.failure)
+	return c.cannotWrite()
+}
+
+// wroteAfter returns nil if the last commit was after t.
+func (c *client) wroteAfter(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if n := len(c.acks); n > 0 && c.acks[n-1].at.After(t) {
+		return nil
+	}
+	return c.cannotWrite()
+}
+
+// cannotWrite returns an error with the last failure. The caller holds mu.
+func (c *client) cannotWrite() error {
+	err := fmt.Errorf("the %s client cannot write", c.name)
+	if n := len(c.failures); n > 0 {
+		return errors.Join(err, c.failures[n-1].err)
+	}
+	return err
 }
 
 // pause returns the longest time between two commits. The client must have ended.

@@ -41,6 +41,13 @@ func newOurs(o options) (*cluster, error) {
 	}}, nil
 }
 
+func (c *cluster) name() string {
+	if c.etcd == nil {
+		return names[0]
+	}
+	return names[1]
+}
+
 // settle waits until both replicas count for commits and have caught up. It returns the primary.
 func (c *cluster) settle(ctx context.Context) (primary localcluster.Node, err error) {
 	err = c.retry(ctx, func(ctx context.Context) error {

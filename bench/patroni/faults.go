@@ -7,7 +7,6 @@ import (
 	"fmt"
 	random "math/rand/v2"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
 
@@ -43,7 +42,8 @@ var faults = []fault{
 	}, nil},
 }
 
-// injectAll records for each fault how long a direct client and one behind HAProxy cannot write.
+// injectAll records for each fault how long a direct client and one behind HAProxy cannot write. Then it counts the
+// errors in switchovers.
 func injectAll(ctx context.Context, o options, c *cluster, record func(row, float64)) error {
 	primary, err := c.settle(ctx)
 	if err != nil {
@@ -62,14 +62,18 @@ func injectAll(ctx context.Context, o options, c *cluster, record func(row, floa
 		return err
 	}
 	defer balancer.Stop()
-	for _, f := range faults {
+	chosen := faults
+	if o.onlyErrors {
+		chosen = nil
+	}
+	for _, f := range chosen {
 		hosts := []string{primary.WALAddr} // first, which is the worst case
 		for _, s := range servers {
 			if s.Data != primary.WALAddr {
 				hosts = append(hosts, s.Data)
 			}
 		}
-		clients := []*client{direct(strings.Join(hosts, ","), password), balanced(balancer.Primary, password)}
+		clients := []*client{direct(strings.Join(hosts, ","), password), balanced("HAProxy", balancer.Primary, password)}
 		if err := f.run(ctx, c, primary.ID, clients); err != nil {
 			return fmt.Errorf("%s: %w", f.name, err)
 		}
@@ -87,18 +91,13 @@ func injectAll(ctx context.Context, o options, c *cluster, record func(row, floa
 			record(row{f.name + ", " + cl.name + ", s", 2}, cl.pause().Seconds())
 		}
 	}
-	return nil
+	return countErrors(ctx, o, c, balancer.Primary, password, record)
 }
 
 // run injects the fault while the clients write, and repairs it when they have recovered and ended.
 func (f fault) run(ctx context.Context, c *cluster, id protocol.NodeID, clients []*client) error {
-	writing, stop := context.WithCancel(ctx)
-	var writers sync.WaitGroup
-	defer writers.Wait()
+	stop := runAll(ctx, clients)
 	defer stop()
-	for _, cl := range clients {
-		writers.Go(func() { cl.run(writing) })
-	}
 	// The random part keeps the fault from following the phase of a manager's loop.
 	if err := writeFor(ctx, c, clients, time.Time{}, calm+random.N(calm)); err != nil {
 		return err

@@ -26,6 +26,9 @@ type options struct {
 	startTimeoutS         int
 	scale, rounds         int
 	length                time.Duration
+	switchovers           int
+	examples              io.Writer // gets an error of each switchover in which a write has failed
+	onlyErrors            bool
 }
 
 var (
@@ -38,7 +41,7 @@ var (
 func main() { turns.Main("bench/patroni", execute) }
 
 func execute(ctx context.Context, args []string, out, progress io.Writer) error {
-	var o options
+	o := options{examples: out}
 	flags := flag.NewFlagSet("patroni", flag.ContinueOnError)
 	flags.SetOutput(progress)
 	flags.StringVar(&o.binary, "binary", "../bin/aiondb-ha", "the `program` aiondb-ha")
@@ -50,12 +53,17 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	flags.IntVar(&o.scale, "scale", 10, "pgbench's scale factor; 10 makes 150 MB of data")
 	flags.IntVar(&o.rounds, "rounds", 3, "make each measurement this many times, and print the medians")
 	flags.DurationVar(&o.length, "length", 10*time.Second, "the length of a run of pgbench, in whole seconds")
+	flags.IntVar(&o.switchovers, "switchovers", 3, "count the clients' errors in this many switchovers of each round")
+	flags.BoolVar(&o.onlyErrors, "only-errors", false, "count those errors, and leave out the other faults and pgbench")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
 	if o.rounds < 1 || o.length < time.Second || o.scale < 1 {
 		return fmt.Errorf("%d rounds of %v with scale %d: want at least 1 round of 1s with scale 1", o.rounds, o.length,
 			o.scale)
+	}
+	if o.switchovers < 1 {
+		return fmt.Errorf("%d switchovers: want at least 1", o.switchovers)
 	}
 	if err := o.findPrograms(ctx, out); err != nil {
 		return err
@@ -125,7 +133,7 @@ func round(ctx context.Context, o options, c *cluster, record func(row, float64)
 	if err := c.StartAll(); err != nil {
 		return err
 	}
-	if err := injectAll(ctx, o, c, record); err != nil {
+	if err := injectAll(ctx, o, c, record); err != nil || o.onlyErrors {
 		return err
 	}
 	// HAProxy has ended, so pgbench does not compete with answers to its probes.

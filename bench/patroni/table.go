@@ -35,10 +35,18 @@ func (t *table) print(out io.Writer) error {
 	for i, r := range t.rows {
 		fmt.Fprint(w, r.name)
 		for _, v := range t.values[i] {
+			if len(v) == 0 {
+				fmt.Fprint(w, "\t-")
+				continue
+			}
 			fmt.Fprintf(w, "\t%.*f (%.*f-%.*f)", r.decimals, turns.Median(v), r.decimals, slices.Min(v),
 				r.decimals, slices.Max(v))
 		}
-		fmt.Fprintf(w, "\t%.2f\n", turns.Median(t.values[i][0])/turns.Median(t.values[i][1]))
+		ratio := "-"
+		if ours, theirs := t.values[i][0], t.values[i][1]; len(theirs) > 0 && turns.Median(theirs) > 0 {
+			ratio = fmt.Sprintf("%.2f", turns.Median(ours)/turns.Median(theirs))
+		}
+		fmt.Fprintf(w, "\t%s\n", ratio)
 	}
 	return w.Flush()
 }
