@@ -1,6 +1,9 @@
 package postgres
 
 import (
+	"context"
+	"iter"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,13 +14,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/internal/clock"
+	"github.com/aiondb/aiondb-ha/internal/proxy"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // PostgreSQL's own regression suite has the same output on a primary with the guard and two replicas as on a
-// plain server.
+// plain server, and the same again through the proxy.
 func TestRegressionSuite(t *testing.T) {
 	source := os.Getenv("AIONDB_TEST_PG_SOURCE")
 	if source == "" {
@@ -37,6 +42,9 @@ func TestRegressionSuite(t *testing.T) {
 	c.untilAnswer(1, "SELECT setting FROM pg_settings WHERE name = 'aiondb_guard.lease_file'", lease)
 	s, suite := c.nodes[0].server, c.buildSuite(source)
 	guarded := c.regress(suite, "guarded", s.cfg.Dir, s.port)
+	c.must(1, "ALTER ROLE "+AdminRole+" PASSWORD '"+suitePassword+"'")
+	proxied := c.regress(suite, "proxied", "127.0.0.1", c.startProxy(1))
+	sameResults(t, guarded, proxied)
 	c.must(1, "INSERT INTO t VALUES (2)")
 	for _, id := range others(1) {
 		c.untilRows(id, "2")
@@ -50,13 +58,45 @@ func TestRegressionSuite(t *testing.T) {
 	_, err = s.run(c.within(), "pg_ctl", "start", "-D", data, "-l", data+".log")
 	check(t, err)
 	defer s.run(t.Context(), "pg_ctl", "stop", "-D", data, "-m", "immediate")
-	plain := c.regress(suite, "plain", data, 1)
+	sameResults(t, c.regress(suite, "plain", data, 1), guarded)
+}
 
-	if len(plain) == 0 || len(plain) != len(guarded) {
-		t.Fatalf("%d results on the plain server, %d with the guard", len(plain), len(guarded))
+// suitePassword is that of the superuser, for logins over TCP.
+const suitePassword = "regression"
+
+// onePrimary is the stream of a node that stays primary.
+type onePrimary api.PrimaryState
+
+func (p onePrimary) WatchPrimary(ctx context.Context, _ bool) iter.Seq2[api.PrimaryState, error] {
+	return func(yield func(api.PrimaryState, error) bool) {
+		if yield(api.PrimaryState(p), nil) {
+			<-ctx.Done()
+		}
 	}
-	for i := range plain {
-		if difference, err := exec.Command("diff", "-u", plain[i], guarded[i]).CombinedOutput(); err != nil {
+}
+
+// startProxy runs a proxy for a primary until the test ends, and returns its port.
+func (c *cluster) startProxy(id protocol.NodeID) int {
+	c.t.Helper()
+	p, err := proxy.New(proxy.Config{Logger: c.nodes[id-1].server.cfg.Logger.Named("proxy"), Nodes: []proxy.Node{
+		onePrimary{Node: id, Primary: id, Epoch: 2, Address: c.addrs[id-1], Engine: "postgres", Phase: api.PhaseServing}}})
+	check(c.t, err)
+	l, err := proxy.Listen("127.0.0.1:0")
+	check(c.t, err)
+	served := make(chan error)
+	go func() { served <- p.Serve(c.t.Context(), l) }()
+	c.t.Cleanup(func() { check(c.t, <-served) })
+	return l.Addr().(*net.TCPAddr).Port
+}
+
+// sameResults compares the output of two runs of the suite.
+func sameResults(t *testing.T, want, got []string) {
+	t.Helper()
+	if len(want) == 0 || len(want) != len(got) {
+		t.Fatalf("%d results, want %d", len(got), len(want))
+	}
+	for i := range want {
+		if difference, err := exec.Command("diff", "-u", want[i], got[i]).CombinedOutput(); err != nil {
 			t.Errorf("%v:\n%s", err, difference)
 		}
 	}
@@ -86,13 +126,14 @@ func (c *cluster) buildSuite(source string) (dir string) {
 }
 
 // regress runs the suite on a server, and returns the files with the output of its tests.
-func (c *cluster) regress(suite, name, socket string, port int) []string {
+func (c *cluster) regress(suite, name, host string, port int) []string {
 	c.t.Helper()
 	dir := c.makeDir(name)
 	run := c.nodes[0].server.command(c.t.Context(), "pg_regress", "--bindir", c.bin, "--inputdir", suite,
 		"--dlpath", suite, "--outputdir", dir, "--schedule", filepath.Join(suite, "parallel_schedule"), "--max-connections=4",
-		"--host", socket, "--port", strconv.Itoa(port), "--user", AdminRole)
+		"--host", host, "--port", strconv.Itoa(port), "--user", AdminRole)
 	run.Path, run.Dir = filepath.Join(filepath.Dir(c.pgConfig("--pgxs")), "../test/regress/pg_regress"), suite
+	run.Env = append(run.Env, "PGPASSWORD="+suitePassword)
 	out, err := run.CombinedOutput()
 	c.t.Logf("%s: %s", name, regexp.MustCompile(`.*tests (passed|failed).*`).Find(out))
 	if err != nil {

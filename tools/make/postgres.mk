@@ -41,7 +41,7 @@ postgres-all: $(foreach v,$(PGMAJORS),$(call pgbin,$v)postgres) ## test the engi
 	@$(MAKE) --no-print-directory postgres-versions PGBINS="$(^D)"
 
 .PHONY: postgres-regress
-postgres-regress: ## run the regression suite in PGSOURCE with the guard and without; PGBIN=dir names other programs
+postgres-regress: ## run the regression suite in PGSOURCE plain, with the guard, and by proxy; PGBIN=dir of programs
 	@test -d "$(PGSOURCE)/src/test/regress" || \
 		{ echo "name the unpacked source code of the server's version with PGSOURCE=..." >&2; exit 1; }
 	AIONDB_TEST_PG_SOURCE="$(abspath $(PGSOURCE))" AIONDB_TEST_PG_BIN="$(PGBIN)" \
@@ -54,8 +54,8 @@ postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint;
 	AIONDB_E2E_POSTGRES_GB=$(GB) $(GO) test -count=1 -timeout 1h -v -run '^TestPostgresLongRecovery$$' ./internal/lab/e2e
 
 .PHONY: bench-postgres
-bench-postgres: build ## measure with pgbench what a node costs the PostgreSQL server beside it
-	cd bench && GOWORK=off $(GO) run ./postgres
+bench-postgres: build ## measure with pgbench what a node costs PostgreSQL; BENCHFLAGS=-proxy: what the proxy costs
+	cd bench && GOWORK=off $(GO) run ./postgres $(BENCHFLAGS)
 
 .PHONY: bench-postgres-release
 bench-postgres-release: build ## compare failover, switchover and pgbench with the last release (OLD=commit)
