@@ -24,6 +24,8 @@ const (
 	spareFiles, spareSessions = 40, 50
 	// echoBytes is the size of each session's query and result. They fill its buffers, so that all pages are resident.
 	echoBytes = 20 << 10
+	// rowTimeout allows for slow logins on a busy machine.
+	rowTimeout = 10 * time.Minute
 	// snapshotTime lets the last snapshots end, because the proxy counts them when they begin.
 	snapshotTime = 500 * time.Millisecond
 )
@@ -81,7 +83,7 @@ type memoryTable struct {
 
 // row starts a proxy, opens sessions, calls opened, and waits until the proxy has read the state of each.
 func (m memoryTable) row(ctx context.Context, sessions int, server string, apis []string, opened func()) error {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	ctx, cancel := context.WithTimeout(ctx, rowTimeout)
 	defer cancel()
 	proxy, err := sidecar.Start(ctx, m.binary, apis...)
 	if err != nil {
