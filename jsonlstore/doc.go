@@ -2,7 +2,7 @@
 // entry is one line with a JSON object.
 //
 //	DIR/raft_log.jsonl     the open part of the log       DIR is 0700, files are 0600
-//	DIR/raft_log.N.jsonl   sealed parts of 16 MiB, each with an index file
+//	DIR/raft_log.N.jsonl   sealed parts of about 16 MiB or less, each with an index file
 //	DIR/raft_state.json    term, vote, commit index, and all other stable values
 //	DIR/raft.lock          locked by the process that has the directory open
 //

@@ -125,7 +125,7 @@ func (s *Store) checkAfterSet() error {
 		err = s.mendState()
 	}
 	if err != nil {
-		return s.latch(s.setFault(err))
+		return s.halt(s.setFault(err))
 	}
 	return nil
 }
@@ -159,8 +159,13 @@ func (s *Store) mendLock() error {
 	if named(s.lock, path) {
 		return nil
 	}
-	if !named(s.snap.Load().file, s.live.log) {
-		return errors.New("the directory was moved, replaced or emptied: move it back, or replace this node")
+	if log := s.snap.Load().file; !named(log, s.live.log) {
+		if fileutil.Linked(log) {
+			return errors.New("the directory or its files were moved: move them back, or restart the program " +
+				"with the directory at its new path")
+		}
+		return errors.New("the directory was removed, replaced or emptied: restart the program on a complete copy " +
+			"of its latest files, or replace this node")
 	}
 	lock, err := s.fs.Lock(path, fmt.Sprintf("pid %d", os.Getpid()))
 	if err != nil {

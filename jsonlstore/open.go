@@ -37,7 +37,7 @@ func Open(dir string, opts ...Option) (*Store, error) {
 		snapshots: o.Snapshots,
 	}}
 	op.s.flight.epoch = time.Now()
-	op.s.partBytes, op.s.sealAt, op.s.lastRoom = o.PartBytes, o.PartBytes, o.Room
+	op.s.partBytes, op.s.lastRoom = o.PartBytes, o.Room
 	op.s.cache = &partCache{fs: o.FS, dir: op.s.dir, logger: o.Logger, rules: o.Rules, limit: o.LoadedParts}
 	if err := op.run(o); err != nil {
 		if undoErr := op.undo(); undoErr != nil {
@@ -67,6 +67,9 @@ type opening struct {
 func (op *opening) run(o config.Options) (err error) {
 	s := op.s
 	if err := op.makeDir(); err != nil {
+		return err
+	}
+	if err := s.checkSticky(); err != nil {
 		return err
 	}
 	if s.lock, err = lockDir(s.fs, s.dir, ""); errors.Is(err, logstore.ErrInUse) {
@@ -158,7 +161,7 @@ func (op *opening) unwritable(err error) error {
 	advice := "check the path and the disk"
 	switch {
 	case fileutil.DiskFull(err):
-		advice = "free some space on its disk"
+		advice = "free some space or inodes on its disk: df and df -i show which it lacks"
 	case errors.Is(err, errors.ErrUnsupported):
 		advice = "move the directory, with all its files, to a local file system"
 	case errors.Is(err, syscall.EROFS):

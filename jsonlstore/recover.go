@@ -184,6 +184,7 @@ func (op *opening) publish() {
 	log.first, log.end = cmp.Or(p.State.First, log.first), p.Open.End
 	log.commit = max(p.State.Commit, lastMark(log.parts, p.Open.Marks))
 	s.size, s.marks, s.maxTerm = log.end+p.Open.Room, p.Open.Marks, p.MaxTerm
+	s.sealAt = s.sealLength(op.file)
 	s.live.marked = op.found.Expected != nil
 	s.stable.Store(p.State)
 	s.snap.Store(log)

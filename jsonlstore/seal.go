@@ -15,7 +15,7 @@ import (
 
 // PartBytes is the length at which the open part is sealed. It limits how much Open
 // reads, and how much space deleted entries may use at the front. Sealing takes
-// four syncs per part.
+// four syncs per part. See also sealLength.
 const partBytes = 16 << 20
 
 // sealAgain defines when sealing is retried after an error: when the open part has
@@ -67,7 +67,7 @@ func (s *Store) storeInNewPart(cur *snapshot, logs []*raft.Log) (next *snapshot,
 		return nil, 0, errors.Join(err, file.Close())
 	}
 	next.file = file
-	s.size, s.sealAt, s.marks = end, s.partBytes, nil
+	s.size, s.sealAt, s.marks = end, s.sealLength(file), nil
 	s.cache.put(sealed, &loadedPart{x, cur.file})
 	if err := cur.file.Truncate(cur.end); err != nil {
 		s.logger.Warn("truncating the spaces at the end of a sealed part of the log", "part", sealed.path, "error", err)
@@ -135,7 +135,7 @@ func (s *Store) exchangeOpenPart(temp, sealed string) error {
 	// After a crash the second name may exist again. It then refers to the open
 	// part, and Open removes it.
 	if undoErr := s.fs.Remove(sealed); undoErr != nil {
-		return s.latch(errors.Join(err, undoErr))
+		return s.halt(errors.Join(err, undoErr))
 	}
 	return err
 }

@@ -76,7 +76,7 @@ type Store struct {
 	stateFiles stateFiles
 	live       liveFiles
 	ahead      roomAhead
-	failed     error // set by latch; wraps logstore.ErrFailed
+	failed     error // set by latch and halt; wraps logstore.ErrFailed
 	closeOnce  sync.Once
 	closeErr   error
 }
@@ -181,8 +181,22 @@ func (s *Store) endWrite() {
 // latch makes all further writes fail, because the content of the disk is unknown.
 // A retry of the sync would prove nothing: the kernel may have dropped the pages
 // that it failed to write, and then reports success.
-func (s *Store) latch(cause error) error {
-	s.failed = &logstore.FailedError{Cause: cause}
+func (s *Store) latch(cause error) error { return s.reject(&logstore.FailedError{Cause: cause}, cause) }
+
+// halt is latch for a cause other than a failed sync.
+func (s *Store) halt(cause error) error { return s.reject(haltedError{cause}, cause) }
+
+// haltedError wraps a *logstore.FailedError, without its words about a sync.
+type haltedError struct{ cause error }
+
+func (e haltedError) Error() string {
+	return "the log store rejects writes until it is closed and opened again: " + e.cause.Error()
+}
+
+func (e haltedError) Unwrap() error { return &logstore.FailedError{Cause: e.cause} }
+
+func (s *Store) reject(failed, cause error) error {
+	s.failed = failed
 	s.logger.Error("log store rejects writes until it is reopened", "dir", s.dir, "error", cause)
 	return s.failed
 }

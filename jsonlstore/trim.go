@@ -2,6 +2,7 @@ package jsonlstore
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 
@@ -124,11 +125,14 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 		return err
 	}
 	if err != nil {
+		if fileutil.DiskFull(err) {
+			err = fmt.Errorf("%w; free %d bytes and an inode on its disk, for a copy of the other entries", err, cur.end-from)
+		}
 		s.logger.Warn("deleted log entries remain in the open part of the log", "file", s.logPath(), "before",
 			cur.first, "error", err)
 		return nil
 	}
-	s.size, s.sealAt = size, s.partBytes
+	s.size, s.sealAt = size, s.sealLength(file)
 	s.marks = slices.DeleteFunc(s.marks, func(m logfile.CommitMark) bool { return m.Index < cur.first })
 	s.snap.Store(cur.trimmed(from, file))
 	s.free(cur.file) // concurrent reads notice and try again

@@ -42,7 +42,9 @@ func (s *Store) DeleteRange(minIndex, maxIndex uint64) error {
 		err = s.cutTail(cur, 0)
 	}
 	if err == nil {
+		s.awaitSpace()
 		err = s.trimOpenPart(copied)
+		s.awaitSpace()
 	}
 	if err != nil {
 		return fmt.Errorf("deleting log entries %d to %d in %s: %w", minIndex, maxIndex, s.logPath(), err)
@@ -247,7 +249,7 @@ func (s *Store) carryOut(cut *pendingCut) error {
 	if err := cur.file.Truncate(cur.end); err != nil {
 		return err
 	}
-	s.size, s.sealAt, s.lastRoom = cur.end, s.partBytes, 0
+	s.size, s.sealAt, s.lastRoom = cur.end, s.sealLength(cur.file), 0
 	if err := cur.file.Sync(); err != nil {
 		return s.latch(err)
 	}

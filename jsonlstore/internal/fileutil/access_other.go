@@ -7,4 +7,6 @@ import (
 	"os"
 )
 
+func links(fs.FileInfo) uint64 { return 0 }
+
 func userAndGroup(fs.FileInfo) (uid, gid int) { return os.Geteuid(), os.Getegid() }

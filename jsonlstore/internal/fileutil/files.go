@@ -25,6 +25,16 @@ func DiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
 }
 
+// Linked reports whether an open file is known to have a name, in any directory.
+func Linked(file vfs.File) bool {
+	owned, is := file.(ownedFile)
+	if !is {
+		return false
+	}
+	info, err := owned.Stat()
+	return err == nil && links(info) > 0
+}
+
 // RemoveIfThere removes a file unless it is missing.
 func RemoveIfThere(fsys vfs.FS, name string) error {
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
