@@ -42,7 +42,7 @@ func JSONL(opts ...jsonlstore.Option) Kind {
 		Program: func(path string) string {
 			return fmt.Sprintf(`import "github.com/aiondb/aiondb-ha/jsonlstore"
 
-store, err := jsonlstore.Open(%q)
+store, err := jsonlstore.Open(%q, jsonlstore.WithSnapshots(snapshots))
 if err != nil {
 	return err
 }

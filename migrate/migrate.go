@@ -64,6 +64,9 @@ func Run(ctx context.Context, from, to Location, o Options) (report logstore.Cop
 	if err := checkTarget(to.Path); err != nil {
 		return report, err
 	}
+	if err := durable.MkdirAll(filepath.Dir(filepath.Clean(to.Path))); err != nil {
+		return report, fmt.Errorf("creating the directory for %s: %w", to, err)
+	}
 	m := migration{ctx: ctx, src: src, to: to, partial: filepath.Clean(to.Path) + PartialSuffix, o: o}
 	_, statErr := os.Lstat(m.partial)
 	leftover := statErr == nil

@@ -23,11 +23,8 @@ func logBackupCommand() *cobra.Command {
 
 func runLogBackup(a *app, in *input) error {
 	from, to := in.args[0], a.path(in.args[1])
-	if err := checkLinksIn(from); err != nil {
-		return err
-	}
 	var r jsonlstore.Report
-	err := a.asOwnerOfFile(to, func() (err error) {
+	err := a.asOwnerOfCopy(from, to, func() (err error) {
 		r, err = jsonlstore.Backup(a.ctx, from, to, foreignCommands)
 		return err
 	})

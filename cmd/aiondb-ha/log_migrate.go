@@ -60,11 +60,11 @@ func setupLogMigrate(fs *pflag.FlagSet) runner {
 		err = a.asOwnerOfCopy(source.Path, target.Path, func() (err error) {
 			defer p.end()
 			report, err = migrate.Run(a.ctx, source, target, migrate.Options{From: *index, Progress: p.tell})
+			if errors.Is(err, logstore.ErrHole) {
+				return adviseOnHole(err, source)
+			}
 			return err
 		})
-		if errors.Is(err, logstore.ErrHole) {
-			err = fmt.Errorf("%w: give --from-index", err)
-		}
 		if a.ctx.Err() != nil {
 			return errors.New("interrupted: run the same command again to continue")
 		}

@@ -8,8 +8,11 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 	"github.com/aiondb/aiondb-ha/migrate"
+	"github.com/aiondb/aiondb-ha/migrate/boltstore"
 )
 
 func TestLogMigrate(t *testing.T) {
@@ -132,5 +135,33 @@ func TestLogMigrateKnowsPrograms(t *testing.T) {
 			!strings.Contains(errs, "to use jsonlstore") || !strings.Contains(out, "all entries") {
 			t.Errorf("%s: %d\n%s\n%s", name, code, out, errs)
 		}
+	}
+}
+
+func TestLogMigrateCreatesParents(t *testing.T) {
+	d := newLogDir(t)
+	for _, kind := range []string{"boltdb", "wal", "jsonl"} {
+		to := kind + ":" + filepath.Join(t.TempDir(), "new", "dir", "x")
+		code, out, errs := d.run("", "log", "migrate", "--from", "jsonl:"+d.path, "--to", to)
+		if code != 0 || kind == "jsonl" && !strings.Contains(out, "jsonlstore.WithSnapshots(snapshots)") {
+			t.Errorf("%s: %d\n%s\n%s", kind, code, out, errs)
+		}
+	}
+}
+
+func TestLogMigrateNamesTheIndexAfterTheLastHole(t *testing.T) {
+	d, bolt := newLogDir(t), filepath.Join(t.TempDir(), "raft.db")
+	s, err := boltstore.Open(bolt, boltstore.Options{})
+	must(t, err)
+	for _, index := range []uint64{1, 2, 5, 9, 10} {
+		must(t, s.StoreLog(&raft.Log{Index: index, Term: 1}))
+	}
+	must(t, s.Close())
+	args := []string{"log", "migrate", "--from", "boltdb:" + bolt, "--to", "jsonl:" + d.path + "x"}
+	if code, _, errs := d.run("", args...); code != 1 || !strings.Contains(errs, "--from-index 9") {
+		t.Errorf("%d: %s", code, errs)
+	}
+	if code, _, errs := d.run("", append(args, "--from-index", "9")...); code != 0 {
+		t.Error(errs)
 	}
 }

@@ -89,12 +89,17 @@ func (a *app) asOwnerOfFile(path string, write func() error) error {
 }
 
 // asOwnerOfCopy calls write, which copies the log at from to a new one at to. That belongs to the owner of an empty
-// directory in its place, of the directory above it, or else of the source.
+// directory in its place. Otherwise it belongs to the owner of the source, unless the directory above it is private to
+// another user.
 func (a *app) asOwnerOfCopy(from, to string, write func() error) error {
 	if err := errors.Join(checkLinksIn(from), checkLinks(to)); err != nil {
 		return err
 	}
-	o := ownerOf(to, existingParent(to), from, filepath.Join(from, jsonlstore.LogFile))
+	log := filepath.Join(from, jsonlstore.LogFile)
+	o := ownerOf(to, existingParent(to), log, from)
+	if source := ownerOf(log, from); os.Geteuid() == 0 && o.of != to && source.uid != 0 && source.shares(o.of) {
+		o = source
+	}
 	if o.of != to && o.of != existingParent(to) && os.Geteuid() != 0 {
 		return write() // a user's own copy of another user's log
 	}
@@ -154,13 +159,16 @@ func (a *app) create(o owner, path string, readAll bool, write func() error) err
 
 // onlyRootWrites reports whether dir is root's, and closed to writes by o.
 func onlyRootWrites(dir string, o owner) bool {
+	info, err := os.Stat(dir)
+	return err == nil && ownerIn(info, dir).uid == 0 && !o.shares(dir)
+}
+
+// shares reports whether o may write dir as a member of its group, or as one of the others.
+func (o owner) shares(dir string) bool {
 	const byGroup, byOthers = 0o020, 0o002
 	info, err := os.Stat(dir)
-	if err != nil {
-		return false
-	}
-	has := ownerIn(info, dir)
-	return has.uid == 0 && info.Mode()&byOthers == 0 && (info.Mode()&byGroup == 0 || !slices.Contains(o.groups(), has.gid))
+	return err == nil &&
+		(info.Mode()&byOthers != 0 || info.Mode()&byGroup != 0 && slices.Contains(o.groups(), ownerIn(info, dir).gid))
 }
 
 // give gives o what root has just created as name in dir, with the directories on the way. A directory comes after its

@@ -182,3 +182,21 @@ func TestRepairHasOnlyTheRightsOfTheOwner(t *testing.T) {
 		t.Errorf("reading a file of root: %v", err)
 	}
 }
+
+func TestBackupInADirectoryOfRootKeepsTheOwner(t *testing.T) {
+	b := newOwnerBench(t, true)
+	b.expect(0, "", "log backup DIR TOP/backups/raft")
+	b.expectServiceOwns(filepath.Join(b.top, "backups"))
+}
+
+func TestCopyOnAVolumeOfAnotherUserKeepsTheOwner(t *testing.T) {
+	b := newOwnerBench(t, true)
+	b.expect(0, "", "log migrate --from jsonl:DIR --to boltdb:APP/raft.db")
+	for _, dir := range []string{b.app, b.path} {
+		must(t, errors.Join(os.Chown(dir, serviceUID+5, serviceGID), os.Chmod(dir, 0o770|fs.ModeSetgid)))
+	}
+	b.expect(0, "", "log migrate --from boltdb:APP/raft.db --to jsonl:APP/raft")
+	b.expect(0, "", "log backup DIR APP/backup")
+	b.expectServiceOwns(filepath.Join(b.app, "raft"))
+	b.expectServiceOwns(filepath.Join(b.app, "backup"))
+}
