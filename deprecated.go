@@ -113,8 +113,9 @@ func (c Config) warnOfDifferences() {
 func (c Config) guardShortForms() error {
 	long := c.Credentials
 	if long.Secret.Len() > 0 && c.Secret.Len() == 0 || long.Key.Len() > 0 && c.Key.Len() == 0 {
-		return protocol.RejectEmptySecrets("write cfg.Credentials.Secret for cfg.Secret and cfg.Credentials.Key " +
-			"for cfg.Key, which are separate variables; if the secret is optional, check its Len first")
+		return protocol.RejectEmptySecrets("if it reads cfg.Secret or cfg.Key, write cfg.Credentials.Secret or " +
+			"cfg.Credentials.Key, also in calls of Len, because they are separate variables; " +
+			"if it reads another secret, set that one, or call Bytes only if its Len is above 0")
 	}
 	return nil
 }

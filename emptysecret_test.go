@@ -19,7 +19,8 @@ func TestProgramCannotUseAnEmptySecret(t *testing.T) {
 		runSecretProgram(t, strings.Fields(steps))
 		return
 	}
-	const advice = `emptysecret_test.go:\d+ reads the bytes of an empty secret: write cfg.Credentials.Secret`
+	const advice = `emptysecret_test.go:\d+ reads the bytes of an empty secret: ` +
+		`if it reads cfg.Secret or cfg.Key, write cfg.Credentials.Secret .*; if it reads another secret, `
 	for steps, want := range map[string]string{
 		"long prepare read":       `panic: \S+` + advice,
 		"long read prepare":       `refused: settings: \S+` + advice,
