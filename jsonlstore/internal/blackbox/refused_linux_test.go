@@ -20,7 +20,8 @@ func TestOpenRefusesFilesThatTheStickyBitProtects(t *testing.T) {
 	chmodAll(t, dir, 0o777|fs.ModeSticky, 0o666)
 	must(t, os.Chown(dir, 60003, sharedGroup))
 	err := appendAs(60002, dir)
-	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, logstore.ErrFailed) || !strings.Contains(err.Error(), "chmod -t") {
+	if !errors.Is(err, fs.ErrPermission) || errors.Is(err, logstore.ErrFailed) ||
+		!strings.Contains(err.Error(), "chmod -t") {
 		t.Errorf("another user: %v", err)
 	}
 	// The owner of the files, root and the owner of the directory may replace them.
