@@ -315,7 +315,7 @@ func TestSnapshotThatNoServerReads(t *testing.T) {
 func TestDrainLetsAHeldTransactionThrough(t *testing.T) {
 	g := newGroup(t, 1)
 	open, other := g.begin(1), g.connect()
-	open.Do("BEGIN", "SELECT 1")
+	open.Do("BEGIN", "SELECT n FROM t")
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
