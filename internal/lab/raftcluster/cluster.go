@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -48,7 +49,30 @@ type Node struct {
 	dir   string
 	open  OpenStore
 	fsm   *fsm
-	trans *raft.NetworkTransport
+	trans *transport
+}
+
+// transport can wait for its heartbeats. Raft handles them outside its own goroutines, so Shutdown does not wait for
+// them, and one with a new term panics on a closed store.
+type transport struct {
+	*raft.NetworkTransport
+	heartbeats sync.RWMutex
+}
+
+// SetHeartbeatHandler implements raft.Transport.
+func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
+	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
+		t.heartbeats.RLock()
+		defer t.heartbeats.RUnlock()
+		handle(rpc)
+	})
+}
+
+// Close returns when no heartbeat is being handled. Raft ignores later ones after its shutdown.
+func (t *transport) Close() error {
+	t.heartbeats.Lock()
+	defer t.heartbeats.Unlock()
+	return t.NetworkTransport.Close()
 }
 
 // Cluster is a set of nodes on a network. Its methods fail the test on errors and
@@ -108,8 +132,8 @@ func (c *Cluster) Start(n *Node) {
 	c.until("listening on "+address, func() (err error) { l, err = c.Net.listen(n.ID, address); return err })
 	n.Address = raft.ServerAddress(l.Addr().String())
 	quiet := hclog.NewNullLogger()
-	n.trans = raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: l, MaxPool: maxPool,
-		MaxRPCsInFlight: rpcsInFlight, Timeout: networkTimeout, Logger: quiet})
+	n.trans = &transport{NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{Stream: l,
+		MaxPool: maxPool, MaxRPCsInFlight: rpcsInFlight, Timeout: networkTimeout, Logger: quiet})}
 	snapshots, err := raft.NewFileSnapshotStoreWithLogger(n.dir, 2, quiet)
 	if err != nil {
 		c.t.Fatal(err)
