@@ -19,7 +19,9 @@ def write(pool):
         os.write(1, (line + "\n").encode())
 
 
-with ConnectionPool(sys.argv[1], min_size=2, check=ConnectionPool.check_connection) as pool:
+# psycopg_pool has the check from 3.2 on, and Debian 12 has 3.1.
+check = {"check": ConnectionPool.check_connection} if hasattr(ConnectionPool, "check_connection") else {}
+with ConnectionPool(sys.argv[1], min_size=2, **check) as pool:
     threads = [threading.Thread(target=write, args=[pool]) for _ in range(2)]
     for thread in threads:
         thread.start()
