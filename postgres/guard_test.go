@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -134,4 +135,49 @@ func TestGuard(t *testing.T) {
 			t.Errorf("%s, whose wait was cancelled: %v; want a closed connection", q, err)
 		}
 	}
+
+	// A lease that is renewed late costs a pause: before a read, and between the quorum and the answer of a commit.
+	answer := make(chan error, 1)
+	awaitsRenewal := func(what string, stopExpiring func()) {
+		c.until(what+" to wait for the lease", func() error {
+			if len(answer) > 0 {
+				t.Fatalf("%s has not waited for the lease: %v", what, <-answer)
+			}
+			if len(c.must(1, "SELECT pid FROM pg_stat_activity WHERE wait_event = 'Extension'")) == 0 {
+				return errors.New("no session waits")
+			}
+			return nil
+		})
+		stopExpiring()
+		node.Publish(epoch, valid)
+		if err := <-answer; err != nil {
+			t.Errorf("%s, with a lease that is renewed late: %v", what, err)
+		}
+	}
+	stop := keepExpired(t, node, epoch)
+	go func() { answer <- query("SELECT * FROM t") }()
+	awaitsRenewal("a read", stop)
+
+	go func() { answer <- query("INSERT INTO t VALUES (5)") }()
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' "+
+		"AND backend_type = 'client backend'", "1")
+	stop = keepExpired(t, node, epoch)
+	c.nodes, c.history = append(c.nodes, c.open(2, nil)), protocol.History{{Epoch: epoch, NodeID: 1}}
+	c.demote(2, epoch, 1)
+	awaitsRenewal("a commit", stop)
+}
+
+// keepExpired publishes leases that have just expired, until stop.
+func keepExpired(t *testing.T, node *leasefile.Writer, epoch protocol.Epoch) (stop func()) {
+	ctx, cancel := context.WithCancel(t.Context())
+	node.Publish(epoch, clock.Boot())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for sleep(ctx, 10*time.Millisecond) == nil {
+			node.Publish(epoch, clock.Boot())
+		}
+	})
+	stop = func() { cancel(); running.Wait() }
+	t.Cleanup(stop)
+	return stop
 }

@@ -40,6 +40,7 @@
 #include "utils/acl.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
+#include "utils/wait_event.h"
 
 PG_MODULE_MAGIC;
 
@@ -79,6 +80,8 @@ typedef struct Lease
 #define LEASE_SIZE		4096
 #define MAX_READS		1000	/* each one meets another renewal, so the first or second succeeds */
 #define NS_PER_S		INT64CONST(1000000000)
+#define RENEWAL_NS		NS_PER_S	/* for so long after its end, a lease may still be renewed */
+#define RENEWAL_POLL_US	2000
 
 static char *lease_file = NULL;
 static bool for_node = false;
@@ -178,15 +181,20 @@ read_lease(Lease *lease)
 	return false;
 }
 
-/* not_primary returns NULL if this server may answer as primary of its timeline now, or why not. */
+/*
+ * check_lease returns NULL if this server may answer as primary of its timeline now, or why not.
+ * renewable says whether the only cause is a lease that has just expired.
+ */
 static const char *
-not_primary(void)
+check_lease(bool *renewable)
 {
 	Lease		lease;
 	const uint64 *head = lease.head;
 	const uint64 *body = lease.body;
 	struct timespec now;
+	int64		late;
 
+	*renewable = false;
 	if (page == NULL)
 	{
 		const char *why = map_lease();
@@ -205,10 +213,34 @@ not_primary(void)
 		return "the lease is from another boot or time namespace";
 	if (body[WORD_EPOCH] != GetWALInsertionTimeLine())
 		return "the lease is not for this timeline";
-	if (clock_gettime(CLOCK_BOOTTIME, &now) != 0 ||
-		(int64) now.tv_sec * NS_PER_S + now.tv_nsec >= (int64) body[WORD_DEADLINE])
-		return "the lease of its node has expired";
-	return NULL;
+	if (clock_gettime(CLOCK_BOOTTIME, &now) != 0)
+		return "the clock cannot be read";
+	late = (int64) now.tv_sec * NS_PER_S + now.tv_nsec - (int64) body[WORD_DEADLINE];
+	if (late < 0)
+		return NULL;
+	*renewable = late < RENEWAL_NS;
+	return "the lease of its node has expired";
+}
+
+/*
+ * not_primary is check_lease, but waits for the renewal of a lease that has just expired. A busy
+ * machine can delay that without a failover. A valid lease later proves as much as one now: no
+ * other node has been primary in between. The wait ends when the node gives up its epoch. Nothing
+ * interrupts it, because a commit must not lose its answer to that.
+ */
+static const char *
+not_primary(void)
+{
+	bool		renewable;
+	const char *why;
+
+	while ((why = check_lease(&renewable)) != NULL && renewable)
+	{
+		pgstat_report_wait_start(PG_WAIT_EXTENSION);
+		pg_usleep(RENEWAL_POLL_US);
+		pgstat_report_wait_end();
+	}
+	return why;
 }
 
 /*
