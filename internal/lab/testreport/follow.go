@@ -10,6 +10,9 @@ import (
 	"strings"
 )
 
+// maxLogged is how many lines of a failed test the list repeats, because CI may show only the end of a run.
+const maxLogged = 12
+
 var (
 	logged  = regexp.MustCompile(`(?m)^\s+\w+\.go:\d+: (.*)`)
 	framing = regexp.MustCompile(`^(=== (RUN|PAUSE|CONT|NAME)|PASS\n|\?   )`)
@@ -48,6 +51,9 @@ func follow(events io.Reader, out io.Writer, to *json.Encoder) error {
 			delete(output, key)
 			if e.Action == "fail" {
 				fmt.Fprint(out, text)
+				for _, line := range logged.FindAllString(text, maxLogged) {
+					e.Logged = append(e.Logged, strings.TrimSpace(line))
+				}
 			}
 			e.Reasons = reasons(e.Action, text)
 			if err := to.Encode(e.result); err != nil {

@@ -36,6 +36,10 @@ func TestTwoRunsOfGoTest(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	var summary bytes.Buffer
+	if all.list(&summary); !strings.Contains(summary.String(), "loud") {
+		t.Errorf("the list does not say why a test has failed:\n%s", &summary)
+	}
 	all.list(&shown)
 	for text, want := range map[string]bool{"loud": true, "last words": true, "no tool": true, "the real server": true,
 		"3 passed": true, "quiet": false, "short": false} {

@@ -17,6 +17,7 @@ type result struct {
 	Action        string   // pass, fail or skip
 	Elapsed       float64  // seconds
 	Reasons       []string `json:",omitempty"` // for the skip, or for what was left out
+	Logged        []string `json:",omitempty"` // the first lines of a test that has failed
 }
 
 // results has one result for each test: a failure in any run, otherwise a pass in any.
@@ -43,6 +44,9 @@ func (all results) list(out io.Writer) {
 	for _, r := range all {
 		if counts[r.Action]++; r.Action == "fail" {
 			fmt.Fprintln(out, "FAILED:", r.Package, r.Test)
+		}
+		for _, line := range r.Logged {
+			fmt.Fprintf(out, "    %.300s\n", line)
 		}
 		for _, reason := range r.Reasons {
 			tests[reason] = append(tests[reason], r.Test)
