@@ -85,6 +85,7 @@ func TestWhatCannotMoveIsClosed(t *testing.T) {
 		"it has a channel from LISTEN": "listen news",
 		"it has a library from LOAD":   "load 'plpgsql'",
 		"it has a random seed":         "set seed = 0.5",
+		"a random seed":                "select setseed(0.5)",
 		"exceed 4 MiB":                 "prepare big as select '" + strings.Repeat("x", maxStateBytes) + "'",
 	} {
 		clients[part] = r.connect("admin")

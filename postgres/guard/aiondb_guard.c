@@ -26,6 +26,7 @@
 
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "catalog/objectaccess.h"
 #include "catalog/pg_authid.h"
 #include "executor/executor.h"
 #include "fmgr.h"
@@ -38,6 +39,7 @@
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
 #include "utils/acl.h"
+#include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
 #include "utils/wait_event.h"
@@ -91,6 +93,8 @@ static uint64 time_namespace;
 static bool commit_waits = false;	/* PostgreSQL waits for the quorum in the current commit */
 static char *session_listing = NULL;	/* never read: show_session computes the value */
 static bool has_loaded = false; /* this session has run LOAD */
+static bool has_seeded = false; /* this session has called setseed */
+static object_access_hook_type previous_access = NULL;
 static ExecutorRun_hook_type previous_executor_run = NULL;
 static ExecutorEnd_hook_type previous_executor_end = NULL;
 static ProcessUtility_hook_type previous_utility = NULL;
@@ -416,6 +420,16 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only_tree, ProcessUtil
 		after_commit(confirmed() >= XactLastRecEnd);
 }
 
+/* on_access notices setseed, whose effect no setting shows. */
+static void
+on_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
+{
+	if (access == OAT_FUNCTION_EXECUTE && object == F_SETSEED)
+		has_seeded = true;
+	if (previous_access != NULL)
+		previous_access(access, catalog, object, part, argument);
+}
+
 /* append_hex appends a colon and a text in hexadecimal, which no client encoding changes. */
 static void
 append_hex(StringInfo to, const char *text)
@@ -523,6 +537,8 @@ show_session(void)
 		append_setting(&listing, settings[i]);
 	if (has_loaded)
 		append_item(&listing, 'x', "a library from LOAD", "");
+	if (has_seeded)
+		append_item(&listing, 'x', "a random seed", "");
 	return listing.data;
 }
 
@@ -552,6 +568,8 @@ _PG_init(void)
 	previous_executor_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
 	previous_executor_end = ExecutorEnd_hook ? ExecutorEnd_hook : standard_ExecutorEnd;
 	previous_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	previous_access = object_access_hook;
+	object_access_hook = on_access;
 	ExecutorRun_hook = on_executor_run;
 	ExecutorEnd_hook = on_executor_end;
 	ProcessUtility_hook = on_utility;
