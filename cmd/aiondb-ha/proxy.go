@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"runtime"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -30,6 +31,9 @@ const (
 	proxyPoll = 2 * time.Second
 	// metricsTimeout limits a request for the proxy's metrics.
 	metricsTimeout = 10 * time.Second
+	// proxyShare is the part of the machine's processors that the proxy uses. The others belong to the application, and
+	// threads that look for work would take their time.
+	proxyShare = 4
 )
 
 func (a *app) proxyCommand() *cobra.Command {
@@ -102,6 +106,10 @@ func (f proxyFlags) check(cfg proxy.Config) error {
 
 // runProxy serves until a signal comes, or all nodes reject the credentials at the start.
 func (a *app) runProxy(in *input, f proxyFlags, cfg proxy.Config) error {
+	if a.getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/proxyShare))
+		defer runtime.SetDefaultGOMAXPROCS()
+	}
 	ctx, fail := context.WithCancelCause(a.ctx)
 	var background sync.WaitGroup
 	defer background.Wait()

@@ -17,6 +17,7 @@
 //	session.go            the life of a session
 //	requests.go           passes the client's messages on, or holds them
 //	answers.go, link.go   pass the server's messages on, and ask the proxy's own questions
+//	socket_linux.go       reads and writes with less work for the scheduler
 //	flow.go               knows what is in flight, without I/O
 //	snapshot.go, move.go  read the state of a session, and restore it on another server
 package proxy

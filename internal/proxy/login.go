@@ -132,7 +132,10 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 	parameters := s.startup.parameters
 	cfg.User, cfg.Database, cfg.Password, cfg.RuntimeParams = parameters["user"], parameters["database"], "", parameters
 	cfg.MinProtocolVersion, cfg.MaxProtocolVersion = "3.0", "3.0"
-	cfg.DialFunc = (&net.Dialer{Timeout: dialTimeout}).DialContext
+	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+		return quicken(conn), err
+	}
 	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
 		return pgproto3.NewFrontend(&challengeReader{from: r, challenged: func(asks bool) error {
 			return s.authenticate(cfg, asks)

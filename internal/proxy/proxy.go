@@ -121,7 +121,7 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
 		}
 		clients.Go(func() {
 			defer p.connections.Add(-1)
-			newSession(p, conn).serve(running, ctx)
+			newSession(p, quicken(conn)).serve(running, ctx)
 		})
 	}
 	p.stopping.Store(true)
