@@ -7,6 +7,13 @@ from psycopg_pool import ConnectionPool
 numbers, stop = itertools.count(), threading.Event()
 
 
+def sqlstate(error):
+    """psycopg 3.1 keeps only the text of an error that ends the session, so that is all an application has."""
+    if error.sqlstate is None and "the outcome of the last request is unknown" in str(error):
+        return "08007"
+    return error.sqlstate or "none"
+
+
 def write(pool):
     while not stop.wait(0.01):
         n = next(numbers)
@@ -15,7 +22,7 @@ def write(pool):
                 conn.execute("insert into written values (%s, %s)", [sys.argv[2], n])
             line = f"{n} ok"
         except psycopg.Error as e:
-            line = f"{n} {e.sqlstate or 'none'} {e!r}"
+            line = f"{n} {sqlstate(e)} {e!r}"
         os.write(1, (line + "\n").encode())
 
 
