@@ -91,6 +91,18 @@ func TestVoterThatMissedNewMembersElects(t *testing.T) {
 	}
 }
 
+// Node 2 gets an old snapshot in which it has a vote. Its replacement is not over then, so no second disk is lost: that
+// would leave one of two voters, and take `aiondb-ha recover`.
+func TestReplacementLastsUntilThePrimaryGivesTheVote(t *testing.T) {
+	s, err := ParseScript("nodes=3 seed=1283 snapshots joining; 4.55s wipe 2 300ms; 6.076s swap 3 0s; 8.632s wipe p 0s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := Run(t, s, Options{}); len(r.Violations) > 0 {
+		t.Error(r)
+	}
+}
+
 // A node that has won a ballot and completes no commits makes way within half of the bound.
 func TestStalledNodeMakesWay(t *testing.T) {
 	for name, script := range map[string]string{

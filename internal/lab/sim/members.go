@@ -295,10 +295,11 @@ func (c *cluster) asPrimary(order func(context.Context, *process) error) bool {
 	return order(ctx, p) == nil
 }
 
-// votes reports whether a node knows that it has a vote.
+// votes reports whether a node knows that it has a vote. The primary must agree: a node that replaces another may have
+// an old snapshot, with the vote of its predecessor.
 func (c *cluster) votes(id protocol.NodeID) bool {
-	p := c.running(id)
-	if p == nil {
+	p, primary := c.running(id), c.primary()
+	if p == nil || primary == nil {
 		return false
 	}
 	select {
@@ -306,6 +307,9 @@ func (c *cluster) votes(id protocol.NodeID) bool {
 	default:
 		return false
 	}
-	suffrage, listed := p.Consensus.Suffrage(id)
-	return p.Waiting() == "" && listed && suffrage == raft.Voter
+	grants := func(p *process) bool {
+		suffrage, listed := p.Consensus.Suffrage(id)
+		return listed && suffrage == raft.Voter
+	}
+	return p.Waiting() == "" && grants(p) && grants(primary)
 }
