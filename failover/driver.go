@@ -159,6 +159,18 @@ func (d *Driver) Close() error {
 	return d.closeErr
 }
 
+// spawn starts a goroutine for a caller that is none of the driver's own. After Close nobody waits for it, and it ends
+// by its context: a WaitGroup panics if it grows from zero during Wait.
+func (d *Driver) spawn(f func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.closed != nil {
+		go f()
+		return
+	}
+	d.calls.Go(f)
+}
+
 // run owns the state machine.
 func (d *Driver) run() {
 	interval := d.pollInterval()

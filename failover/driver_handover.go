@@ -164,7 +164,7 @@ func (d *Driver) prepareDatabase(ctx context.Context, h handover) error {
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	d.calls.Go(func() {
+	d.spawn(func() {
 		for pause(ctx, readinessPoll) {
 			if d.cannotCommit() { // nothing is left to protect, and the preparation may hang for the same reason
 				cancel()
@@ -226,7 +226,7 @@ func (d *Driver) isPrimary(epoch protocol.Epoch) bool {
 // whilePrimary returns a context that also ends with the primacy of epoch.
 func (d *Driver) whilePrimary(ctx context.Context, epoch protocol.Epoch) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	d.calls.Go(func() {
+	d.spawn(func() {
 		for ctx.Err() == nil {
 			status, changed := d.watch()
 			if status.Role != protocol.RolePrimary || status.Epoch != epoch {

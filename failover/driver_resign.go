@@ -142,7 +142,7 @@ func (d *Driver) anotherStays(ctx context.Context) bool {
 		func(id protocol.NodeID) bool { return id == d.cfg.Local })
 	answers := make(chan error, len(others))
 	for _, id := range others {
-		d.calls.Go(func() {
+		d.spawn(func() {
 			_, err := d.positionOf(ctx, id)
 			answers <- err
 		})
