@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"io"
 	"sync"
@@ -81,6 +82,10 @@ func (k *sink) Close() error {
 	k.s.p.m.disk.sync(k.s.p)
 	k.s.mu.Lock()
 	defer k.s.mu.Unlock()
-	k.s.latest = &k.snapshot
+	// A node's own snapshot can end after a later one of the leader. Raft's store of files keeps the later one first.
+	if old := k.s.latest; old == nil ||
+		cmp.Or(cmp.Compare(k.meta.Term, old.meta.Term), cmp.Compare(k.meta.Index, old.meta.Index)) >= 0 {
+		k.s.latest = &k.snapshot
+	}
 	return nil
 }
