@@ -11,8 +11,8 @@ import (
 )
 
 // successor returns the node that is offered leadership when nobody has chosen one: the best
-// replica, or else a reachable voter. NoNode leaves the choice to Raft. Nodes that must not
-// become primary are never chosen, and those that are not ready come last.
+// replica, or else a reachable voter. NoNode leaves the choice to Raft. Nodes that are not ready
+// come last. One that must not become primary is chosen only as a witness that reaches a candidate.
 func (d *Driver) successor() (protocol.NodeID, error) {
 	candidates := d.untried(d.candidates())
 	if ready := d.ready(candidates); len(ready) > 0 {
@@ -31,10 +31,21 @@ func (d *Driver) successor() (protocol.NodeID, error) {
 			return id, nil
 		}
 	}
+	if readiness, knows := d.cfg.Readiness.(intermediaries); knows {
+		if witness := readiness.Intermediary(candidates); witness != protocol.NoNode {
+			return witness, nil
+		}
+	}
 	if len(candidates) == len(d.cfg.Raft.Voters())-1 {
 		return protocol.NoNode, nil // every other voter is a candidate
 	}
 	return candidates[0], nil
+}
+
+// intermediaries is a Readiness that knows whom the witnesses hear.
+type intermediaries interface {
+	// Intermediary returns a witness that would pass leadership on to one of the nodes, or NoNode.
+	Intermediary(nodes []protocol.NodeID) protocol.NodeID
 }
 
 // transfer offers leadership to a node, which counts as having declined until another node asks for a ballot. A

@@ -59,6 +59,7 @@ type Custodian struct {
 	marks     map[protocol.NodeID]custody.Mark
 	strangers map[protocol.NodeID]string // the clusters of the nodes that belong to another one
 	trouble   string
+	lacksLog  bool // the trouble is a part of Raft's log, which any leader would send
 	followed  bool // the database was given a primary since the start
 	candidacy candidacy
 	movedFrom string // the address of the last start, until another node has answered
@@ -183,8 +184,10 @@ func (c *Custodian) judge() {
 	_, applied := c.state().Applied()
 	f, own, unread := c.facts(allEpochs)
 	var err error
+	var lacksLog bool
 	switch last := c.raft.Raft().LastIndex(); {
 	case leader == protocol.NoNode && last < c.committed():
+		lacksLog = true
 		err = fmt.Errorf("node %s lacks committed entries of Raft's log, and cannot lead: it has %d of %d. Start the "+
 			"other nodes; if they are lost, see `aiondb-ha help recover`", c.cfg.Local, last, c.committed())
 	case applied != term && leader != protocol.NoNode:
@@ -203,7 +206,7 @@ func (c *Custodian) judge() {
 		if err != nil {
 			now = err.Error()
 		}
-		before, c.trouble = c.trouble, now
+		before, c.trouble, c.lacksLog = c.trouble, now, lacksLog
 	})
 	if before == "" && now != "" {
 		c.cfg.Logger.Warn(now)
@@ -228,6 +231,12 @@ func (c *Custodian) Trouble(id protocol.NodeID) string {
 		return other.Custody.Trouble
 	}
 	return ""
+}
+
+// awaitsLeader reports whether the trouble of this node is only that no leader sends it Raft's log.
+func (c *Custodian) awaitsLeader() (lacksLog bool) {
+	c.locked(func() { lacksLog = c.lacksLog })
+	return lacksLog
 }
 
 // HasAnotherDatabase reports at once what Trouble reports only after the next round of introductions.

@@ -78,9 +78,9 @@ func (h *Handovers) watchCommits() {
 			continue
 		}
 		v := h.view()
-		p := plan.Prospects{CannotCommit: !replaying, Replaying: replaying, Ready: h.reports.ready(),
+		p := plan.Prospects{CannotCommit: !replaying, Replaying: replaying, Ready: h.ready(replaying),
 			Resignations: h.reports.resignations(), Patience: resignElections * h.times.Load().Ballot}
-		if !resignation.Due(v, p) || !h.replaceable(v, slices.Sorted(maps.Keys(p.Ready))) {
+		if !resignation.Due(v, p) || !h.replaceable(v, p) {
 			continue
 		}
 		if stall, _ = h.stall(); stall != "" && h.driver.Status().Epoch == v.Epoch { // asking has taken time
@@ -91,15 +91,25 @@ func (h *Handovers) watchCommits() {
 	}
 }
 
+// ready returns the nodes for which this one could resign. A primary drops a replica that only the witness hears from
+// its write set, but a promotion that waits for a backlog has no such way out.
+func (h *Handovers) ready(replaying bool) plan.Ready {
+	if replaying {
+		return h.reports.withCandidates(h.reports.ready())
+	}
+	return h.reports.ready()
+}
+
 // replaceable asks the voters for their positions and the ready nodes for their readiness, and reports whether one
 // of those would win a ballot.
-func (h *Handovers) replaceable(v plan.View, ready []protocol.NodeID) bool {
+func (h *Handovers) replaceable(v plan.View, p plan.Prospects) bool {
 	timeout := h.times.Load().Ballot
 	positions := h.positions(h.life, timeout, v.Voters...)
 	ctx, cancel := context.WithTimeout(h.life, timeout)
 	defer cancel()
+	ready := slices.Sorted(maps.Keys(p.Ready))
 	askAll(v.Local, ready, func(id protocol.NodeID) (any, error) { return nil, h.reports.Refresh(ctx, id) })
-	return plan.Replaceable(v, h.reports.ready(), positions)
+	return plan.Replaceable(v, h.ready(p.Replaying), positions)
 }
 
 // stall returns why this node completes no commits although it has won a ballot, or "". replaying means that its
@@ -115,6 +125,10 @@ func (h *Handovers) stall() (reason string, replaying bool) {
 	}
 	if db := h.reports.Condition(); db != nil && db.CannotCommit {
 		return db.Fault, false
+	}
+	if f := h.reports.followers(); len(f.Late) > 0 && len(f.Still) > 0 &&
+		f.DependOnLate(h.rules().WriteQuorum(h.cfg.Local, h.raft.Voters())) {
+		return "the replicas that answer in time get no log from it", false
 	}
 	return "", false
 }

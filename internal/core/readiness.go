@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +24,10 @@ const (
 	maxReplayWait = time.Second
 	// maxRaftWait is how long a node may lack an entry of Raft's log that this node has applied.
 	maxRaftWait = 3 * time.Second
+	// roundTripsPerTimeout is how many round trips to a node must fit into the health check timeout.
+	roundTripsPerTimeout = 4
+	// maxLogStill is how long the log of a replica's database may stand still behind that of this node.
+	maxLogStill = time.Second
 	// standInsPerAlive is how often a node looks for missing heartbeats within Timing.Alive.
 	standInsPerAlive = 12
 )
@@ -36,12 +41,16 @@ type Readiness struct {
 	Obstacle string `json:"obstacle,omitempty"`
 	// CoolsDown means that the only obstacle is a recent failure, of which nothing is left.
 	CoolsDown bool `json:"cools_down,omitempty"`
+	// AwaitsLeader means that the only obstacle is a part of Raft's log that no leader sends.
+	AwaitsLeader bool `json:"awaits_leader,omitempty"`
 	Fitness
 	Applied uint64 `json:"applied"` // the index in Raft's log of its last command
 	// Resigned has how long ago the node gave up a primacy that could not commit, within plan.ResignWindow.
 	Resigned []time.Duration `json:"resigned,omitempty"`
 	// Peers has the other nodes that have just reported to it.
 	Peers []protocol.NodeID `json:"peers,omitempty"`
+	// Candidates has those Peers of a witness that are ready, or await a leader.
+	Candidates []protocol.NodeID `json:"candidates,omitempty"`
 	// Closed has the voters that live but accept no new connection from it.
 	Closed []protocol.NodeID `json:"closed,omitempty"`
 	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
@@ -82,6 +91,7 @@ type reported struct {
 	log          plan.Backlog
 	deadToGossip bool          // when the report arrived
 	roundTrip    time.Duration // of the request for it
+	stillSince   time.Time     // from when its database has stayed at one position behind this node's; zero: it has not
 }
 
 var _ failover.Readiness = (*Reports)(nil)
@@ -129,10 +139,16 @@ func (r *Reports) own() Readiness {
 		db = *own.Database
 	}
 	backlog, shutOut, coolDownUntil := r.backlog(own.Database), r.shutOut(r.cfg.Local), r.driver.Status().CoolDownUntil
+	own.AwaitsLeader = r.custodian.awaitsLeader() && own.Storage+shutOut+backlog == "" && !leaving && r.databaseWorks()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	own.Peers, own.Closed = r.heard(), r.closed
+	for _, id := range own.Peers {
+		if other := r.others[id]; own.Database == nil && (other.Obstacle == "" || other.AwaitsLeader) {
+			own.Candidates = append(own.Candidates, id)
+		}
+	}
 	r.resigned = slices.DeleteFunc(r.resigned, func(at time.Time) bool { return now.Sub(at) >= plan.ResignWindow })
 	for _, at := range r.resigned {
 		own.Resigned = append(own.Resigned, now.Sub(at))
@@ -155,6 +171,15 @@ func (r *Reports) own() Readiness {
 	return own
 }
 
+// databaseWorks reports whether this node has the cluster's database, and that lacks at most a primary.
+func (r *Reports) databaseWorks() bool {
+	var c failover.Condition
+	if db, reports := r.cfg.Database.(failover.ConditionReporter); reports {
+		c = db.Condition()
+	}
+	return (c.Fault == "" || c.Disconnected) && c.Copy == nil && !r.custodian.HasAnotherDatabase()
+}
+
 // backlog describes how far the replay of this node's database is behind. It returns "" if the replay keeps up.
 func (r *Reports) backlog(db *failover.Condition) string {
 	if db == nil {
@@ -172,7 +197,7 @@ func (r *Reports) backlog(db *failover.Condition) string {
 
 // learn stores the readiness of another node. It is nil if the version of that node has none.
 func (r *Reports) learn(id protocol.NodeID, other *Readiness, asked time.Time) {
-	now, applied, dead := time.Now(), r.fsm.Applied(), r.health.Dead()
+	now, applied, dead, own := time.Now(), r.fsm.Applied(), r.health.Dead(), r.driver.Status().Position
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if other == nil {
@@ -184,6 +209,12 @@ func (r *Reports) learn(id protocol.NodeID, other *Readiness, asked time.Time) {
 	if last == nil || now.Sub(last.At) > maxReadinessAge {
 		last = &reported{Readiness: Readiness{Since: now}}
 		r.others[id] = last
+	}
+	switch at := other.Heartbeat.WALLSN; {
+	case at != last.Heartbeat.WALLSN || at >= own.LSN:
+		last.stillSince = time.Time{}
+	case last.stillSince.IsZero():
+		last.stillSince = now
 	}
 	since := last.Since
 	last.Readiness = *other
@@ -234,6 +265,54 @@ func (r *Reports) ready() plan.Ready {
 		}
 	}
 	return nodes
+}
+
+// withCandidates adds the nodes that a ready witness hears and finds ready, and this node does not hear.
+func (r *Reports) withCandidates(ready plan.Ready) plan.Ready {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	all := maps.Clone(ready)
+	for id, unheard := range ready {
+		for _, candidate := range unheard {
+			if other := r.others[id]; other != nil && candidate != r.cfg.Local && slices.Contains(other.Candidates, candidate) {
+				all[candidate] = nil
+			}
+		}
+	}
+	return all
+}
+
+// Intermediary returns a witness that finds one of the nodes ready although this node does not hear that one, or NoNode.
+func (r *Reports) Intermediary(nodes []protocol.NodeID) protocol.NodeID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	heard := r.heard()
+	for _, witness := range heard {
+		for _, id := range r.others[witness].Candidates {
+			if slices.Contains(nodes, id) && !slices.Contains(heard, id) {
+				return witness
+			}
+		}
+	}
+	return protocol.NoNode
+}
+
+// followers sorts the nodes that have just reported by how they follow this primary.
+func (r *Reports) followers() (f plan.Followers) {
+	limit := r.times.Load().Heartbeat / roundTripsPerTimeout
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, id := range r.heard() {
+		switch other := r.others[id]; {
+		case other.roundTrip > limit:
+			f.Late = append(f.Late, id)
+		case other.Database != nil && !other.stillSince.IsZero() && other.At.Sub(other.stillSince) >= maxLogStill:
+			f.Still = append(f.Still, id)
+		default:
+			f.Prompt = append(f.Prompt, id)
+		}
+	}
+	return f
 }
 
 // answering is Health as the driver sees it.

@@ -50,6 +50,23 @@ func (b *Backlog) Observe(now time.Time, end, consumed uint64) time.Duration {
 // and this node does not.
 type Ready map[protocol.NodeID][]protocol.NodeID
 
+// Followers are the other nodes that report to a primary.
+type Followers struct {
+	Late   []protocol.NodeID // their round trips are too long for the timeouts
+	Still  []protocol.NodeID // they answer in time, but their logs stand still behind the primary's
+	Prompt []protocol.NodeID // the others
+}
+
+// DependOnLate reports whether commits need a late node only because logs stand still. Another primary that those
+// nodes can follow would not need it.
+func (f Followers) DependOnLate(q protocol.WriteQuorum) bool {
+	counting := func(nodes []protocol.NodeID) int {
+		return len(only(nodes, func(id protocol.NodeID) bool { return slices.Contains(q.Nodes, id) }))
+	}
+	missing := q.Copies - 1 - counting(f.Prompt)
+	return missing > 0 && counting(f.Late) > 0 && counting(f.Still) >= missing
+}
+
 // Prospects is what a primary, or a node that is being promoted, knows about its own commits and about the nodes that
 // could replace it.
 type Prospects struct {
@@ -97,7 +114,11 @@ func Replaceable(v View, ready Ready, others Positions) bool {
 			return position.Compare(own) <= 0
 		})
 		complete := slices.Contains(v.Rules.WriteSet.Complete, candidate) // then nodes that are ahead count too
-		return answered && (complete || len(grants) >= majority(v.Voters))
+		if !answered {                                                    // witnesses may hear it, and they grant every ballot
+			hearing := only(v.Rules.Witnesses, func(id protocol.NodeID) bool { return slices.Contains(ready[id], candidate) })
+			return len(hearing) > 0 && (complete || 1+len(hearing) >= majority(v.Voters))
+		}
+		return complete || len(grants) >= majority(v.Voters)
 	})
 }
 

@@ -69,6 +69,23 @@ func TestResignation(t *testing.T) {
 	}
 }
 
+func TestDependOnLate(t *testing.T) {
+	type nodes = []protocol.NodeID
+	for name, c := range map[string]struct {
+		Followers
+		want bool
+	}{
+		"a late node stands in":       {Followers{Prompt: nodes{2}, Still: nodes{3}, Late: nodes{4}}, true},
+		"enough nodes follow":         {Followers{Prompt: nodes{2, 5}, Still: nodes{3}, Late: nodes{4}}, false},
+		"every primary would need it": {Followers{Still: nodes{3}, Late: nodes{2, 4}}, false},
+		"the late node has no vote":   {Followers{Prompt: nodes{2}, Still: nodes{3}, Late: nodes{6}}, false},
+	} {
+		if got := c.DependOnLate(protocol.WriteQuorum{Nodes: nodes{1, 2, 3, 4, 5}, Copies: 3}); got != c.want {
+			t.Errorf("%s: got %v", name, got)
+		}
+	}
+}
+
 func TestReplaceable(t *testing.T) {
 	type nodes = []protocol.NodeID
 	at := func(lsn protocol.LSN) protocol.Position { return protocol.Position{Timeline: 4, LSN: lsn} }

@@ -103,6 +103,31 @@ func TestReplacementLastsUntilThePrimaryGivesTheVote(t *testing.T) {
 	}
 }
 
+// Each script has shown a simulated part that differed from the real one.
+func TestSnapshotsBehaveAsInTheProduct(t *testing.T) {
+	for name, script := range map[string]string{
+		"a lost request": "nodes=5 seed=4645 rates=1119,1000,1119,1000,1119 snapshots limited joining; 1.315s stop p 1ms; " +
+			"1.83s crash p 1ms; 1.953s slow p 100ms 1.564s; 2.853s isolate 3 538ms; 3.979s crash 4 7ms; " +
+			"4.323s split 4 1 forever; 4.461s cutone p 2 262ms; 5.163s rough 42 3 45ms 1.676s; 5.872s slow 1 0s 5.52s",
+		"an own snapshot ends after the leader's": livenessScript(5247).String(),
+	} {
+		s, err := ParseScript(script)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := Run(t, s, Options{}); len(r.Violations) > 0 {
+			t.Errorf("%s: %v", name, r)
+		}
+	}
+}
+
+// A handover that begins while its node closes must not disturb the wait for the driver's goroutines.
+func TestHandoverDuringClose(t *testing.T) {
+	if r := Run(t, livenessScript(7369), Options{}); len(r.Violations) > 0 {
+		t.Error(r)
+	}
+}
+
 // A node that has won a ballot and completes no commits makes way within half of the bound.
 func TestStalledNodeMakesWay(t *testing.T) {
 	for name, script := range map[string]string{
@@ -119,6 +144,10 @@ func TestStalledNodeMakesWay(t *testing.T) {
 		"a full disk":                "nodes=3 seed=1; 2s full p 1 forever",
 		"the replica cools down":     "nodes=3 seed=1 witness; 1s switch 1; 2s stick 1 1s; 4s full 2 1 forever",
 		"a backlog":                  "nodes=3 seed=1 witness; 1s switch 1; 2s backlog 2 1m forever; 4s crash 1 1s",
+		"a backlog and a cut link": "nodes=3 seed=5016 witness joining; 998.5ms backlog 1 1m46s forever; " +
+			"2.0705s cut 1 p forever; 3.086s isolate p 500ms; 8s pause 3 1ms",
+		"a firewall and a distant replica": "nodes=5 seed=1; 1s switch 1; 2s crash 2 1s; 2s crash 3 1s; " +
+			"2.5s deaf 1 1 forever; 5s lag 4 300ms forever; 8s pause 5 1ms",
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, err := ParseScript(script)
