@@ -60,7 +60,7 @@ func (t *transfer) call(number, fd uintptr) bool {
 		case syscall.EAGAIN:
 			return false
 		case 0:
-			t.n += int(n) //nolint:gosec // G115: at most len(rest)
+			t.n += int(n)
 			return true
 		default:
 			t.errno = errno
