@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"syscall"
@@ -12,7 +13,8 @@ const minFreeBytes = 1 << 20
 // checkRoom notes whether a disk of the server is full. PostgreSQL recycles its WAL files, so it runs on while no
 // table can grow.
 func (m *monitor) checkRoom(context.Context) {
-	full := fullDirectory(m.db.server.cfg.Dir, syscall.Statfs)
+	s := m.db.server
+	full := cmp.Or(fullDirectory(s.cfg.Dir, syscall.Statfs), fullDirectory(s.path(dataDir), syscall.Statfs))
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.full = full

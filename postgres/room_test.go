@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -35,5 +36,19 @@ func TestFullDirectory(t *testing.T) {
 		if got != c.want {
 			t.Errorf("%s: %q is full, want %q", name, got, c.want)
 		}
+	}
+}
+
+func TestFullVolumeOfTheWAL(t *testing.T) {
+	s := &server{cfg: Config{Dir: t.TempDir()}}
+	wal := s.dataPath("pg_wal")
+	check(t, os.MkdirAll(wal, 0o700))
+	if err := exec.Command("mount", "-t", "tmpfs", "-o", "size=512k", "tmpfs", wal).Run(); err != nil {
+		t.Skip("a small file system takes Linux and root")
+	}
+	defer exec.Command("umount", wal).Run()
+	m := &monitor{db: &DB{server: s}}
+	if m.checkRoom(t.Context()); m.full != wal {
+		t.Errorf("%q is full, want %s", m.full, wal)
 	}
 }
