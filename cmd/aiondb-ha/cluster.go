@@ -57,6 +57,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 			Long: "While failover is paused, no node takes over from the current primary. If the primary is lost,\n" +
 				"there is none until it returns, until you resume, or until you permit a failover. Switchovers\n" +
 				"still work. A primary without a quorum acknowledges nothing, paused or not.\n" +
+				"A node still restarts its database. To work on a stopped database, stop the node.\n" +
 				"\n" +
 				"With --node, only that node is affected. If it is primary, it hands over, which ends its sessions.",
 			Example: "aiondb-ha pause --reason 'new switch'\naiondb-ha pause --node 2",
@@ -201,7 +202,13 @@ func setupPause(fs *pflag.FlagSet) runner {
 			sentence = fmt.Sprintf("node %d will not become primary", *node)
 		}
 		return requestLine(a, in,
-			func(c *api.Client) (api.Rules, error) { return a.pauseNode(c, protocol.NodeID(*node), *reason) },
+			func(c *api.Client) (api.Rules, error) {
+				rules, err := a.pauseNode(c, protocol.NodeID(*node), *reason)
+				if s, unknown := c.Status(a.ctx); err == nil && unknown == nil && s.Database != "" && !in.json {
+					fmt.Fprintln(a.stderr, "a node still restarts its database: to work on a stopped database, stop the node")
+				}
+				return rules, err
+			},
 			func(api.Rules) string { return sentence })
 	}
 }

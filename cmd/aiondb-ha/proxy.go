@@ -207,7 +207,7 @@ func moveLimit(database string, declared bool) string {
 	switch {
 	case database == "" || strings.Contains(database, "with aiondb_guard"):
 		return ""
-	case !strings.HasPrefix(database, "PostgreSQL"):
+	case !notation(database).postgres():
 		return "this database cannot list the state of a session: at a change of the primary, sessions that have run a " +
 			"statement are closed between two transactions"
 	case declared:

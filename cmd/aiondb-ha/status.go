@@ -52,7 +52,7 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 	if s.Database != "" {
 		row("database", "%s", term.Safe(s.Database))
 	}
-	row("position", "timeline %d, LSN %d", s.Position.Timeline, s.Position.LSN)
+	row("position", "timeline %d, LSN %s", s.Position.Timeline, notation(s.Database).lsn(s.Position.LSN))
 	row("state", "%s, floor %d, applied to index %d", term.Safe(s.State), s.Floor, s.AppliedIndex)
 	row("disk", "%s MB in the state directory, limit %s MB", megabytes(s.Disk.UsedBytes), megabytes(s.Disk.LimitBytes))
 	row("timing", "%s", describeTiming(s.Timing))
@@ -105,13 +105,17 @@ func since(m api.Mark) string {
 }
 
 func runNodes(a *app, in *input) error {
+	var status api.Status
 	return request(a, in, func(c *api.Client) (api.Nodes, error) {
 		nodes, err := c.Nodes(a.ctx)
+		if err == nil && !in.json {
+			status, _ = c.Status(a.ctx) // without it, positions are plain numbers
+		}
 		return api.Nodes{Nodes: nodes}, err
-	}, a.showNodes)
+	}, func(list api.Nodes) error { return a.showNodes(list, notation(status.Database)) })
 }
 
-func (a *app) showNodes(list api.Nodes) error {
+func (a *app) showNodes(list api.Nodes, shown notation) error {
 	style := a.style()
 	tab := term.NewTable("NODE", "ROLE", "EPOCH", "LSN", "LAG", "RTT", "SEEN", "DATABASE", "API", "").Right(2, 3, 4, 5)
 	for _, n := range list.Nodes {
@@ -133,7 +137,7 @@ func (a *app) showNodes(list api.Nodes) error {
 			}
 		}
 		if n.Lag != nil {
-			lag = count(*n.Lag)
+			lag = shown.lag(*n.Lag)
 		}
 		if n.RTTUS > 0 {
 			rtt = micros(n.RTTUS)
@@ -153,7 +157,7 @@ func (a *app) showNodes(list api.Nodes) error {
 		if n.Priority > 0 {
 			notes = append(notes, fmt.Sprintf("priority %d", n.Priority))
 		}
-		tab.Row(n.NodeID.String(), role, count(n.Epoch), count(n.LSN), lag, rtt, seen,
+		tab.Row(n.NodeID.String(), role, count(n.Epoch), shown.lsn(n.LSN), lag, rtt, seen,
 			term.Safe(n.DatabaseAddress), term.Safe(n.APIAddress), style.Dim(strings.Join(notes, ", ")))
 	}
 	return tab.Write(a.stdout, style)

@@ -216,10 +216,17 @@
     return card;
   }
 
+  const hasPostgres = () => (view.status.database || "").startsWith("PostgreSQL");
+
+  function lsnText(lsn) {
+    if (!hasPostgres()) return number(lsn);
+    return `${Math.floor(lsn / 2 ** 32).toString(16)}/${(lsn % 2 ** 32).toString(16)}`.toUpperCase();
+  }
+
   function lagText(n) {
     if (n.primary) return "";
     if (n.lag === null) return "lag unknown";
-    return n.lag === 0 ? "up to date" : `${number(n.lag)} behind`;
+    return n.lag === 0 ? "up to date" : `${number(n.lag)}${hasPostgres() ? " bytes" : ""} behind`;
   }
 
   function seenText(n) {
@@ -253,7 +260,7 @@
       setText(card.role, role);
       card.leader.hidden = !n.leader || !n.alive;
       card.self.hidden = !self;
-      setText(card.lsn, `LSN ${number(n.lsn)}`);
+      setText(card.lsn, `LSN ${lsnText(n.lsn)}`);
       setText(card.lag, lagText(n));
       card.progress.setAttribute("width", String(Math.min(1, n.lsn / end)));
       setText(card.epoch, number(n.epoch));
