@@ -33,15 +33,17 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 	if st.look().origin.Foreign != "" {
 		return nil
 	}
-	// The start of the server reports a control file that cannot be read.
+	control, unreadable := readControlHead(st.path(dataDir))
+	if unreadable != nil {
+		return nil //nolint:nilerr // such data has no position, and the follower reports it
+	}
 	if fields, _ := st.control(ctx, st.path(dataDir)); fields["wal_level setting"] == "minimal" {
 		return st.markForeign(resetByHand)
 	}
 	var led walMark
 	var followed protocol.Epoch
 	var signaled int64
-	control, err := readControlHead(st.path(dataDir))
-	err = errors.Join(err, st.load(ledFile, &led), st.load(followedFile, &followed), st.load(signalFile, &signaled))
+	err := errors.Join(st.load(ledFile, &led), st.load(followedFile, &followed), st.load(signalFile, &signaled))
 	if err != nil {
 		return err
 	}

@@ -38,11 +38,23 @@ func readControlHead(data string) (controlHead, error) {
 	if err != nil {
 		return controlHead{}, err
 	}
+	if binary.NativeEndian.Uint64(head) == 0 {
+		return controlHead{}, fmt.Errorf("%s has no system identifier", controlPath(data))
+	}
 	return controlHead{
 		system:     strconv.FormatUint(binary.NativeEndian.Uint64(head), 10),
 		state:      binary.NativeEndian.Uint32(head[stateAt:]),
 		checkpoint: protocol.LSN(binary.NativeEndian.Uint64(head[checkpointAt:])),
 	}, nil
+}
+
+// systemOf returns the system identifier of a data directory, or "". If pg_control is damaged, the WAL still has it.
+func systemOf(data string) string {
+	if control, err := readControlHead(data); err == nil {
+		return control.system
+	}
+	w, _ := openWALDir(data) // the follower reports the damage
+	return w.system
 }
 
 // readHead returns the first size bytes of a file.

@@ -31,7 +31,7 @@ func (st *store) copy(from *source, cut func() error) error {
 		return err
 	}
 	backup := st.command(from.target.current, "pg_basebackup", append(args, "-D", fresh, "-d", from.conninfo,
-		"-c", "fast", "-X", "stream", "--no-sync", "--no-manifest", "--progress")...)
+		"-l", copyLabel, "-c", "fast", "-X", "stream", "--no-sync", "--no-manifest", "--progress")...)
 	output := &copyOutput{store: st}
 	backup.Stderr = output
 	if err := backup.Run(); err != nil {

@@ -26,6 +26,21 @@ wal_keep_size = 512MB           # how far behind a replica may be without a new 
 log_line_prefix = '%m [%p] '
 `
 
+// usualWALSizes are PostgreSQL's defaults. initdb counts them in files, so it writes less for small ones.
+const usualWALSizes = "max_wal_size = 1GB\nmin_wal_size = 80MB\n"
+
+// usualSegmentSize is the size of a WAL file for which initdb writes usualWALSizes.
+const usualSegmentSize = 16 << 20
+
+// hintAtWALSize tells of the max_wal_size that earlier releases have given a new database.
+func (s *server) hintAtWALSize() {
+	text, _ := readSettings(s.path(dataDir), func(string) {}) // the start of the server reports an error
+	if w, _ := openWALDir(s.path(dataDir)); w.segmentSize == 4<<20 && setting(text, "max_wal_size") == "256MB" {
+		s.cfg.Logger.Info("max_wal_size is 256MB, a quarter of PostgreSQL's default, which makes checkpoints frequent: " +
+			"set 1GB in postgresql.conf on every node")
+	}
+}
+
 // hostRules is pg_hba.conf of a new database. pg_ident.conf has the map.
 const hostRules = `# TYPE  DATABASE     USER       ADDRESS  METHOD
 local   all          all                 peer map=aiondb_ha
@@ -108,7 +123,13 @@ func (st *store) create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := s.account.writeFile(conf, append(text, defaults...)); err != nil {
+	text = append(text, defaults...)
+	if w, err := openWALDir(fresh); err != nil {
+		return err
+	} else if w.segmentSize < usualSegmentSize {
+		text = append(text, usualWALSizes...)
+	}
+	if err := s.account.writeFile(conf, text); err != nil {
 		return err
 	}
 	password, err := s.password()

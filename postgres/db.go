@@ -126,9 +126,13 @@ func (db *DB) prepare(ctx context.Context) (err error) {
 	if db.store, err = openStore(ctx, s); err != nil {
 		return err
 	}
+	if err := db.store.noteRestore(db.quorum); err != nil {
+		return err
+	}
 	if control, err := readControlHead(s.path(dataDir)); err == nil && !control.clean() {
 		db.crash = errors.New("PostgreSQL was not shut down")
 	}
+	s.hintAtWALSize()
 	if err := s.checkAddr(ctx); err != nil {
 		return err
 	}

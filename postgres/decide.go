@@ -43,6 +43,7 @@ type observation struct {
 	rejoining bool // it was rewound or copied, and does not count yet
 	complete  bool // the server has replayed enough WAL to make such data consistent
 	rewound   bool // for that, it needs WAL of the primary that it was rewound to
+	restored  bool // it is somebody's backup, and needs all WAL up to the primary's
 	orphaned  bool // that primary has been replaced
 	shared    bool // pg_rewind would delete other data beside its tablespaces or its WAL
 	ordered   bool // an operator wants a new copy
@@ -79,7 +80,7 @@ func decide(o observation) step {
 		return keep
 	case o.named && (!o.usable || o.ordered || !o.running && o.rewound && o.tried.crashes >= maxCrashes):
 		return copyAgain
-	case !o.usable:
+	case !o.usable, o.restored && !o.running && !o.named:
 		return rest
 	case !o.running:
 		return start
@@ -87,7 +88,7 @@ func decide(o observation) step {
 		return restart
 	case o.rejoining && o.complete:
 		return admit
-	case o.rejoining && !o.rewound:
+	case o.rejoining && !o.rewound && !o.restored:
 		return await
 	case !o.named && o.open: // a fence waits for the receiver, which may wait for the replay
 		return unblock
@@ -135,6 +136,9 @@ func decideStream(o observation) step {
 	case o.limited, o.delayed && !o.established && o.stalled > followPatience:
 		return restart
 	case failing && o.refusal != nil && o.refusal.Code == undefinedFile:
+		if o.restored { // the operator wants no copy, and the archive may have the file in a moment
+			return await
+		}
 		return copyAgain
 	case failing && o.stalled > followPatience && o.tried.restarts == 0:
 		return restart

@@ -54,7 +54,7 @@ func TestDecisionsKeepData(t *testing.T) {
 			tried: attempts{random.IntN(5), random.IntN(2), random.IntN(10)}, progress: progress{fruitless: random.IntN(5)}}
 		for _, fact := range []*bool{&o.usable, &o.foreign, &o.rejoining, &o.complete, &o.rewound, &o.orphaned, &o.running,
 			&o.hangs, &o.limited, &o.delayed, &o.renewDue, &o.asking, &o.open, &o.working, &o.named, &o.established,
-			&o.mayReplace, &o.diverged, &o.misled, &o.connected, &o.onTimeline, &o.shared} {
+			&o.mayReplace, &o.diverged, &o.misled, &o.connected, &o.onTimeline, &o.shared, &o.restored} {
 			*fact = random.IntN(2) == 0
 		}
 		next := decide(o)

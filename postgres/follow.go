@@ -2,8 +2,6 @@ package postgres
 
 import (
 	"context"
-	"fmt"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -112,7 +110,7 @@ func (f *follower) observe() (r round, err error) {
 	data := f.store.look()
 	r.named, r.established = t.named(), t.Established
 	r.usable, r.rejoining = data.state == hasData, data.rejoin != nil
-	r.rewound = r.rejoining && data.rejoin.Source != 0
+	r.rewound, r.restored = r.rejoining && data.rejoin.Source != 0, data.restored()
 	if r.named {
 		r.ordered = r.standing.recopy == t.epoch()
 		r.orphaned = r.rewound && data.rejoin.Source != t.epoch()
@@ -156,8 +154,7 @@ func (f *follower) observeWAL(r *round, o origin) (err error) {
 		return nil
 	}
 	if r.end, err = f.walEnd(f.ctx, r.standing); err != nil {
-		return fmt.Errorf("%w. If the data is damaged, run: aiondb-ha postgres recopy %s", err,
-			filepath.Dir(f.server.cfg.Dir))
+		return f.server.damaged(err)
 	}
 	if !r.named {
 		return nil
@@ -190,7 +187,10 @@ func (f *follower) observeServer(r *round) {
 		return
 	}
 	r.hangs, r.delayed = p.hangs(), f.monitor.delayed.Load() && !p.launch.undelayed
-	if r.rejoining {
+	if c := p.launch.catchUp; c != nil {
+		r.misled = r.named && c.epoch != r.standing.target.epoch()
+		r.complete = s.ready() && r.working && r.epoch == c.epoch && r.flushed >= c.until
+	} else if r.rejoining {
 		r.complete = s.ready() || !r.rewound && r.asking || r.rewound && s.consistentAt(f.ctx, r.replayed)
 	}
 	if !r.named || time.Since(r.standing.target.since) < quickPatience { // a failover starts no program

@@ -96,7 +96,7 @@ func (g *gate) serve(ctx context.Context, node net.Conn) error {
 			return err
 		}
 		defer leave()
-		hello = hello.With("application_name", memberPrefix+name)
+		hello = hello.With("application_name", memberPrefix+name, "wal_sender_timeout", senderTimeout)
 	}
 	if err := g.server.restorePartials(); err != nil {
 		g.server.cfg.Logger.Warn("cannot restore a partial WAL file, so a late replica may need a new copy", "error", err)

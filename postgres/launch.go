@@ -29,9 +29,10 @@ var limits = []struct{ name, field string }{
 // launch describes one start of the server.
 type launch struct {
 	quorum    protocol.WriteQuorum
-	primary   bool // it continues its own timeline
-	lowering  bool // it is about to be promoted, and uses limits that were lowered
-	undelayed bool // it ignores recovery_min_apply_delay
+	primary   bool     // it continues its own timeline
+	lowering  bool     // it is about to be promoted, and uses limits that were lowered
+	undelayed bool     // it ignores recovery_min_apply_delay
+	catchUp   *catchUp // not nil: the data is a restored backup
 
 	// Filled in by start:
 	configured map[string]string

@@ -107,6 +107,10 @@ func (db *DB) Condition() failover.Condition {
 	if reason := cmp.Or(data.origin.Foreign, now.foreign); reason != "" {
 		c.Fault, c.Disconnected = db.server.keeps(reason), false
 	}
+	if data.restored() {
+		c.Warnings = append([]string{"the data is a restored backup, and this node has no vote until it has caught up. " +
+			"If neither the primary nor restore_command has the WAL, run: " + db.server.recopyCommand()}, c.Warnings...)
+	}
 	if m.closedPort != "" && now.primacy == nil {
 		c.Warnings = append([]string{m.closedPort}, c.Warnings...)
 	}
@@ -120,10 +124,13 @@ func (db *DB) Condition() failover.Condition {
 // diagnose returns why clients cannot use a server, or "".
 func diagnose(now standing, data holding, v vitals) string {
 	because := ""
-	if cause := cmp.Or(now.trouble, now.crash); cause != nil {
-		because = ": " + cause.Error()
-	} else if v.refusal != nil {
+	switch {
+	case now.trouble != nil:
+		because = ": " + now.trouble.Error()
+	case v.refusal != nil: // the server has asked for WAL since its last crash
 		because = ": " + v.refusal.Error()
+	case now.crash != nil:
+		because = ": " + now.crash.Error()
 	}
 	switch {
 	case data.state != hasData:

@@ -158,7 +158,7 @@ func TestCondition(t *testing.T) {
 	c.untilWarning(1, "subscription moving")
 	c.untilWarning(2, "delayed by 1h")
 	c.untilWarning(2, "shared_buffers awaits a restart")
-	c.untilWarning(2, "differ from those of the primary: wal_keep_size")
+	c.untilWarning(2, "differ from those of the primary: recovery_min_apply_delay, shared_buffers, wal_keep_size")
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.until("replay lag", func() error {
 		if c.nodes[1].Condition().ReplayLag == 0 {

@@ -46,6 +46,16 @@ func Recopy(ctx context.Context, dir string) error {
 	return sendOrder(ctx, dir, protocol.NoNode, recopyOrder)
 }
 
+// recopyCommand returns how an operator calls Recopy for this server.
+func (s *server) recopyCommand() string {
+	return "aiondb-ha postgres recopy " + filepath.Dir(s.cfg.Dir)
+}
+
+// damaged adds the remedy to an error that damaged data may have caused.
+func (s *server) damaged(err error) error {
+	return fmt.Errorf("%w. If the data is damaged, run: %s", err, s.recopyCommand())
+}
+
 func (db *DB) orderRecopy() error {
 	if reason := db.Contents().Foreign; reason != "" {
 		return errors.New(db.server.keeps(reason))

@@ -25,6 +25,10 @@ func (s *server) parameters(l launch) []parameter {
 	if l.syncsSlots() {
 		slot = memberName(s.cfg.NodeID)
 	}
+	restore, timeline := "", "latest"
+	if c := l.catchUp; c != nil {
+		restore, timeline = c.command, strconv.FormatUint(uint64(c.epoch), 10)
+	}
 	all := []parameter{
 		{"listen_addresses", host},
 		{"port", strconv.Itoa(s.port)},
@@ -34,14 +38,13 @@ func (s *server) parameters(l launch) []parameter {
 		{"synchronous_standby_names", s.synchronousNames(l.quorum)},
 		{"primary_slot_name", slot},
 		{"synchronous_commit", "on"},
-		{"restore_command", ""},
-		{"recovery_target_timeline", "latest"},
+		{"restore_command", restore},
+		{"recovery_target_timeline", timeline},
 		{"hot_standby", strconv.FormatBool(!l.lowering)},
 		{"wal_log_hints", "on"},
 		{"wal_retrieve_retry_interval", "10ms"},
 		{"wal_receiver_status_interval", "1s"},
 		{"wal_receiver_timeout", "5s"},
-		{"wal_sender_timeout", "5s"},
 		{"restart_after_crash", "off"},
 		{"recovery_init_sync_method", syncMethod},
 	}
@@ -111,7 +114,8 @@ func (s *server) synchronousNames(q protocol.WriteQuorum) string {
 
 func (s *server) relayConninfo() string {
 	return conninfo("host", s.path(relayDir), "port", strconv.Itoa(relayPort), "user", replicationRole,
-		"dbname", "postgres", "application_name", nodeName(s.cfg.NodeID), "passfile", s.path(passFile))
+		"dbname", "postgres", "application_name", nodeName(s.cfg.NodeID), "passfile", s.path(passFile),
+		"options", "-c wal_sender_timeout="+senderTimeout)
 }
 
 // conninfo returns a connection string of keywords and values.

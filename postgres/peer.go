@@ -176,25 +176,32 @@ func (s *source) query(more, command string) ([]string, error) {
 	return fields[:len(fields)-1], nil
 }
 
-// identify returns the system identifier of the primary, if its server is on the timeline of its epoch.
-// It needs no free connection for SQL.
-func (s *source) identify() (string, error) {
+// identity is what a primary says about its database.
+type identity struct {
+	system  string
+	flushed protocol.LSN
+}
+
+// identify returns the identity of the primary, if its server is on the timeline of its epoch. It needs no free
+// connection for SQL.
+func (s *source) identify() (identity, error) {
 	fields, err := s.query("replication=true", "IDENTIFY_SYSTEM")
 	if err != nil {
-		return "", err
+		return identity{}, err
 	}
-	if len(fields) < 2 || fields[1] != s.timeline() {
-		return "", fmt.Errorf("the server of node %d is not on timeline %s yet", s.target.Primary, s.timeline())
+	if len(fields) < 3 || fields[1] != s.timeline() {
+		return identity{}, fmt.Errorf("the server of node %d is not on timeline %s yet", s.target.Primary, s.timeline())
 	}
-	return fields[0], nil
+	flushed, err := parseLSN(fields[2])
+	return identity{fields[0], flushed}, err
 }
 
 // awaitIdentity repeats identify for a primary that is still being created or promoted.
-func (s *source) awaitIdentity() (string, error) {
+func (s *source) awaitIdentity() (identity, error) {
 	for began := time.Now(); ; {
-		system, err := s.identify()
+		found, err := s.identify()
 		if err == nil || time.Since(began) > followPatience || sleep(s.target.current, retryMin) != nil {
-			return system, err
+			return found, err
 		}
 	}
 }

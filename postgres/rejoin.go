@@ -22,6 +22,8 @@ type rejoin struct {
 	// Source is the epoch of the primary whose data pg_rewind has copied, 0 if the data is a
 	// complete copy. The server needs some WAL of that primary before it can answer.
 	Source protocol.Epoch `json:"source"`
+	// Restored reports that the data is a backup of unknown age. It counts when it has caught up with a primary.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // unknownTimeline is the Timeline of a rejoin if data was lost that cannot be read any more. Such
@@ -46,7 +48,7 @@ func (st *store) updateRejoin(t target) error {
 }
 
 func (st *store) setRejoinSource(epoch protocol.Epoch) error {
-	return st.editRejoin(nil, func(r *rejoin) { r.Source = epoch })
+	return st.editRejoin(nil, func(r *rejoin) { r.Source, r.Restored = epoch, false })
 }
 
 // editRejoin changes what is recorded about a rejoin, durably. If there is none, it starts with first,

@@ -21,6 +21,8 @@ const (
 	relayRetryMax = 200 * time.Millisecond
 	// slotRetryMin and slotRetryMax bound how long a receiver streams without its slot before it asks again.
 	slotRetryMin, slotRetryMax = time.Second, 10 * time.Minute
+	// senderTimeout is the wal_sender_timeout for the streams of nodes. Copies and other receivers have the server's.
+	senderTimeout = "5s"
 	// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
 	relayBuffer = 64 << 10
 )

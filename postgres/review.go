@@ -54,13 +54,6 @@ var checks = []struct{ query, warning string }{
 
 const delayWarning = "the replay of WAL is delayed by %s: the node ends that delay if a failover needs it"
 
-// sharedSettings lists the settings that change what a server does for clients after a failover.
-const sharedSettings = `SELECT name, setting FROM pg_settings WHERE name IN ('wal_level', 'archive_mode',
-	'archive_command', 'archive_library', 'ssl', 'max_connections', 'max_worker_processes', 'max_wal_senders',
-	'max_prepared_transactions', 'max_locks_per_transaction', 'max_replication_slots', 'track_commit_timestamp',
-	'sync_replication_slots', 'wal_keep_size', 'password_encryption', 'TimeZone', 'DateStyle', 'data_checksums')
-	ORDER BY 1`
-
 // review looks after the log and the slots, and collects the warnings.
 func (m *monitor) review(ctx context.Context) {
 	s, now, p := m.db.server, m.db.look(), m.db.server.current()
@@ -117,24 +110,8 @@ func (m *monitor) check(ctx context.Context, now standing, l launch) (warnings [
 		m.differences = m.compare(now.target)
 	}
 	if len(m.differences) > 0 {
-		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(m.differences, ", "))
+		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(m.differences, ", ")+
+			"; a failover would change them, so configure the same on all nodes")
 	}
 	return warnings, nil
-}
-
-// compare returns the shared settings that differ on the primary. If a server does not answer, there are none.
-func (m *monitor) compare(t target) (names []string) {
-	ctx, cancel := context.WithTimeout(t.current, reviewPatience)
-	defer cancel()
-	own, err := m.db.chores.query(ctx, reviewPatience, sharedSettings)
-	if err != nil {
-		return nil
-	}
-	theirs, _ := m.db.server.askPeer(ctx, t.peer(), sharedSettings)
-	for _, row := range theirs {
-		if len(row) > 0 && !slices.ContainsFunc(own, func(r []string) bool { return slices.Equal(r, row) }) {
-			names = append(names, row[0])
-		}
-	}
-	return names
 }

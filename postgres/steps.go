@@ -18,6 +18,10 @@ func (f *follower) act(next step, r round) error {
 	case start:
 		return f.start(r, false)
 	case admit:
+		if r.restored { // no fence stops the WAL from an archive
+			f.server.stop(fastShutdown, shutdownLimit)
+			f.log.Info("the restored backup has caught up with the primary")
+		}
 		return f.store.endRejoin()
 	case connect:
 		if !r.rejoining {
@@ -49,14 +53,24 @@ func (f *follower) act(next step, r round) error {
 }
 
 // start starts the server. After a crash it first returns that error, so that attempts slow down.
-func (f *follower) start(r round, undelayed bool) error {
+func (f *follower) start(r round, undelayed bool) (err error) {
 	if crash := f.look().crash; errors.Is(crash, errEnded) && !errors.Is(crash, f.reported) {
 		f.reported = crash
-		f.tried.crashes++
+		if f.tried.crashes++; f.tried.crashes >= maxCrashes {
+			return f.server.damaged(crash)
+		}
 		return crash
 	}
 	f.worked, f.limitedSince = time.Now(), time.Time{}
 	l := launch{quorum: r.standing.quorum, undelayed: undelayed}
+	if t := r.standing.target; r.restored {
+		if !t.named() {
+			return nil
+		}
+		if l.catchUp, err = f.prepareCatchUp(t); err != nil || l.catchUp == nil {
+			return err
+		}
+	}
 	if err := f.store.startReplica(f.ctx, l, r.unwanted); err != nil {
 		return fmt.Errorf("start PostgreSQL: %w", err)
 	}
@@ -87,12 +101,12 @@ func (f *follower) replace(how step, r round) error {
 		return err
 	}
 	defer source.close()
-	system, err := source.awaitIdentity()
+	primary, err := source.awaitIdentity()
 	if err != nil {
 		return err
 	}
 	data := f.store.look()
-	if f.object(data.objectToReplacing(how, r.end, system)) {
+	if f.object(data.objectToReplacing(how, r.end, primary.system)) {
 		return nil
 	}
 	f.disconnect()

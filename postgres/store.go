@@ -94,8 +94,7 @@ func (st *store) reload() error {
 	err := errors.Join(st.load(originFile, &h.origin), st.load(rejoinFile, &h.rejoin))
 	switch had := exists(st.path(hadDataFile)); {
 	case st.hasData():
-		control, unreadable := readControlHead(st.path(dataDir))
-		h.state, h.system, err = hasData, control.system, errors.Join(err, unreadable)
+		h.state, h.system = hasData, systemOf(st.path(dataDir))
 		if !had { // from now on this node must never count as one without data
 			err = errors.Join(err, st.account.writeFile(st.path(hadDataFile), nil))
 		}

@@ -29,12 +29,13 @@ const (
 type walDir struct {
 	path        string
 	segmentSize uint64
+	system      string // the identifier of the database
 	owner       account
 }
 
 // openWALDir learns the size of the WAL files of a database, which it keeps for ever, from their headers.
 func openWALDir(data string) (walDir, error) {
-	const segmentSizeAt, pageSizeAt = 32, 36
+	const systemAt, segmentSizeAt, pageSizeAt = 24, 32, 36
 	w := walDir{path: filepath.Join(data, "pg_wal")}
 	names, err := list(w.path, "", "")
 	if err != nil {
@@ -49,7 +50,7 @@ func openWALDir(data string) (walDir, error) {
 			continue // not used yet, or just recycled
 		}
 		if size := uint64(binary.NativeEndian.Uint32(head[segmentSizeAt:])); size >= pageSize && size&(size-1) == 0 {
-			w.segmentSize = size
+			w.segmentSize, w.system = size, strconv.FormatUint(binary.NativeEndian.Uint64(head[systemAt:]), 10)
 			return w, nil
 		}
 	}

@@ -69,8 +69,26 @@ func (t *walTracker) end() (walEnd, error) {
 		return walEnd{}, fmt.Errorf("the WAL in %s ends before the last checkpoint at %s", t.dir.path,
 			formatLSN(control.checkpoint))
 	}
+	if err := t.dir.checkSizes(found); err != nil {
+		return walEnd{}, err
+	}
 	t.last = found
 	return found, nil
+}
+
+// checkSizes fails if the WAL seems to end because a file is cut short. PostgreSQL gives each file its full size before
+// it uses it, so such a file may have had records that this node has confirmed.
+func (w walDir) checkSizes(end walEnd) error {
+	later, err := w.timelinesAfter(end.Timeline)
+	for _, timeline := range append(later, end.Timeline) {
+		for _, lsn := range []protocol.LSN{end.LSN - 1, end.LSN - 1 + protocol.LSN(w.segmentSize)} {
+			name := w.file(timeline, lsn)
+			if info, err := os.Stat(name); err == nil && info.Size() < int64(w.segmentSize) { //nolint:gosec // at most 1 GB
+				return fmt.Errorf("the WAL file %s has only %d of its %d bytes", name, info.Size(), w.segmentSize)
+			}
+		}
+	}
+	return err
 }
 
 // flushed returns the end of the last whole record up to lsn, which the server has flushed in an epoch.

@@ -56,7 +56,9 @@ func writeWAL(random *rand.Rand) (wal []byte, ends []int) {
 func storeWAL(t testing.TB, data string, timeline protocol.Epoch, wal []byte, from int) walDir {
 	w := walDir{path: filepath.Join(data, "pg_wal"), segmentSize: testSegment}
 	check(t, errors.Join(os.MkdirAll(w.path, 0o700), os.MkdirAll(filepath.Dir(controlPath(data)), 0o700)))
-	check(t, os.WriteFile(controlPath(data), binary.NativeEndian.AppendUint64(make([]byte, 32), testSegment+40), 0o600))
+	control := binary.NativeEndian.AppendUint64(make([]byte, 32), testSegment+40)
+	control[0] = 1 // the system identifier
+	check(t, os.WriteFile(controlPath(data), control, 0o600))
 	for at := from - from%testSegment; at < len(wal); at += testSegment {
 		file := make([]byte, testSegment)
 		copy(file, wal[at:])
