@@ -39,7 +39,8 @@ func (d *Driver) perform(action machine.Action) {
 			epoch, err := d.cfg.Raft.CommitNoop(ctx)
 			previous := d.previous(epoch)
 			return machine.EpochBegun{Attempt: a.Attempt, Epoch: epoch, Rules: d.rules(),
-				Previous: machine.Primary{Node: previous.NodeID, Epoch: previous.Epoch}, Reachable: d.reachable()}, err
+				Previous:  machine.Primary{Node: previous.NodeID, Epoch: previous.Epoch},
+				Reachable: d.offerable(previous.NodeID)}, err
 		})
 	case machine.Prepare:
 		// The deadline is that of a ballot, not of a promotion: a node whose disk or database
@@ -90,7 +91,7 @@ func (d *Driver) perform(action machine.Action) {
 					return nil, err
 				}
 			}
-			return machine.LeadershipOffered{Attempt: a.Attempt}, d.transfer(ctx, to)
+			return machine.LeadershipOffered{Attempt: a.Attempt}, d.transfer(ctx, d.toward(to))
 		})
 	case machine.NewTerm:
 		d.attempt(d.times.Load().StepDownTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {

@@ -11,8 +11,8 @@ import (
 )
 
 // successor returns the node that is offered leadership when nobody has chosen one: the best
-// replica, or else a reachable voter. NoNode leaves the choice to Raft. Nodes that are not ready
-// come last. One that must not become primary is chosen only as a witness that reaches a candidate.
+// replica, or else a reachable voter. NoNode leaves the choice to Raft. Nodes that must not
+// become primary are never chosen, and those that are not ready come last.
 func (d *Driver) successor() (protocol.NodeID, error) {
 	candidates := d.untried(d.candidates())
 	if ready := d.ready(candidates); len(ready) > 0 {
@@ -31,21 +31,37 @@ func (d *Driver) successor() (protocol.NodeID, error) {
 			return id, nil
 		}
 	}
-	if readiness, knows := d.cfg.Readiness.(intermediaries); knows {
-		if witness := readiness.Intermediary(candidates); witness != protocol.NoNode {
-			return witness, nil
-		}
-	}
 	if len(candidates) == len(d.cfg.Raft.Voters())-1 {
 		return protocol.NoNode, nil // every other voter is a candidate
 	}
 	return candidates[0], nil
 }
 
-// intermediaries is a Readiness that knows whom the witnesses hear.
+// intermediaries is a Readiness that knows whom the other nodes hear.
 type intermediaries interface {
-	// Intermediary returns a witness that would pass leadership on to one of the nodes, or NoNode.
-	Intermediary(nodes []protocol.NodeID) protocol.NodeID
+	// Intermediary returns a node that reaches another one if this node does not, or NoNode.
+	Intermediary(to protocol.NodeID) protocol.NodeID
+}
+
+// toward returns the node that is offered leadership so that it arrives at another. A node that must not be primary
+// passes it on.
+func (d *Driver) toward(to protocol.NodeID) protocol.NodeID {
+	if readiness, knows := d.cfg.Readiness.(intermediaries); knows {
+		return cmp.Or(readiness.Intermediary(to), to)
+	}
+	return to
+}
+
+// offerable returns the reachable nodes. It adds those that the rules can make the only successor, if toward finds a
+// way to them.
+func (d *Driver) offerable(previous protocol.NodeID) []protocol.NodeID {
+	nodes, rules := d.reachable(), d.rules()
+	for _, id := range slices.Concat(rules.WriteSet.Complete, []protocol.NodeID{rules.Permit.Node, previous}) {
+		if !slices.Contains(nodes, id) && d.toward(id) != id {
+			nodes = append(slices.Clip(nodes), id)
+		}
+	}
+	return nodes
 }
 
 // transfer offers leadership to a node, which counts as having declined until another node asks for a ballot. A

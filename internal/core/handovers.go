@@ -78,7 +78,7 @@ func (h *Handovers) watchCommits() {
 			continue
 		}
 		v := h.view()
-		p := plan.Prospects{CannotCommit: !replaying, Replaying: replaying, Ready: h.ready(replaying),
+		p := plan.Prospects{CannotCommit: !replaying, Replaying: replaying, Ready: h.ready(v, replaying),
 			Resignations: h.reports.resignations(), Patience: resignElections * h.times.Load().Ballot}
 		if !resignation.Due(v, p) || !h.replaceable(v, p) {
 			continue
@@ -93,11 +93,17 @@ func (h *Handovers) watchCommits() {
 
 // ready returns the nodes for which this one could resign. A primary drops a replica that only the witness hears from
 // its write set, but a promotion that waits for a backlog has no such way out.
-func (h *Handovers) ready(replaying bool) plan.Ready {
-	if replaying {
-		return h.reports.withCandidates(h.reports.ready())
+func (h *Handovers) ready(v plan.View, replaying bool) plan.Ready {
+	ready := h.reports.ready()
+	for id := range ready {
+		if h.reports.lacksLease(id, v.Voters) {
+			delete(ready, id)
+		}
 	}
-	return h.reports.ready()
+	if replaying {
+		return h.reports.withCandidates(ready)
+	}
+	return ready
 }
 
 // replaceable asks the voters for their positions and the ready nodes for their readiness, and reports whether one
@@ -109,7 +115,7 @@ func (h *Handovers) replaceable(v plan.View, p plan.Prospects) bool {
 	defer cancel()
 	ready := slices.Sorted(maps.Keys(p.Ready))
 	askAll(v.Local, ready, func(id protocol.NodeID) (any, error) { return nil, h.reports.Refresh(ctx, id) })
-	return plan.Replaceable(v, h.ready(p.Replaying), positions)
+	return plan.Replaceable(v, h.ready(v, p.Replaying), positions)
 }
 
 // stall returns why this node completes no commits although it has won a ballot, or "". replaying means that its
@@ -117,7 +123,10 @@ func (h *Handovers) replaceable(v plan.View, p plan.Prospects) bool {
 func (h *Handovers) stall() (reason string, replaying bool) {
 	switch s := h.driver.Status(); {
 	case s.State == machine.PromotionPending:
-		return h.reports.backlog(h.reports.Condition()), true
+		if backlog := h.reports.backlog(h.reports.Condition()); backlog != "" {
+			return backlog, true
+		}
+		return h.recovery(), true
 	case s.Role != protocol.RolePrimary:
 		return "", false
 	case !h.leased(s.Epoch):
@@ -131,6 +140,16 @@ func (h *Handovers) stall() (reason string, replaying bool) {
 		return "the replicas that answer in time get no log from it", false
 	}
 	return "", false
+}
+
+// recovery describes a database that has begun to recover from a crash after its ballot, and is otherwise "".
+func (h *Handovers) recovery() string {
+	ctx, cancel := context.WithTimeout(h.life, commitCheckInterval)
+	defer cancel()
+	if _, err := h.cfg.Database.Position(ctx); errors.Is(err, failover.ErrStarting) {
+		return err.Error()
+	}
+	return ""
 }
 
 func (h *Handovers) resign() { h.driver.Resign(context.Background()) }

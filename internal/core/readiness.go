@@ -49,8 +49,10 @@ type Readiness struct {
 	Resigned []time.Duration `json:"resigned,omitempty"`
 	// Peers has the other nodes that have just reported to it.
 	Peers []protocol.NodeID `json:"peers,omitempty"`
-	// Candidates has those Peers of a witness that are ready, or await a leader.
+	// Candidates has those Peers that are ready, or await a leader.
 	Candidates []protocol.NodeID `json:"candidates,omitempty"`
+	// Slow has those Peers whose round trips take over half of the health check timeout.
+	Slow []protocol.NodeID `json:"slow,omitempty"`
 	// Closed has the voters that live but accept no new connection from it.
 	Closed []protocol.NodeID `json:"closed,omitempty"`
 	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
@@ -145,8 +147,12 @@ func (r *Reports) own() Readiness {
 	defer r.mu.Unlock()
 	own.Peers, own.Closed = r.heard(), r.closed
 	for _, id := range own.Peers {
-		if other := r.others[id]; own.Database == nil && (other.Obstacle == "" || other.AwaitsLeader) {
+		other := r.others[id]
+		if other.Obstacle == "" || other.AwaitsLeader {
 			own.Candidates = append(own.Candidates, id)
+		}
+		if other.roundTrip > r.times.Load().Heartbeat/2 {
+			own.Slow = append(own.Slow, id)
 		}
 	}
 	r.resigned = slices.DeleteFunc(r.resigned, func(at time.Time) bool { return now.Sub(at) >= plan.ResignWindow })
@@ -273,8 +279,12 @@ func (r *Reports) withCandidates(ready plan.Ready) plan.Ready {
 	defer r.mu.Unlock()
 	all := maps.Clone(ready)
 	for id, unheard := range ready {
+		other := r.others[id]
+		if other == nil || other.Database != nil {
+			continue
+		}
 		for _, candidate := range unheard {
-			if other := r.others[id]; other != nil && candidate != r.cfg.Local && slices.Contains(other.Candidates, candidate) {
+			if candidate != r.cfg.Local && slices.Contains(other.Candidates, candidate) {
 				all[candidate] = nil
 			}
 		}
@@ -282,19 +292,26 @@ func (r *Reports) withCandidates(ready plan.Ready) plan.Ready {
 	return all
 }
 
-// Intermediary returns a witness that finds one of the nodes ready although this node does not hear that one, or NoNode.
-func (r *Reports) Intermediary(nodes []protocol.NodeID) protocol.NodeID {
+// Intermediary returns a node that finds another one ready although this node does not hear that one, or NoNode.
+func (r *Reports) Intermediary(to protocol.NodeID) protocol.NodeID {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	heard := r.heard()
-	for _, witness := range heard {
-		for _, id := range r.others[witness].Candidates {
-			if slices.Contains(nodes, id) && !slices.Contains(heard, id) {
-				return witness
-			}
+	for _, between := range heard {
+		if !slices.Contains(heard, to) && slices.Contains(r.others[between].Candidates, to) {
+			return between
 		}
 	}
 	return protocol.NoNode
+}
+
+// lacksLease reports whether another node would need slow links to renew a lease.
+func (r *Reports) lacksLease(id protocol.NodeID, voters []protocol.NodeID) bool {
+	other, _ := r.Of(id)
+	quick := slices.DeleteFunc(slices.Clone(voters), func(voter protocol.NodeID) bool {
+		return voter != id && (!slices.Contains(other.Peers, voter) || slices.Contains(other.Slow, voter))
+	})
+	return len(other.Slow) > 0 && 2*len(quick) <= len(voters)
 }
 
 // followers sorts the nodes that have just reported by how they follow this primary.

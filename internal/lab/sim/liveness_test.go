@@ -146,6 +146,13 @@ func TestStalledNodeMakesWay(t *testing.T) {
 		"a backlog":                  "nodes=3 seed=1 witness; 1s switch 1; 2s backlog 2 1m forever; 4s crash 1 1s",
 		"a backlog and a cut link": "nodes=3 seed=5016 witness joining; 998.5ms backlog 1 1m46s forever; " +
 			"2.0705s cut 1 p forever; 3.086s isolate p 500ms; 8s pause 3 1ms",
+		"a slow link between the last two nodes": "nodes=3 seed=224 joining; 3.786s switch 1; " +
+			"5.3805s lag 2 100ms forever; 10.144s pause p 13.6s",
+		"the witness cannot reach the only complete node": "nodes=3 seed=9847 witness joining; 3.3s isolate 1 300ms; " +
+			"8.469s stick p 2.9s; 9.392s crash p 0s; 9.881s pause p 13.8s; 10.451s cutone 3 2 forever",
+		"a crash of the database after its ballot": "nodes=3 seed=1697 joining; 2.28s crash p 218ms; 2.911s wipe p 186ms; " +
+			"4.212s crash p 54ms; 5.714s wipe p 2.839s; 6.436s isolate 2 100ms; 6.948s isolate 2 344ms; " +
+			"8.333s isolate p 146ms; 9.6145s ail p 2 forever; 12.8835s ail 3 1 forever",
 		"a firewall and a distant replica": "nodes=5 seed=1; 1s switch 1; 2s crash 2 1s; 2s crash 3 1s; " +
 			"2.5s deaf 1 1 forever; 5s lag 4 300ms forever; 8s pause 5 1ms",
 	} {
