@@ -37,7 +37,7 @@ func (d *Driver) successor() (protocol.NodeID, error) {
 	return candidates[0], nil
 }
 
-// intermediaries is a Readiness that knows whom the other nodes hear.
+// intermediaries is a Readiness that knows which nodes the others hear.
 type intermediaries interface {
 	// Intermediary returns a node that reaches another one if this node does not, or NoNode.
 	Intermediary(to protocol.NodeID) protocol.NodeID

@@ -114,7 +114,8 @@ func Replaceable(v View, ready Ready, others Positions) bool {
 			return position.Compare(own) <= 0
 		})
 		complete := slices.Contains(v.Rules.WriteSet.Complete, candidate) // then nodes that are ahead count too
-		if !answered {                                                    // witnesses may hear it, and they grant every ballot
+		if !answered {
+			// Witnesses may hear it, and they grant every ballot.
 			hearing := only(v.Rules.Witnesses, func(id protocol.NodeID) bool { return slices.Contains(ready[id], candidate) })
 			return len(hearing) > 0 && (complete || 1+len(hearing) >= majority(v.Voters))
 		}

@@ -14,7 +14,8 @@ import (
 
 // otherNames are right although only documents have them: the code joins them from parts, or they belong to another
 // program.
-var otherNames = []string{"aiondb_ha_anchor", "connectionTimeout", "socketTimeout", "prepareThreshold"}
+var otherNames = []string{"aiondb_ha_anchor", "connectionTimeout", "socketTimeout", "prepareThreshold",
+	"OperationalError", "DateStyle"}
 
 // references are the pages that tests write from the tables of settings and metrics.
 var references = []string{"docs/settings.md", "docs/metrics.md"}
