@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync"
 	"syscall"
 	"testing"
@@ -205,5 +206,20 @@ func TestVerdicts(t *testing.T) {
 				t.Errorf("%+v: verdict %d, want %d", b, got, want)
 			}
 		}
+	}
+}
+
+// A server that archives completes its WAL file at the shutdown. Its last checkpoint must not remove that file while
+// the replicas still read it, also on a primary that has not made their slots yet.
+func TestHandoverKeepsTheLastWAL(t *testing.T) {
+	c := workingCluster(t, "wal_keep_size = 0\narchive_mode = on\narchive_command = 'true'")
+	for range 3 {
+		c.must(1, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active")
+		c.handOver(time.Second)
+		_, log, _ := strings.Cut(contentOf(c.nodes[0].server.path(logFile)), "received smart shutdown")
+		if strings.Contains(log, "has already been removed") {
+			t.Fatal("the shutdown has removed WAL that a replica needed")
+		}
+		c.resume()
 	}
 }

@@ -39,6 +39,7 @@ type planned struct {
 // the one of the shutdown is short.
 func (db *DB) PrepareHandover(ctx context.Context, h failover.Handover) error {
 	db.update(func() { db.planned = planned{stays: h.To == protocol.NoNode} })
+	db.holdWAL(ctx)
 	h.Progress("writing a checkpoint")
 	for last := forever; ; {
 		began := time.Now()

@@ -155,6 +155,14 @@ func (m *monitor) tendSlots(ctx context.Context, now standing, l launch) ([]stri
 	return warnings, nil
 }
 
+// holdWAL makes the slots of the members before a checkpoint of the primary. A server that has just started lacks them,
+// and would remove WAL that replicas still read.
+func (db *DB) holdWAL(ctx context.Context) {
+	if now, p := db.look(), db.server.current(); now.primacy != nil && p != nil {
+		_, _ = db.monitor.tendSlots(ctx, now, p.launch) // the review reports an error
+	}
+}
+
 // loadLeftSlots reads the names of left slots, and forgets those that are gone, because they may be used again.
 func (s *server) loadLeftSlots(v *slotView) error {
 	if err := s.load(leftSlotsFile, &v.left); err != nil || len(v.left) == 0 {
