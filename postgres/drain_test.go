@@ -214,7 +214,10 @@ func TestVerdicts(t *testing.T) {
 func TestHandoverKeepsTheLastWAL(t *testing.T) {
 	c := workingCluster(t, "wal_keep_size = 0\narchive_mode = on\narchive_command = 'true'")
 	for range 3 {
-		c.must(1, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active")
+		c.until("the slots to be dropped", func() error { // the node may be advancing one
+			_, err := c.query(1, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots")
+			return err
+		})
 		c.handOver(time.Second)
 		_, log, _ := strings.Cut(contentOf(c.nodes[0].server.path(logFile)), "received smart shutdown")
 		if strings.Contains(log, "has already been removed") {
