@@ -41,11 +41,12 @@ func apiCondition(c *Condition) *api.Condition {
 		return nil
 	}
 	return &api.Condition{Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
-		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy)}
+		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy), Stream: c.Stream,
+		StreamReason: c.StreamReason}
 }
 
 // encodeCondition returns c as a report for gossip. What does not fit is left out: the last warnings
-// first, then the end of the fault.
+// first, then the ends of the fault and of the reason for the stream.
 func encodeCondition(c *api.Condition) []byte {
 	if c == nil {
 		return nil
@@ -60,6 +61,8 @@ func encodeCondition(c *api.Condition) []byte {
 			kept--
 			short.Warnings = append(c.Warnings[:kept:kept],
 				fmt.Sprintf("see the status of that node for %d more", len(c.Warnings)-kept))
+		case len(short.StreamReason) > len(short.Fault):
+			short.StreamReason = strings.ToValidUTF8(short.StreamReason[:len(short.StreamReason)*3/4], "") + "…"
 		default:
 			short.Fault = strings.ToValidUTF8(short.Fault[:len(short.Fault)*3/4], "") + "…"
 		}
@@ -73,6 +76,16 @@ func reportedCondition(m gossip.Member, now time.Time) *api.Condition {
 		return nil
 	}
 	return &c
+}
+
+// streams returns the ways of the replicas that have reported one.
+func streams(nodes []NodeInfo) (all []api.Stream) {
+	for _, n := range nodes {
+		if c := n.Condition; c != nil && c.Stream != "" {
+			all = append(all, api.Stream{NodeID: n.NodeID, Way: c.Stream, Reason: c.StreamReason})
+		}
+	}
+	return all
 }
 
 // databaseFault returns why the database of a node does not serve, "" if it does or nothing is known.

@@ -88,7 +88,7 @@ func (n *Node) Status() Status {
 		s.Warnings = append(s.Warnings, w.texts(n, s)...)
 	}
 	nodes := n.Nodes()
-	s.Versions = versions(nodes)
+	s.Versions, s.Streams = versions(nodes), streams(nodes)
 	s.RestartRisk, s.RestartRiskOf = restartRisk(s, nodes, lost)
 	if s.RestartRisk == "" || s.RestartRiskOf != protocol.NoNode {
 		if risk := reportedRisk(n.readiness()); risk != "" {

@@ -29,6 +29,8 @@ type Status struct {
 	LastContactMS int64             `json:"last_contact_ms"` // since it heard the leader, or led a quorum; -1: never
 
 	Condition *Condition `json:"condition,omitempty"` // of this node's database; absent on a witness
+	// Streams has the way by which each replica gets its log, if the database has several.
+	Streams []Stream `json:"streams,omitempty"`
 
 	// ClusterID and DatabaseID are the identities of the cluster and its database; absent until they are known.
 	ClusterID  string `json:"cluster_id,omitempty"`

@@ -31,6 +31,9 @@ type Condition struct {
 	Warnings []string
 	// Copy is set while the database is copied from another node. It does not serve then.
 	Copy *CopyProgress
+	// Stream names the way by which a replica gets its log, if the database has several: "direct" or "relay" for
+	// PostgreSQL. StreamReason is why that is not the best way.
+	Stream, StreamReason string
 }
 
 // CopyProgress is how far the copy of a database has got.

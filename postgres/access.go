@@ -1,15 +1,20 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
 const (
@@ -26,9 +31,9 @@ const (
 // link stays a link. Its target must belong to the server's user, because this process may be root.
 func (s *server) editFile(name string, edit func(string) string) (changed bool, err error) {
 	path := s.dataPath(name)
-	if target, err := filepath.EvalSymlinks(path); err == nil && isLink(path) {
-		if owner, err := ownerOf(target); err != nil || owner.uid != s.account.uid {
-			return false, fmt.Errorf("%s leads to a file that does not belong to user %s", path, s.account.name)
+	if target, err := filepath.EvalSymlinks(path); err == nil && files.IsLink(path) {
+		if owner, err := files.OwnerOf(target); err != nil || owner.UID != s.account.UID {
+			return false, fmt.Errorf("%s leads to a file that does not belong to user %s", path, s.account.Name)
 		}
 		path = target
 	}
@@ -40,22 +45,17 @@ func (s *server) editFile(name string, edit func(string) string) (changed bool, 
 	if edited == string(text) {
 		return false, nil
 	}
-	return true, s.account.writeFile(path, []byte(edited))
-}
-
-func isLink(path string) bool {
-	_, err := os.Readlink(path)
-	return err == nil
+	return true, s.account.WriteFile(path, []byte(edited))
 }
 
 // mapUser adds the user of this process to pg_ident.conf, which may come from another machine.
 func (s *server) mapUser() (changed bool, err error) {
-	self := s.account.name
-	if s.account.other {
+	self := s.account.Name
+	if s.account.Other {
 		self = "root"
 	}
 	lines := fmt.Sprintf("aiondb_ha  %[1]q  %[2]s\naiondb_ha  %[1]q  %[3]s\naiondb_ha  %[4]q  %[2]s\n", self, AdminRole,
-		replicationRole, s.account.name)
+		replicationRole, s.account.Name)
 	return s.editFile("pg_ident.conf", func(text string) string {
 		if strings.Contains("\n"+text, "\n"+lines) {
 			return text
@@ -85,6 +85,45 @@ func (s *server) refused(err error) {
 	}
 	if mapped || allowed {
 		s.cfg.Logger.Warn("PostgreSQL has refused its node: put the node's rules first in pg_hba.conf", "refusal", err)
-		s.signal(syscall.SIGHUP)
+		s.postmaster.Signal(syscall.SIGHUP)
 	}
+}
+
+// login starts a session, and returns what the server has said so far. A node that the listener has
+// authenticated enters by the Unix socket, so that it depends on no password and no rule for TCP.
+func (s *server) login(ctx context.Context, hello pgwire.Startup) (net.Conn, []byte, error) {
+	if err := s.restorePartialFiles(); err != nil {
+		s.cfg.Logger.Warn("cannot restore a partial WAL file, so a late replica may need a new copy", "error", err)
+	}
+	if s.cfg.TrustListener {
+		// The superuser needs no grants, and has reserved connections.
+		ways := []pgwire.Startup{hello.With("user", AdminRole).With(s.sessionSettings()...)}
+		if stream.Replicates(hello) {
+			hello = hello.With(s.noTimeouts()...)
+			ways = []pgwire.Startup{hello, hello.With("user", AdminRole)}
+		}
+		var refusal error
+		for _, way := range ways {
+			conn, err := s.dial(ctx)
+			if err != nil {
+				return nil, nil, err
+			}
+			inTime := context.AfterFunc(ctx, func() { _ = conn.Close() })
+			greeting, err := pgwire.Login(conn, way)
+			if inTime() && err == nil {
+				return conn, greeting, nil
+			}
+			refusal = errors.Join(err, conn.Close())
+		}
+		s.refused(refusal)
+	}
+	host := s.host
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		host = "localhost"
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(s.port)))
+	if err == nil {
+		_, _ = conn.Write(hello.Bytes()) // after an error, the copy ends at once
+	}
+	return conn, nil, err
 }

@@ -10,6 +10,8 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
 // Only nodes get in without a password, also if the directories have been opened for local clients.
@@ -22,7 +24,7 @@ func TestOnlyNodesNeedNoPassword(t *testing.T) {
 	c.untilRows(2, "1")
 
 	for _, replication := range []string{"true", "false"} {
-		conn, err := s.dialPeer(c.within(), peer{node: 1})
+		conn, err := s.dialPeer(c.within(), stream.Peer{Node: 1})
 		check(t, err)
 		node, err := pgwire.Start(c.within(), conn, replicationRole, "postgres", "replication", replication)
 		check(t, err)
@@ -40,14 +42,14 @@ func TestOnlyNodesNeedNoPassword(t *testing.T) {
 		}
 	}
 
-	sockets, err := list(s.path(relayDir), "", "")
+	sockets, err := files.List(s.path(relayDir), "", "")
 	check(t, err)
 	for _, path := range append(sockets, s.path(relayDir)) {
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s is open to other users: %v", path, err)
 		}
 	}
-	if !s.account.other {
+	if !s.account.Other {
 		t.Log("left out: only root can connect as another user")
 		return
 	}
@@ -59,7 +61,7 @@ func TestOnlyNodesNeedNoPassword(t *testing.T) {
 		if port == s.port {
 			dir = s.cfg.Dir
 		}
-		_, err := stranger.run(c.within(), "psql", "-Xw", "-h", dir, "-p", strconv.Itoa(port), "-U", AdminRole, "-c", "")
+		_, err := stranger.programs.Run(c.within(), "psql", "-Xw", "-h", dir, "-p", strconv.Itoa(port), "-U", AdminRole, "-c", "")
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("another user at the socket %d: %v; want %q", port, err, want)
 		}
@@ -70,16 +72,16 @@ func TestOnlyNodesNeedNoPassword(t *testing.T) {
 func TestProgramsHaveAllGroups(t *testing.T) {
 	s, err := newServer(Config{Bin: emptyCluster(t).bin})
 	check(t, err)
-	owner, err := user.Lookup(s.account.name)
+	owner, err := user.Lookup(s.account.Name)
 	check(t, err)
 	groups, err := owner.GroupIds()
 	check(t, err)
-	id := s.command(t.Context(), "sh", "-c", `echo " $(id -G) "`)
+	id := s.programs.Command(t.Context(), "sh", "-c", `echo " $(id -G) "`)
 	id.Path = "/bin/sh"
 	got, err := id.Output()
 	check(t, err)
 	for _, group := range groups {
-		if s.account.other && !strings.Contains(string(got), " "+group+" ") {
+		if s.account.Other && !strings.Contains(string(got), " "+group+" ") {
 			t.Errorf("a program has the groups %s, and not %s", got, group)
 		}
 	}

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -58,7 +60,7 @@ func (st *store) adopt(ctx context.Context) error {
 		commands := fmt.Sprintf(strings.TrimPrefix(adopted, "\n"), password)
 		// Its checkpoint must not remove WAL that replicas lack.
 		keep := parameter{"wal_keep_size", "1TB"}
-		if err := errors.Join(removeFile(filepath.Join(a.from, pidFile)),
+		if err := errors.Join(files.Remove(filepath.Join(a.from, process.PIDFile)),
 			st.alone(ctx, a.from, commands, parameter{"config_file", a.config}, keep)); err != nil {
 			return err
 		}
@@ -67,15 +69,15 @@ func (st *store) adopt(ctx context.Context) error {
 	}
 	for _, name := range []string{"pg_ident.conf", "pg_hba.conf", "postgresql.conf"} { // the last one has the note
 		if text, there := a.files[name]; there {
-			if err := st.account.writeFile(filepath.Join(a.from, name), []byte(text)); err != nil {
+			if err := st.account.WriteFile(filepath.Join(a.from, name), []byte(text)); err != nil {
 				return err
 			}
 		}
 	}
-	if err := errors.Join(st.syncData(ctx, a.from), removeFile(st.path(dataDir))); err != nil {
+	if err := errors.Join(st.programs.SyncData(ctx, a.from), files.Remove(st.path(dataDir))); err != nil {
 		return err
 	}
-	if err := rename(a.from, st.path(dataDir)); err != nil {
+	if err := files.Rename(a.from, st.path(dataDir)); err != nil {
 		return err
 	}
 	st.cfg.Logger.Info("adopted a database", "from", a.from, "directory", st.path(dataDir), "took", time.Since(began))
@@ -91,7 +93,7 @@ var configOption = regexp.MustCompile(`"(?:--)?config[_-]file=([^"]*)"`)
 // the server notes where.
 func findConfig(from string) string {
 	options, _ := os.ReadFile(filepath.Join(from, "postmaster.opts")) // a restored backup has none
-	if found := configOption.FindSubmatch(options); found != nil && exists(string(found[1])) {
+	if found := configOption.FindSubmatch(options); found != nil && files.Exists(string(found[1])) {
 		return string(found[1])
 	}
 	return filepath.Join(from, "postgresql.conf")
@@ -107,7 +109,7 @@ func (s *server) adoptedFiles(main string) (map[string]string, error) {
 		return nil, nil // by an attempt that was interrupted later
 	}
 	// A value of the operator comes later, and counts.
-	files := map[string]string{"postgresql.conf": adoptedNote + "\nwal_keep_size = 512MB\n\n" + text + "\n"}
+	adopted := map[string]string{"postgresql.conf": adoptedNote + "\nwal_keep_size = 512MB\n\n" + text + "\n"}
 	for name, add := range map[string]string{
 		"pg_hba.conf": accessRules + "local  all          " + AdminRole + "   peer map=aiondb_ha\n" +
 			"host   replication  " + replicationRole + "  all  scram-sha-256\n" +
@@ -115,7 +117,7 @@ func (s *server) adoptedFiles(main string) (map[string]string, error) {
 		"pg_ident.conf": s.identities(),
 	} {
 		path := setting(text, strings.TrimSuffix(strings.TrimPrefix(name, "pg_"), ".conf")+"_file")
-		if path == "" || !exists(path) { // Patroni writes full paths, which a restore outdates
+		if path == "" || !files.Exists(path) { // Patroni writes full paths, which a restore outdates
 			path = filepath.Join(filepath.Dir(main), name)
 		}
 		own, err := os.ReadFile(path)
@@ -123,7 +125,7 @@ func (s *server) adoptedFiles(main string) (map[string]string, error) {
 			return nil, err
 		}
 		add = adoptedNote + "\n" + add + "\n"
-		files[name] = add + strings.TrimPrefix(string(own), add) // the first rule that matches counts
+		adopted[name] = add + strings.TrimPrefix(string(own), add) // the first rule that matches counts
 	}
-	return files, nil
+	return adopted, nil
 }

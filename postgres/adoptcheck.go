@@ -12,6 +12,10 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 )
 
 // CheckAdoption is a dry run of the adoption of cfg.Adopt. It returns what would change or be lost, one
@@ -22,7 +26,7 @@ func CheckAdoption(ctx context.Context, cfg Config) (changes []string, refusal e
 	if err != nil {
 		return nil, err
 	}
-	if s.hasData() || exists(s.path(hadDataFile)) {
+	if s.hasData() || files.Exists(s.path(hadDataFile)) {
 		return nil, fmt.Errorf("the node in %s has had data, so it adopts nothing: choose a new data directory", cfg.Dir)
 	}
 	a, err := s.checkAdoption(ctx, "")
@@ -48,9 +52,9 @@ func (s *server) checkAdoption(ctx context.Context, begun string) (a adoption, e
 	if a.from, err = filepath.EvalSymlinks(s.cfg.Adopt); err != nil {
 		return a, err
 	}
-	if owner, err := ownerOf(a.from); err != nil || owner.uid != s.account.uid {
+	if owner, err := files.OwnerOf(a.from); err != nil || owner.UID != s.account.UID {
 		return a, errors.Join(fmt.Errorf("it does not belong to user %s: run the node as its owner, or as root with "+
-			"--pg-user", s.account.name), err)
+			"--pg-user", s.account.Name), err)
 	}
 	fields, err := s.control(ctx, a.from)
 	if err != nil {
@@ -60,14 +64,14 @@ func (s *server) checkAdoption(ctx context.Context, begun string) (a adoption, e
 	a.config, a.replica = findConfig(a.from), state == "shut down in recovery" || state == "in archive recovery"
 	a.files, err = s.adoptedFiles(a.config)
 	faults := []error{err, checkMovable(a.from, s.cfg.Dir)}
-	if pids := serverProcesses(a.from); len(pids) > 0 {
+	if pids := process.OfServer(a.from); len(pids) > 0 {
 		faults = append(faults, fmt.Errorf("the server runs as process %d: shut it down, and keep it from starting again",
 			slices.Min(pids)))
 	} else if !strings.HasPrefix(state, "shut down") && (begun != a.from || a.replica) {
 		faults = append(faults, fmt.Errorf("the server was not shut down, its state is %q: start it, and shut it down",
 			state))
 	}
-	if exists(filepath.Join(a.from, "recovery.signal")) {
+	if files.Exists(filepath.Join(a.from, "recovery.signal")) {
 		faults = append(faults, errors.New("its restore is not finished, and a node would replay beyond the "+
 			"recovery_target: start the server, promote it, and shut it down"))
 	}
@@ -75,7 +79,7 @@ func (s *server) checkAdoption(ctx context.Context, begun string) (a adoption, e
 		faults = append(faults, errors.New("the server has run with wal_level = minimal or max_wal_senders below 2: set "+
 			"them to replica and 10, start the server, and shut it down"))
 	}
-	end, err := (&walTracker{data: a.from}).end()
+	end, err := (wal.NewTracker(a.from)).End()
 	a.end = end.Position
 	return a, errors.Join(append(faults, err)...)
 }
@@ -85,7 +89,7 @@ func checkMovable(from, home string) error {
 	if strings.HasPrefix(home+"/", from+"/") {
 		return errors.New("the data directory of the node is inside it: choose another one")
 	}
-	names, err := list(filepath.Join(from, "pg_tblspc"), "", "")
+	names, err := files.List(filepath.Join(from, "pg_tblspc"), "", "")
 	if err != nil {
 		return err
 	}
@@ -94,7 +98,7 @@ func checkMovable(from, home string) error {
 			return fmt.Errorf("the link %s would break when the directory moves: give it a full path outside of it", name)
 		}
 	}
-	for !exists(home) {
+	for !files.Exists(home) {
 		home = filepath.Dir(home)
 	}
 	// A rename compares the mounts before it looks for the file, so nothing has to be moved for the answer.
@@ -115,7 +119,7 @@ func checkMovable(from, home string) error {
 // losses describes what does not survive the adoption, from the files.
 func (a adoption) losses() (losses []string) {
 	physical := physicalSlots(a.from)
-	slots, _ := list(filepath.Join(a.from, "pg_replslot"), "", "")
+	slots, _ := files.List(filepath.Join(a.from, "pg_replslot"), "", "")
 	for _, path := range slots {
 		if slices.Contains(physical, path) {
 			losses = append(losses, "the physical slot "+filepath.Base(path)+" is dropped")

@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -26,7 +28,7 @@ const (
 )
 
 func archiveOrders(data string) ([]string, error) {
-	return list(filepath.Join(data, "pg_wal", "archive_status"), "", ".ready")
+	return files.List(filepath.Join(data, "pg_wal", "archive_status"), "", ".ready")
 }
 
 // dropArchiveOrders removes the orders that pg_rewind has copied. The primary carries them out itself.
@@ -40,8 +42,8 @@ func dropArchiveOrders(data string) error {
 
 // archives reports whether the server may archive WAL.
 func (s *server) archives() bool {
-	p := s.current()
-	return p == nil || cmp.Or(p.launch.configured["archive_mode"], "off") != "off"
+	p := s.postmaster.Current()
+	return p == nil || cmp.Or(p.Launch.configured["archive_mode"], "off") != "off"
 }
 
 // archiveUnused has the history files of unused epochs archived, if the server archives.
@@ -49,7 +51,7 @@ func (s *server) archiveUnused(unused []protocol.Epoch) error {
 	if !s.archives() {
 		return nil
 	}
-	return s.wal().archive(unused)
+	return s.wal().Archive(unused)
 }
 
 // spoolUnarchived copies what waits for the archive, before a restartpoint or a rewind removes it. A failure
@@ -69,13 +71,13 @@ func (s *server) spool(ctx context.Context, orders []string) error {
 	if err != nil || settings["archive_mode"] != "on" { // with "always", replicas archive
 		return err
 	}
-	if err := s.account.makeDir(s.path(spoolDir)); err != nil {
+	if err := s.account.MakeDir(s.path(spoolDir)); err != nil {
 		return err
 	}
 	for _, order := range orders {
 		order = strings.TrimSuffix(order, ".ready")
 		name := filepath.Base(order)
-		err := s.copyWAL(filepath.Join(s.wal().path, name), filepath.Join(s.path(spoolDir), name))
+		err := s.account.CopyFile(filepath.Join(s.wal().Path, name), filepath.Join(s.path(spoolDir), name))
 		if err == nil {
 			err = os.Rename(order+".ready", order+".done")
 		}
@@ -88,9 +90,9 @@ func (s *server) spool(ctx context.Context, orders []string) error {
 
 // archiveSpool runs archive_command for the spooled files, as the server would.
 func (s *server) archiveSpool(ctx context.Context) error {
-	files, err := list(s.path(spoolDir), "", "")
-	files = slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, ".tmp") })
-	if err != nil || len(files) == 0 {
+	spooled, err := files.List(s.path(spoolDir), "", "")
+	spooled = slices.DeleteFunc(spooled, func(name string) bool { return strings.HasSuffix(name, ".tmp") })
+	if err != nil || len(spooled) == 0 {
 		return err
 	}
 	settings, err := s.show(ctx, "archive_command")
@@ -102,7 +104,7 @@ func (s *server) archiveSpool(ctx context.Context) error {
 	}
 	// The archive may refuse the first file because it has it: the server was stopped before it noted that.
 	var failed error
-	for _, file := range files {
+	for _, file := range spooled {
 		if err := s.archiveFile(ctx, settings["archive_command"], file); err != nil && failed != nil {
 			break
 		} else if err != nil {
@@ -122,12 +124,22 @@ func (s *server) archiveFile(ctx context.Context, command, file string) error {
 	if !plainPath.MatchString(path) {
 		return fmt.Errorf("%q is no WAL file", name)
 	}
-	shell := s.command(ctx, "sh", "-c", strings.NewReplacer("%%", "%", "%f", name, "%p", path).Replace(command))
+	shell := s.programs.Command(ctx, "sh", "-c", strings.NewReplacer("%%", "%", "%f", name, "%p", path).Replace(command))
 	shell.Path, shell.Dir = "/bin/sh", s.path(dataDir)
 	if err := shell.Run(); err != nil { // its output may have credentials, and this error is in the status
 		return fmt.Errorf("archive_command for %s: %w", name, err)
 	}
-	return removeFile(file)
+	return files.Remove(file)
 }
 
 var plainPath = regexp.MustCompile(`^[\w./-]+$`)
+
+// restorePartialFiles lets a WAL sender read the files that an archiving server has renamed at its promotion.
+func (s *server) restorePartialFiles() error {
+	if !s.archives() {
+		return nil
+	}
+	s.restoring.Lock()
+	defer s.restoring.Unlock()
+	return wal.RestorePartials(s.path(dataDir), s.account)
+}

@@ -9,6 +9,8 @@ import (
 	"slices"
 	"strings"
 	"syscall"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
 const (
@@ -33,7 +35,7 @@ type ownFile struct {
 
 // oldData returns the data directory, or else what a rewind has left of it.
 func (s *server) oldData() string {
-	if exists(s.path(dataDir)) {
+	if files.Exists(s.path(dataDir)) {
 		return s.path(dataDir)
 	}
 	return s.path(rewindDir)
@@ -42,7 +44,7 @@ func (s *server) oldData() string {
 // links returns where pg_wal and the tablespaces of a data directory are, if that is outside of it.
 func links(dir string) map[string]string {
 	found := map[string]string{}
-	names, _ := list(filepath.Join(dir, "pg_tblspc"), "", "") // a copy refuses to overwrite what is missed here
+	names, _ := files.List(filepath.Join(dir, "pg_tblspc"), "", "") // a copy refuses to overwrite what is missed here
 	for _, name := range append(names, filepath.Join(dir, walLink)) {
 		place, err := os.Readlink(name)
 		if err != nil {
@@ -64,9 +66,9 @@ var walEntry = regexp.MustCompile(`^([0-9A-F]{24}|[0-9A-F]{8}\.history|xlogtemp\
 // contents returns what a server of this version keeps at the place of a link. Anything else there is not ours.
 func (s *server) contents(link, place string) ([]string, error) {
 	if link != walLink {
-		return list(place, fmt.Sprintf("PG_%d_", s.major), "")
+		return files.List(place, fmt.Sprintf("PG_%d_", s.programs.Major), "")
 	}
-	names, err := list(place, "", "")
+	names, err := files.List(place, "", "")
 	return slices.DeleteFunc(names, func(name string) bool { return !walEntry.MatchString(filepath.Base(name)) }), err
 }
 
@@ -111,7 +113,7 @@ func (s *server) saveBelongings() (belongings, error) {
 func ownNames(dir string) (names []string) {
 	var paths []string
 	for _, suffix := range []string{".conf", ".key", ".crt", ".crl", ".pem", ".keytab"} {
-		found, _ := list(dir, "", suffix) // the caller has opened dir
+		found, _ := files.List(dir, "", suffix) // the caller has opened dir
 		paths = append(paths, found...)
 	}
 	text, _ := readSettings(dir, func(path string) { paths = append(paths, path) }) // as far as it can be read
@@ -128,7 +130,7 @@ func ownNames(dir string) (names []string) {
 }
 
 // restore writes the files into another data directory. The caller syncs it.
-func (b belongings) restore(dir string, owner account) error {
+func (b belongings) restore(dir string, owner files.Account) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
@@ -143,8 +145,8 @@ func (b belongings) restore(dir string, owner account) error {
 		} else {
 			err = root.WriteFile(name, file.Data, 0o600)
 		}
-		for ; err == nil && owner.other && name != "."; name = filepath.Dir(name) {
-			err = root.Lchown(name, int(owner.uid), int(owner.gid))
+		for ; err == nil && owner.Other && name != "."; name = filepath.Dir(name) {
+			err = root.Lchown(name, int(owner.UID), int(owner.GID))
 		}
 		if err != nil {
 			return err

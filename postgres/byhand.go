@@ -5,9 +5,12 @@ import (
 	"errors"
 	"os"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -33,14 +36,14 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 	if st.look().origin.Foreign != "" {
 		return nil
 	}
-	control, unreadable := readControlHead(st.path(dataDir))
+	control, unreadable := wal.ReadControlHead(st.path(dataDir))
 	if unreadable != nil {
 		return nil //nolint:nilerr // such data has no position, and the follower reports it
 	}
 	if fields, _ := st.control(ctx, st.path(dataDir)); fields["wal_level setting"] == "minimal" {
 		return st.markForeign(resetByHand)
 	}
-	var led walMark
+	var led wal.Mark
 	var followed protocol.Epoch
 	var signaled int64
 	err := errors.Join(st.load(ledFile, &led), st.load(followedFile, &followed), st.load(signalFile, &signaled))
@@ -48,14 +51,14 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 		return err
 	}
 	// A new copy has the control file of its primary, and adopted data was written without a node.
-	justAdopted := led.Timeline+followed == 0 && (st.look().origin.From != "" || !exists(st.path(limitsFile)))
+	justAdopted := led.Timeline+followed == 0 && (st.look().origin.From != "" || !files.Exists(st.path(limitsFile)))
 	// A later start as a replica hides the state, but the server has needed another signal file for that.
 	hidden := st.startedByHand() && signaled != 0 && signaled != st.signalTime()
-	wasPrimary := control.state == shutDown || control.state == inProduction || hidden
-	if !wasPrimary || exists(st.dataPath(labelFile)) || justAdopted {
+	wasPrimary := control.State == wal.ShutDown || control.State == wal.InProduction || hidden
+	if !wasPrimary || files.Exists(st.dataPath(labelFile)) || justAdopted {
 		return nil
 	}
-	switch end, err := st.wal.end(); {
+	switch end, err := st.wal.End(); {
 	case err == nil && end.Timeline == led.Timeline:
 		return st.noteContinuation(led, end)
 	case err == nil && end.Timeline == followed, st.startedByHand():
@@ -66,8 +69,8 @@ func (st *store) noteChangesByHand(ctx context.Context) error {
 
 // noteContinuation is noteChangesByHand for WAL that ends on this node's own timeline. Its position says what it
 // has only if it continues what the node wrote.
-func (st *store) noteContinuation(led walMark, end walEnd) error {
-	switch kept, reset, err := st.wal.since(led); {
+func (st *store) noteContinuation(led wal.Mark, end wal.End) error {
+	switch kept, reset, err := st.wal.Since(led); {
 	case err != nil:
 		return err
 	case reset:
@@ -100,4 +103,26 @@ func (s *server) signalTime() int64 {
 		return 0
 	}
 	return file.Ctim.Nano()
+}
+
+const (
+	// ledFile has the last mark of this node as a primary with a quorum. No other node writes that timeline.
+	ledFile = "led"
+	// markEvery is how often a primary renews that file while its WAL grows.
+	markEvery = time.Second
+)
+
+// keepMarking renews the ledFile until a primacy has ended.
+func (db *DB) keepMarking(p *primacy) {
+	for last, warned := false, false; !last; _ = sleep(p.current, markEvery) {
+		last = p.current.Err() != nil
+		mark := db.store.wal.Mark()
+		if mark.Timeline != p.Epoch {
+			continue
+		}
+		if err := db.server.save(ledFile, mark); err != nil && !warned {
+			warned = true
+			db.log.Warn("cannot record how far this primary has written", "error", err)
+		}
+	}
 }

@@ -5,13 +5,15 @@ import (
 	"os"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // writeAlone commits a row on the data of a node that is closed.
 func (c *cluster) writeAlone(id protocol.NodeID) {
 	c.t.Helper()
-	check(c.t, removeFile(c.nodes[id-1].server.dataPath(standbyFile)))
+	check(c.t, files.Remove(c.nodes[id-1].server.dataPath(standbyFile)))
 	c.runByHand(id, "INSERT INTO t VALUES (0)")
 }
 
@@ -23,7 +25,7 @@ func (c *cluster) runByHand(id protocol.NodeID, statement string) {
 		{"psql", "-h", s.cfg.Dir, "-p", "1", "-U", AdminRole, "-c", statement},
 		{"pg_ctl", "stop", "-D", s.path(dataDir)},
 	} {
-		_, err := s.run(c.within(), args[0], args[1:]...)
+		_, err := s.programs.Run(c.within(), args[0], args[1:]...)
 		check(c.t, err)
 	}
 }
@@ -48,7 +50,7 @@ func TestResetPrimaryHasNoVote(t *testing.T) {
 	c := workingCluster(t, "")
 	c.closePrimary()
 	s := c.nodes[0].server
-	_, err := s.run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
+	_, err := s.programs.Run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
 	check(t, err)
 	check(t, s.alone(c.within(), s.path(dataDir), "")) // removes the trace in pg_control
 	c.hasNoVote(1, "has a gap")
@@ -57,7 +59,7 @@ func TestResetPrimaryHasNoVote(t *testing.T) {
 func TestRestoredPrimaryHasNoVote(t *testing.T) {
 	c := workingCluster(t, "")
 	s := c.nodes[0].server
-	_, err := s.run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", c.must(1, "SHOW port")[0][0], "-U", AdminRole,
+	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", c.must(1, "SHOW port")[0][0], "-U", AdminRole,
 		"-D", s.path("backup"), "-c", "fast", "-N")
 	check(t, err)
 	c.must(1, "INSERT INTO t VALUES (-1)")
@@ -73,10 +75,10 @@ func TestReplicaWithOwnWALHasNoVote(t *testing.T) {
 		check(t, c.nodes[id-1].Close())
 	}
 	s := c.nodes[1].server
-	_, err := s.run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
+	_, err := s.programs.Run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
 	check(t, err)
 	c.writeAlone(3)
-	check(t, s.account.writeFile(c.nodes[2].server.dataPath(standbyFile), nil))
+	check(t, s.account.WriteFile(c.nodes[2].server.dataPath(standbyFile), nil))
 	c.hasNoVote(2, "pg_resetwal")
 	c.hasNoVote(3, "without its node")
 }
@@ -114,8 +116,8 @@ func TestReplicaInSingleUserMode(t *testing.T) {
 	db := c.nodes[1]
 	c.until("the record of the primary", func() error { _, err := os.Stat(db.server.path(followedFile)); return err })
 	check(t, db.lock(c.within()))
-	db.server.stop(fastShutdown, stepTimeout)
-	err := errors.Join(removeFile(db.server.dataPath(standbyFile)),
+	db.server.postmaster.Stop(process.FastShutdown, stepTimeout)
+	err := errors.Join(files.Remove(db.server.dataPath(standbyFile)),
 		db.server.alone(c.within(), db.server.path(dataDir), "DROP TABLE public.t\n"))
 	db.unlock()
 	check(t, err)

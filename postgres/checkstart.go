@@ -7,6 +7,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
 // CheckStart is a dry run of Open and of the creation of the database, on this machine and as this user. It calls
@@ -21,7 +24,7 @@ func CheckStart(ctx context.Context, cfg Config, report func(field string, err e
 		}
 		return err != nil
 	}
-	_, err := findAccount(cfg.User)
+	_, err := files.FindAccount(cfg.User, DefaultUser)
 	noUser := fault("User", err)
 	s, err := newServer(cfg)
 	if s == nil { // with a server, the error is that of the user
@@ -30,13 +33,13 @@ func CheckStart(ctx context.Context, cfg Config, report func(field string, err e
 	if s == nil || noUser {
 		return
 	}
-	fault("Dir", s.account.checkParents(firstMissing(cfg.Dir)))
+	fault("Dir", s.account.CheckParents(firstMissing(cfg.Dir)))
 	if cfg.Guard != "" && cfg.LeaseFile != "" {
-		fault("LeaseFile", s.account.checkParents(firstMissing(cfg.LeaseFile)))
+		fault("LeaseFile", s.account.CheckParents(firstMissing(cfg.LeaseFile)))
 	}
-	if _, err := s.run(ctx, "initdb", "--version"); err != nil {
+	if _, err := s.programs.Run(ctx, "initdb", "--version"); err != nil {
 		fault("Bin", fmt.Errorf("user %s cannot run the programs in %s: %w: allow it, or name other programs",
-			s.account.name, s.cfg.Bin, err))
+			s.account.Name, s.cfg.Bin, err))
 		return
 	}
 	var from origin
@@ -45,7 +48,7 @@ func CheckStart(ctx context.Context, cfg Config, report func(field string, err e
 		if err := s.checkVersion(s.path(dataDir)); !errors.Is(err, os.ErrPermission) { // the data of another user
 			fault("Bin", err)
 		}
-	case exists(s.path(hadDataFile)) || exists(s.path(exchangeFile)) || s.load(originFile, &from) != nil ||
+	case files.Exists(s.path(hadDataFile)) || files.Exists(s.path(exchangeFile)) || s.load(originFile, &from) != nil ||
 		from.Discarded: // the node neither adopts nor creates a database
 	case cfg.Adopt != "":
 		fault(s.tryAdoption(ctx, from.From))
@@ -56,7 +59,7 @@ func CheckStart(ctx context.Context, cfg Config, report func(field string, err e
 
 // firstMissing returns the first directory on the way to path that does not exist, or path itself.
 func firstMissing(path string) string {
-	for parent := filepath.Dir(path); parent != path && !exists(parent); parent = filepath.Dir(path) {
+	for parent := filepath.Dir(path); parent != path && !files.Exists(parent); parent = filepath.Dir(path) {
 		path = parent
 	}
 	return path
@@ -74,7 +77,7 @@ func (s *server) tryAdoption(ctx context.Context, begun string) (field string, e
 		return "", nil
 	}
 	// The operator may still shut the server down, or start the node as the owner of the data.
-	if a.config != "" && !exists(filepath.Join(a.from, pidFile)) {
+	if a.config != "" && !files.Exists(filepath.Join(a.from, process.PIDFile)) {
 		field = "Adopt"
 	}
 	return field, fmt.Errorf("%s cannot be adopted now: %w", s.cfg.Adopt, err)
@@ -86,14 +89,14 @@ func (s *server) tryInitOptions(ctx context.Context) (field string, err error) {
 	options := strings.Join(s.cfg.InitOptions, " ")
 	untried := func(err error) (string, error) {
 		return "", fmt.Errorf("cannot try the options %s of initdb: %w: set TMPDIR to a directory in which user %s "+
-			"can create a database", options, err, s.account.name)
+			"can create a database", options, err, s.account.Name)
 	}
 	temp, err := os.MkdirTemp("", "aiondb-ha-check-")
 	if err != nil {
 		return untried(err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(temp)) }()
-	if err := s.account.own(temp); err != nil {
+	if err := s.account.Own(temp); err != nil {
 		return untried(err)
 	}
 	refusal := s.initdb(ctx, filepath.Join(temp, dataDir))

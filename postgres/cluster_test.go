@@ -19,6 +19,10 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -38,6 +42,7 @@ type cluster struct {
 	failed  chan error
 	// established is the last epoch whose timeline is on a quorum.
 	established protocol.Epoch
+	copies      int // that a write needs, if that is more than a majority
 }
 
 // newCluster returns a cluster whose nodes are open.
@@ -78,7 +83,7 @@ func emptyCluster(t *testing.T) *cluster {
 				t.Error(err)
 			}
 			if t.Failed() {
-				t.Logf("node %d:\n%s", i+1, readFrom(db.server.path(logFile), 0))
+				t.Logf("node %d:\n%s", i+1, process.ReadFrom(db.server.path(logFile), 0))
 			}
 		}
 		if err := os.RemoveAll(dir); err != nil {
@@ -92,7 +97,9 @@ func emptyCluster(t *testing.T) *cluster {
 }
 
 func (c *cluster) quorum() protocol.WriteQuorum {
-	return protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3}, nil)
+	q := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3}, nil)
+	q.Copies = max(q.Copies, c.copies)
+	return q
 }
 
 // open opens a node. change may change its configuration.
@@ -219,7 +226,7 @@ func (c *cluster) promote(epoch protocol.Epoch, voters ...protocol.NodeID) (prot
 func (c *cluster) kill(id protocol.NodeID) {
 	c.t.Helper()
 	db := c.nodes[id-1]
-	server := lockOwner(filepath.Join(db.server.path(dataDir), "postmaster.pid"))
+	server := process.LockOwner(filepath.Join(db.server.path(dataDir), "postmaster.pid"))
 	if err := syscall.Kill(server, syscall.SIGKILL); err != nil {
 		c.t.Fatal(err)
 	}
@@ -317,15 +324,15 @@ func others(id protocol.NodeID) (all []protocol.NodeID) {
 // them soon.
 func prepareSegments(t *testing.T, s *server, timeline protocol.Epoch) {
 	t.Helper()
-	w, err := openWALDir(s.path(dataDir))
+	w, err := wal.Open(s.path(dataDir))
 	if err != nil {
 		t.Fatal(err)
 	}
 	for n := uint64(20); n < 40; n++ { // the order in which a directory is read is not that of the names
-		name := w.file(timeline, protocol.LSN(w.segmentSize*n))
+		name := w.File(timeline, protocol.LSN(w.SegmentSize*n))
 		err := os.WriteFile(name, nil, 0o600)
 		if err == nil {
-			err = errors.Join(os.Truncate(name, int64(w.segmentSize)), s.account.own(name))
+			err = errors.Join(os.Truncate(name, int64(w.SegmentSize)), s.account.Own(name))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -369,7 +376,7 @@ func TestFailover(t *testing.T) {
 	c.untilRows(first, "1001")
 	c.until("the former primary counts again", func() error {
 		rows, err := c.query(first, "SELECT status FROM pg_stat_wal_receiver")
-		if err == nil && (len(rows) == 0 || !c.nodes[first-1].relay.follows(7, peer{second, c.addrs[second-1]}, true)) {
+		if err == nil && (len(rows) == 0 || !c.nodes[first-1].relay.Follows(7, stream.Peer{second, c.addrs[second-1]}, true)) {
 			err = errors.New("not yet")
 		}
 		return err
@@ -420,7 +427,7 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	}
 	c.demote(former, epoch, next)
 	c.until("the former primary keeps its data", func() error {
-		if r := c.observe(former); !r.diverged || !r.asking || decide(r.observation) != await {
+		if r := c.observe(former); !r.diverged || !r.Asking || decide(r.observation) != await {
 			return fmt.Errorf("it does not: %+v", r.observation)
 		}
 		return nil
@@ -441,7 +448,7 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	c.established = epoch
 	c.demote(former, epoch, next)
 	c.until("the rewind", func() error {
-		if !db.store.look().spare() && !db.relay.follows(epoch, peer{next, c.addrs[next-1]}, true) {
+		if !db.store.look().spare() && !db.relay.Follows(epoch, stream.Peer{next, c.addrs[next-1]}, true) {
 			return errors.New("it has not begun")
 		}
 		return nil
@@ -465,7 +472,7 @@ func TestArchive(t *testing.T) {
 	c := newCluster(t)
 	first := c.elect(2, 1, 2, 3)
 	archive := filepath.Join(c.dir, "archive")
-	if err := c.nodes[0].server.account.makeDir(archive); err != nil {
+	if err := c.nodes[0].server.account.MakeDir(archive); err != nil {
 		t.Fatal(err)
 	}
 	c.must(first, "CREATE TABLE t (id int PRIMARY KEY)")
@@ -503,7 +510,7 @@ func TestArchive(t *testing.T) {
 // rows in the table t. The server runs.
 func (c *cluster) oldServer() (dir string, s *server) {
 	c.t.Helper()
-	owner, err := findAccount("")
+	owner, err := files.FindAccount("", DefaultUser)
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -511,13 +518,13 @@ func (c *cluster) oldServer() (dir string, s *server) {
 	dir = filepath.Join(c.dir, "old")
 	run := func(name string, args ...string) {
 		c.t.Helper()
-		if _, err := s.run(c.within(), name, args...); err != nil {
+		if _, err := s.programs.Run(c.within(), name, args...); err != nil {
 			c.t.Fatal(err)
 		}
 	}
 	etc := filepath.Join(c.dir, "etc")
 	for _, d := range []string{dir, etc, filepath.Join(etc, "conf.d")} {
-		if err := owner.makeDir(d); err != nil {
+		if err := owner.MakeDir(d); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -537,7 +544,7 @@ func (c *cluster) oldServer() (dir string, s *server) {
 	if err := config.Close(); err != nil {
 		c.t.Fatal(err)
 	}
-	if err := owner.writeFile(filepath.Join(etc, "conf.d", "work.conf"), []byte("work_mem = 5MB\n")); err != nil {
+	if err := owner.WriteFile(filepath.Join(etc, "conf.d", "work.conf"), []byte("work_mem = 5MB\n")); err != nil {
 		c.t.Fatal(err)
 	}
 	run("pg_ctl", "-D", dir, "-w", "-o", "-c config_file="+filepath.Join(etc, "postgresql.conf"), "-l",
@@ -562,7 +569,7 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	etc, standby := filepath.Join(c.dir, "etc"), filepath.Join(c.dir, "standby")
-	if err := s.account.makeDir(standby); err != nil {
+	if err := s.account.MakeDir(standby); err != nil {
 		t.Fatal(err)
 	}
 	for _, command := range [][]string{
@@ -574,7 +581,7 @@ func TestAdopt(t *testing.T) {
 		{"pg_ctl", "-D", old, "-w", "stop"},
 		{"pg_ctl", "-D", standby, "-w", "stop"},
 	} {
-		if _, err := s.run(c.within(), command[0], command[1:]...); err != nil {
+		if _, err := s.programs.Run(c.within(), command[0], command[1:]...); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -629,7 +636,7 @@ func TestServerDies(t *testing.T) {
 	c.must(first, "INSERT INTO t SELECT generate_series(1, 1000)")
 	db := c.nodes[first-1]
 	before := c.position(first)
-	server := lockOwner(filepath.Join(db.server.path(dataDir), "postmaster.pid"))
+	server := process.LockOwner(filepath.Join(db.server.path(dataDir), "postmaster.pid"))
 	if err := syscall.Kill(server, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -677,7 +684,7 @@ func TestNewWriteQuorum(t *testing.T) {
 	prepared := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil)
 	counts := func(id protocol.NodeID, q protocol.WriteQuorum) error {
 		rows, err := c.query(id, "SHOW synchronous_standby_names")
-		if err == nil && rows[0][0] != c.nodes[0].server.synchronousNames(q) {
+		if err == nil && rows[0][0] != c.nodes[id-1].server.names().Synchronous(q) {
 			err = fmt.Errorf("node %d counts by %s", id, rows[0][0])
 		}
 		return err

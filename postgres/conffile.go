@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
 // maxIncludes is how deep PostgreSQL follows included files.
@@ -53,7 +55,7 @@ func readConfig(path string, depth int, visit func(string)) (string, error) {
 		}
 		names := []string{name}
 		if kind == "include_dir" {
-			names, _ = list(name, "", ".conf") // PostgreSQL reports a directory that it cannot read
+			names, _ = files.List(name, "", ".conf") // PostgreSQL reports a directory that it cannot read
 			names = slices.DeleteFunc(names, func(name string) bool { return filepath.Base(name)[0] == '.' })
 		}
 		all := "# " + strings.TrimSpace(line)

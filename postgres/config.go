@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -152,7 +153,7 @@ func checkBin(dir string) error {
 			return fmt.Errorf("%s has no program %s", dir, name)
 		}
 	}
-	major, minor, err := version(dir)
+	major, minor, err := process.Version(dir)
 	if err != nil {
 		return err
 	}
@@ -160,22 +161,4 @@ func checkBin(dir string) error {
 		return fmt.Errorf("%s has version %d.%d, and %d is the oldest that works", dir, major, minor, MinVersion)
 	}
 	return nil
-}
-
-// version returns the version of the server in the directory bin. A version that has not been
-// released, such as 19beta1, counts as 19.0.
-func version(bin string) (major, minor int, err error) {
-	out, err := exec.Command(filepath.Join(bin, "postgres"), "--version").Output()
-	if err != nil {
-		return 0, 0, fmt.Errorf("run %s/postgres --version: %w", bin, err)
-	}
-	// postgres (PostgreSQL) 15.14 (Debian 15.14-0+deb12u1)
-	fields := strings.Fields(string(out))
-	if len(fields) < 3 {
-		return 0, 0, fmt.Errorf("%s/postgres --version: unexpected answer %q", bin, out)
-	}
-	if n, _ := fmt.Sscanf(fields[2], "%d.%d", &major, &minor); n == 0 {
-		return 0, 0, fmt.Errorf("%s/postgres --version: unexpected version %q", bin, fields[2])
-	}
-	return major, minor, nil
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
 // stagingDir is where a tablespace or a linked pg_wal is copied to, inside its own place.
@@ -30,12 +32,12 @@ func (st *store) copy(from *source, cut func() error) error {
 	if err != nil {
 		return err
 	}
-	backup := st.command(from.target.current, "pg_basebackup", append(args, "-D", fresh, "-d", from.conninfo,
+	backup := st.programs.Command(from.target.current, "pg_basebackup", append(args, "-D", fresh, "-d", from.conninfo,
 		"-l", copyLabel, "-c", "fast", "-X", "stream", "--no-sync", "--no-manifest", "--progress")...)
 	output := &copyOutput{store: st}
 	backup.Stderr = output
 	if err := backup.Run(); err != nil {
-		return fmt.Errorf("pg_basebackup: %w", commandError(output.rest, err))
+		return fmt.Errorf("pg_basebackup: %w", process.CommandError(output.rest, err))
 	}
 	if own, err = st.belongings(); err != nil { // the operator has had hours to edit them
 		return err
@@ -43,7 +45,7 @@ func (st *store) copy(from *source, cut func() error) error {
 	if err := own.restore(fresh, st.account); err != nil {
 		return err
 	}
-	if err := st.syncData(from.target.current, fresh); err != nil {
+	if err := st.programs.SyncData(from.target.current, fresh); err != nil {
 		return err
 	}
 	e, err := st.installation()
@@ -99,7 +101,7 @@ func (st *store) stage(from *source, own belongings) (args []string, err error) 
 
 // checkReplaceable rejects a data directory with files that this node has not identified as its database.
 func (st *store) checkReplaceable() error {
-	names, err := list(st.path(dataDir), "", "")
+	names, err := files.List(st.path(dataDir), "", "")
 	if err == nil && len(names) > 0 && st.look().state != hasData {
 		return fmt.Errorf("%s has files, but had no database when this node started: move it elsewhere", st.path(dataDir))
 	}
@@ -128,7 +130,7 @@ func (st *store) installation() (exchange, error) {
 			continue // a tablespace that stage did not know is in its place already
 		}
 		place := filepath.Dir(staging)
-		names, err := list(staging, "", "")
+		names, err := files.List(staging, "", "")
 		if err != nil {
 			return e, err
 		}
@@ -149,7 +151,7 @@ type copyOutput struct {
 var progressLine = regexp.MustCompile(` *(\d+)/(\d+) kB [^\r\n]*[\r\n]`)
 
 func (o *copyOutput) Write(p []byte) (int, error) {
-	o.rest = append(o.rest[max(len(o.rest)-maxLogTail, 0):], p...)
+	o.rest = append(o.rest[max(len(o.rest)-process.MaxLogTail, 0):], p...)
 	for _, found := range progressLine.FindAllSubmatch(o.rest, -1) {
 		done, total := int64(number(string(found[1]))), int64(number(string(found[2])))
 		o.store.update(func(h *holding) { h.copy = &failover.CopyProgress{DoneBytes: done << 10, TotalBytes: total << 10} })

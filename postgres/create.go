@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 )
 
 // segmentMB is the size of the WAL files of a new database. A replica that changes to a new
@@ -35,7 +38,7 @@ const usualSegmentSize = 16 << 20
 // hintAtWALSize tells of the max_wal_size that earlier releases have given a new database.
 func (s *server) hintAtWALSize() {
 	text, _ := readSettings(s.path(dataDir), func(string) {}) // the start of the server reports an error
-	if w, _ := openWALDir(s.path(dataDir)); w.segmentSize == 4<<20 && setting(text, "max_wal_size") == "256MB" {
+	if w, _ := wal.Open(s.path(dataDir)); w.SegmentSize == 4<<20 && setting(text, "max_wal_size") == "256MB" {
 		s.cfg.Logger.Info("max_wal_size is 256MB, a quarter of PostgreSQL's default, which makes checkpoints frequent: " +
 			"set 1GB in postgresql.conf on every node")
 	}
@@ -78,7 +81,7 @@ func checkInitOptions(options []string) error {
 // by code point: it must not depend on the C library of a node, because indexes are copied.
 func (s *server) initdb(ctx context.Context, dir string) (err error) {
 	locales := [][]string{{"--lc-ctype=C.UTF-8"}, nil} // not every system has that one
-	if s.major >= 17 {
+	if s.programs.Major >= 17 {
 		builtin := []string{"--locale-provider=builtin", "--builtin-locale=C.UTF-8"}
 		locales = [][]string{slices.Concat(builtin, locales[0]), builtin}
 	}
@@ -92,7 +95,7 @@ func (s *server) initdb(ctx context.Context, dir string) (err error) {
 		if err := os.RemoveAll(dir); err != nil {
 			return err
 		}
-		_, err = s.run(ctx, "initdb", slices.Concat([]string{"-D", dir, "-U", AdminRole, "--encoding=UTF8",
+		_, err = s.programs.Run(ctx, "initdb", slices.Concat([]string{"-D", dir, "-U", AdminRole, "--encoding=UTF8",
 			"--data-checksums",
 			"--wal-segsize=" + segmentMB, "--auth-local=peer", "--auth-host=reject", "--no-sync"}, locale, s.cfg.InitOptions)...)
 		if err == nil || ctx.Err() != nil {
@@ -114,7 +117,7 @@ func (st *store) create(ctx context.Context) error {
 		return err
 	}
 	for name, text := range map[string]string{"pg_hba.conf": hostRules, "pg_ident.conf": s.identities()} {
-		if err := s.account.writeFile(filepath.Join(fresh, name), []byte(text)); err != nil {
+		if err := s.account.WriteFile(filepath.Join(fresh, name), []byte(text)); err != nil {
 			return err
 		}
 	}
@@ -123,13 +126,17 @@ func (st *store) create(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	text = append(text, defaults...)
-	if w, err := openWALDir(fresh); err != nil {
+	tls, err := s.enableTLS(ctx, fresh)
+	if err != nil {
 		return err
-	} else if w.segmentSize < usualSegmentSize {
+	}
+	text = append(text, defaults+tls...)
+	if w, err := wal.Open(fresh); err != nil {
+		return err
+	} else if w.SegmentSize < usualSegmentSize {
 		text = append(text, usualWALSizes...)
 	}
-	if err := s.account.writeFile(conf, text); err != nil {
+	if err := s.account.WriteFile(conf, text); err != nil {
 		return err
 	}
 	password, err := s.password()
@@ -139,10 +146,10 @@ func (st *store) create(ctx context.Context) error {
 	if err := s.alone(ctx, fresh, fmt.Sprintf(strings.TrimPrefix(roles, "\n"), password)); err != nil {
 		return err
 	}
-	if err := s.syncData(ctx, fresh); err != nil {
+	if err := s.programs.SyncData(ctx, fresh); err != nil {
 		return err
 	}
-	if err := errors.Join(removeFile(s.path(dataDir)), st.save(originFile+".new", origin{Unused: true})); err != nil {
+	if err := errors.Join(files.Remove(s.path(dataDir)), st.save(originFile+".new", origin{Unused: true})); err != nil {
 		return err
 	}
 	moves := []move{{fresh, s.path(dataDir)}, {s.path(originFile + ".new"), s.path(originFile)}}
@@ -156,18 +163,18 @@ func (st *store) create(ctx context.Context) error {
 // alone runs SQL on the data in a directory, one command a line, without a server. The first error ends it.
 func (s *server) alone(ctx context.Context, dir, commands string, more ...parameter) error {
 	more = append(more, parameter{"synchronous_standby_names", ""}, parameter{"exit_on_error", "on"},
-		parameter{"wal_log_hints", "on"}, parameter{"recovery_init_sync_method", syncMethod},
+		parameter{"wal_log_hints", "on"}, parameter{"recovery_init_sync_method", process.SyncMethod},
 		parameter{"log_min_error_statement", "panic"}, parameter{"log_checkpoints", "off"}) // a statement has the password
 	for pair := range slices.Chunk(s.sessionSettings(), 2) {
 		if !slices.Contains([]string{"aiondb_guard.for_node", "role", "exit_on_error"}, pair[0]) {
 			more = append(more, parameter{pair[0], pair[1]})
 		}
 	}
-	single := s.command(ctx, "postgres", slices.Concat([]string{"--single"}, ownFiles(dir), options(more),
+	single := s.programs.Command(ctx, "postgres", slices.Concat([]string{"--single"}, ownFiles(dir), options(more),
 		options(noRecoveryTarget), []string{"postgres"})...)
 	single.Stdin = strings.NewReader(commands)
 	if _, err := single.Output(); err != nil {
-		return fmt.Errorf("run PostgreSQL in single-user mode: %w", commandError(nil, err))
+		return fmt.Errorf("run PostgreSQL in single-user mode: %w", process.CommandError(nil, err))
 	}
 	return nil
 }
@@ -179,7 +186,7 @@ func (s *server) identities() string {
 aiondb_ha  /^(.*)$  \1
 aiondb_ha  root  %s
 aiondb_ha  %q  %s
-`, AdminRole, s.account.name, AdminRole)
+`, AdminRole, s.account.Name, AdminRole)
 }
 
 // password returns the password for replication as an SQL literal.

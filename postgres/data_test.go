@@ -10,6 +10,9 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -19,7 +22,7 @@ func TestForeignDataIsKept(t *testing.T) {
 	c := workingCluster(t, "")
 	check(t, c.nodes[1].Close())
 	old, s := c.oldServer()
-	_, err := s.run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
+	_, err := s.programs.Run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
 	check(t, err)
 	check(t, os.RemoveAll(c.nodes[1].server.cfg.Dir))
 	check(t, c.open(2, func(cfg *Config) { cfg.Adopt = old }).Close())
@@ -41,11 +44,11 @@ func TestForeignDataIsKept(t *testing.T) {
 		before := db.Contents()
 		check(t, db.Discard(c.within()))
 		c.untilRows(id, "1")
-		aside, _ := list(db.server.cfg.Dir, dataDir+".discarded", "")
+		aside, _ := files.List(db.server.cfg.Dir, dataDir+".discarded", "")
 		if len(aside) != 1 || before.Foreign == "" || db.Contents() != c.nodes[0].Contents() {
 			t.Fatalf("node %d had %+v, has %+v, and has set %q aside", id, before, db.Contents(), aside)
 		}
-		if control, err := readControlHead(aside[0]); err != nil || control.system != before.ID {
+		if control, err := wal.ReadControlHead(aside[0]); err != nil || control.System != before.ID {
 			t.Errorf("%s has %+v, %v; want the database %s", aside[0], control, err, before.ID)
 		}
 	}
@@ -62,7 +65,7 @@ func TestLateReplica(t *testing.T) {
 	disk := filepath.Join(c.makeDir("other disk"), "w=al")
 	check(t, errors.Join(os.Rename(s.dataPath(walLink), disk), os.Symlink(disk, s.dataPath(walLink))))
 	for _, path := range []string{s.dataPath("server.key"), s.dataPath("witness"), filepath.Join(disk, "notes")} {
-		check(t, s.account.writeFile(path, []byte("mine")))
+		check(t, s.account.WriteFile(path, []byte("mine")))
 	}
 	c.configure(3, "work_mem = 7MB")
 	for i, limit := range []string{"1GB", "1MB"} {
@@ -75,7 +78,7 @@ func TestLateReplica(t *testing.T) {
 		c.reopen(3)
 		c.demote(3, 2, 1)
 		c.untilRows(3, strconv.Itoa(2+i))
-		if copied := !exists(s.dataPath("witness")); copied != (limit == "1MB") {
+		if copied := !files.Exists(s.dataPath("witness")); copied != (limit == "1MB") {
 			t.Errorf("with a limit of %s: copied is %t", limit, copied)
 		}
 		c.untilAnswer(3, "SHOW work_mem", "7MB")
@@ -107,15 +110,15 @@ func TestTablespaceThroughCopy(t *testing.T) {
 	c.untilRows(2, "1")
 
 	for _, refusal := range []error{errors.New("fenced"), nil} {
-		check(t, db.server.account.writeFile(db.server.dataPath(file+"_old"), nil))
+		check(t, db.server.account.WriteFile(db.server.dataPath(file+"_old"), nil))
 		check(t, db.lock(c.within()))
 		source, err := openSource(db.server, db.look().target)
 		if err == nil {
-			err = db.store.copy(source, func() error { db.server.stop(fastShutdown, stepTimeout); return refusal })
+			err = db.store.copy(source, func() error { db.server.postmaster.Stop(process.FastShutdown, stepTimeout); return refusal })
 			source.close()
 		}
 		db.unlock()
-		if err != refusal || exists(db.server.dataPath(file+"_old")) != (refusal != nil) {
+		if err != refusal || files.Exists(db.server.dataPath(file+"_old")) != (refusal != nil) {
 			t.Fatalf("a copy with the refusal %v: %v", refusal, err)
 		}
 		c.untilRows(2, "1")
@@ -125,9 +128,9 @@ func TestTablespaceThroughCopy(t *testing.T) {
 	if !db.server.sharesPlaces() || c.nodes[0].server.sharesPlaces() {
 		t.Error("a rewind must be ruled out exactly where it would delete what was set aside")
 	}
-	aside, _ := list(db.server.cfg.Dir, dataDir+".discarded", "")
+	aside, _ := files.List(db.server.cfg.Dir, dataDir+".discarded", "")
 	if got := links(db.server.path(dataDir))[link]; got != mine || links(aside[1])[link] == mine ||
-		!exists(filepath.Join(aside[1], file)) {
+		!files.Exists(filepath.Join(aside[1], file)) {
 		t.Errorf("the tablespace is in %s, and that of the old data in %v", got, links(aside[1]))
 	}
 }
@@ -137,7 +140,7 @@ func TestFormerPrimary(t *testing.T) {
 	t.Setenv("ARCHIVE", "../../archive")
 	c := workingCluster(t, "archive_mode = on\narchive_command = 'cp %p $ARCHIVE/%f'\naiondb_ha.slot_limit = '1MB'")
 	for i, db := range c.nodes {
-		check(t, db.server.account.writeFile(db.server.dataPath("server.key"), []byte{'1' + byte(i)}))
+		check(t, db.server.account.WriteFile(db.server.dataPath("server.key"), []byte{'1' + byte(i)}))
 	}
 	check(t, os.Chmod(c.nodes[0].server.dataPath("postgresql.conf"), 0o400))
 	c.must(1, "CHECKPOINT")
@@ -151,7 +154,7 @@ func TestFormerPrimary(t *testing.T) {
 	if key := contentOf(c.nodes[0].server.dataPath("server.key")); key != "1" {
 		t.Errorf("node 1 has the key %q", key)
 	}
-	if !exists(c.nodes[0].server.path(originFile)) {
+	if !files.Exists(c.nodes[0].server.path(originFile)) {
 		t.Error("node 1 has copied all data, which removes that file")
 	}
 	c.untilWarning(1, "the archive may lack")
@@ -170,7 +173,7 @@ func TestFormerPrimary(t *testing.T) {
 }
 
 func TestLogicalSlotSurvives(t *testing.T) {
-	if major, _, _ := version(emptyCluster(t).bin); major < 17 {
+	if major, _, _ := process.Version(emptyCluster(t).bin); major < 17 {
 		t.Skip("needs PostgreSQL 17 or later: make postgres-short")
 	}
 	c := workingCluster(t, "wal_level = logical\nhot_standby_feedback = on\nsync_replication_slots = on\nautovacuum = off")
@@ -225,15 +228,15 @@ func TestStopAndStart(t *testing.T) {
 	check(t, db.Demote(c.within(), failover.Demotion{Epoch: 3}))
 	c.untilRows(next, "1")
 	check(t, db.Close())
-	if control, err := readControlHead(db.server.path(dataDir)); err != nil || control.state != shutDown {
+	if control, err := wal.ReadControlHead(db.server.path(dataDir)); err != nil || control.State != wal.ShutDown {
 		t.Errorf("the last primary has left %+v, %v", control, err)
 	}
 
-	other := c.nodes[0].server.current()
-	check(t, db.server.account.writeFile(db.server.dataPath(pidFile), fmt.Appendln(nil, other.cmd.Process.Pid)))
+	other := c.nodes[0].server.postmaster.Current()
+	check(t, db.server.account.WriteFile(db.server.dataPath(process.PIDFile), fmt.Appendln(nil, other.Cmd.Process.Pid)))
 	c.reopen(next)
 	c.untilRows(next, "1")
-	if c.nodes[0].server.current() != other {
+	if c.nodes[0].server.postmaster.Current() != other {
 		t.Error("the node has stopped a server that is not its own")
 	}
 }
@@ -243,13 +246,13 @@ func TestServerOfPgCtlIsReplaced(t *testing.T) {
 	c := workingCluster(t, "")
 	db := c.nodes[1]
 	check(t, db.lock(c.within())) // pg_ctl wins the race for the start
-	_, err := db.server.run(c.within(), "pg_ctl", "restart", "-D", db.server.path(dataDir),
+	_, err := db.server.programs.Run(c.within(), "pg_ctl", "restart", "-D", db.server.path(dataDir),
 		"-l", db.server.path("other.log"))
-	theirs := lockOwner(db.server.dataPath(pidFile))
+	theirs := process.LockOwner(db.server.dataPath(process.PIDFile))
 	db.unlock()
 	check(t, err)
 	c.until("the node's own server", func() error {
-		if !db.server.ready() || serves(theirs, db.server.path(dataDir)) {
+		if !db.server.postmaster.Ready() || process.Serves(theirs, db.server.path(dataDir)) {
 			return errors.New("it does not run alone")
 		}
 		return nil
@@ -266,23 +269,23 @@ func TestAdoptionChecksFirst(t *testing.T) {
 		"SELECT pg_create_physical_replication_slot('theirs')",
 		"ALTER SYSTEM SET recovery_target_time = '2001-01-01'", "ALTER SYSTEM SET recovery_target_action = promote",
 		"ALTER SYSTEM SET synchronous_standby_names = 'gone'", "ALTER SYSTEM SET primary_slot_name = 'gone'"} {
-		_, err := s.run(c.within(), "psql", "-h", filepath.Join(c.dir, "etc"), "-p", "1", "-U", AdminRole, "-c", statement)
+		_, err := s.programs.Run(c.within(), "psql", "-h", filepath.Join(c.dir, "etc"), "-p", "1", "-U", AdminRole, "-c", statement)
 		check(t, err)
 	}
 	cfg := Config{NodeID: 1, Dir: filepath.Join(c.dir, "1"), Bin: c.bin, Addr: c.addrs[0], Adopt: old,
 		Password: protocol.NewSecret("x")}
 	changes, refusal := CheckAdoption(t.Context(), cfg)
-	_, err := s.run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
+	_, err := s.programs.Run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
 	check(t, err)
 	for _, want := range []string{"physical slot theirs is dropped", "sequences (1) are emptied", "shut it down"} {
-		if got := fmt.Sprint(changes, refusal); !strings.Contains(got, want) || exists(cfg.Dir) {
+		if got := fmt.Sprint(changes, refusal); !strings.Contains(got, want) || files.Exists(cfg.Dir) {
 			t.Errorf("the dry run does not say %q, or has made a directory: %s", want, got)
 		}
 	}
-	before := contentOf(controlPath(old))
-	check(t, s.account.writeFile(filepath.Join(old, "recovery.signal"), nil))
-	if _, err := Open(t.Context(), cfg); err == nil || contentOf(controlPath(old)) != before ||
-		exists(filepath.Join(old, "postgresql.conf")) {
+	before := contentOf(wal.ControlPath(old))
+	check(t, s.account.WriteFile(filepath.Join(old, "recovery.signal"), nil))
+	if _, err := Open(t.Context(), cfg); err == nil || contentOf(wal.ControlPath(old)) != before ||
+		files.Exists(filepath.Join(old, "postgresql.conf")) {
 		t.Fatalf("an unfinished restore is adopted or changed: %v", err)
 	}
 	check(t, os.Remove(filepath.Join(old, "recovery.signal")))
@@ -316,7 +319,7 @@ func TestOrders(t *testing.T) {
 	if Recopy(c.within(), c.nodes[0].server.cfg.Dir) == nil {
 		t.Error("the primary accepts an order to replace its data")
 	}
-	check(t, errors.Join(c.nodes[1].Close(), os.RemoveAll(c.nodes[1].server.wal().path)))
+	check(t, errors.Join(c.nodes[1].Close(), os.RemoveAll(c.nodes[1].server.wal().Path)))
 	c.reopen(2)
 	c.demote(2, 2, 1)
 	c.untilFault(2, "postgres recopy")

@@ -13,6 +13,9 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -33,9 +36,11 @@ type DB struct {
 	log      hclog.Logger
 	server   *server
 	store    *store
-	relay    *relay
+	relay    *stream.Relay
+	gate     *stream.Gate
 	follower *follower
 	monitor  *monitor
+	mover    *mover
 	quick    *session // for queries that take no time
 	chores   *session // for checkpoints and slots
 
@@ -45,11 +50,10 @@ type DB struct {
 	// halting is held while the server of a primacy is started, promoted or stopped for good.
 	halting sync.Mutex
 
-	ctx          context.Context // ends with Close
-	cancel       context.CancelFunc
-	running      sync.WaitGroup
-	stopsServing func() // ends the connections of other nodes
-	closing      sync.Once
+	ctx     context.Context // ends with Close
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	closing sync.Once
 
 	mu sync.Mutex
 	standing
@@ -89,23 +93,30 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 		return nil, err
 	}
 	db := &DB{log: s.cfg.Logger, server: s, op: make(chan struct{}, 1), standing: standing{quorum: cfg.Quorum}}
-	s.exited = db.exited
+	s.postmaster.Exited, s.postmaster.Socket = db.exited, pgwire.SocketPath(s.cfg.Dir, s.port)
 	if err := db.prepare(ctx); err != nil {
 		return nil, fmt.Errorf("prepare PostgreSQL in %s: %w", cfg.Dir, err)
 	}
-	orders, err := listenFor(s.account, pgwire.SocketPath(s.path(relayDir), orderPort))
+	orders, err := s.account.Listen(pgwire.SocketPath(s.path(relayDir), orderPort))
 	if err != nil {
-		db.relay.close()
+		db.relay.Close()
 		return nil, err
 	}
 	db.ctx, db.cancel = context.WithCancel(context.Background())
 	db.quick, db.chores = newSession(db.ctx, s), newSession(db.ctx, s)
 	db.follower, db.monitor = &follower{DB: db, wake: make(chan struct{}, 1)}, &monitor{db: db}
+	db.mover = &mover{db: db}
 	db.target = db.target.replace(db.ctx, failover.Demotion{})
-	db.stopsServing = openGate(s, db.obey)
+	host := stream.Host{Ready: s.postmaster.Ready, Login: s.login, Offer: db.offer, EndSenders: db.endSenders,
+		Logger: db.log}
+	if cfg.TrustListener {
+		host.Obey = db.obey
+	}
+	db.gate = stream.OpenGate(cfg.Listener, host)
 	db.running.Go(func() { db.serveOrders(orders) })
 	db.running.Go(db.follower.run)
 	db.running.Go(func() { every(db.ctx, sampleEvery, db.monitor.sample) })
+	db.running.Go(func() { every(db.ctx, moveEvery, db.mover.tend) })
 	db.running.Go(func() { every(db.ctx, pingEvery, db.monitor.ping) })
 	db.running.Go(func() { every(db.ctx, reviewEvery, db.monitor.review) })
 	db.running.Go(func() { every(db.ctx, reviewEvery, db.monitor.checkRoom) })
@@ -120,7 +131,7 @@ func (db *DB) prepare(ctx context.Context) (err error) {
 	if err := s.makeHome(); err != nil {
 		return err
 	}
-	if err := errors.Join(s.load(quorumFile, &db.quorum), s.stopLeftover()); err != nil {
+	if err := errors.Join(s.load(quorumFile, &db.quorum), s.postmaster.StopLeftover()); err != nil {
 		return err
 	}
 	if db.store, err = openStore(ctx, s); err != nil {
@@ -129,14 +140,14 @@ func (db *DB) prepare(ctx context.Context) (err error) {
 	if err := db.store.noteRestore(db.quorum); err != nil {
 		return err
 	}
-	if control, err := readControlHead(s.path(dataDir)); err == nil && !control.clean() {
+	if control, err := wal.ReadControlHead(s.path(dataDir)); err == nil && !control.Clean() {
 		db.crash = errors.New("PostgreSQL was not shut down")
 	}
 	s.hintAtWALSize()
 	if err := s.checkAddr(ctx); err != nil {
 		return err
 	}
-	db.relay, err = openRelay(pgwire.SocketPath(s.path(relayDir), relayPort), s.account, s.dialPeer)
+	db.relay, err = stream.OpenRelay(pgwire.SocketPath(s.path(relayDir), relayPort), s.service, s.dialPeer)
 	return err
 }
 
@@ -148,11 +159,11 @@ func (db *DB) Close() (err error) {
 		now := db.look()
 		if now.primacy == nil && now.led != 0 {
 			db.settle(now.led)
-		} else if !db.server.stop(fastShutdown, closeTimeout) {
+		} else if !db.server.postmaster.Stop(process.FastShutdown, closeTimeout) {
 			db.log.Warn("PostgreSQL did not shut down in time, and was stopped at once", "limit", closeTimeout)
 		}
-		db.stopsServing() // the server has sent all WAL
-		db.relay.close()
+		db.gate.Close() // the server has sent all WAL
+		db.relay.Close()
 		db.running.Wait()
 		db.quick.close()
 		db.chores.close()
@@ -179,7 +190,7 @@ func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
 		}
 	})
 	db.endPrimacy(epoch)
-	err := db.relay.raise(ctx, epoch)
+	err := db.relay.Raise(ctx, epoch)
 	if cutting != 0 && cutting < epoch && !db.store.look().spare() { // a spare node promises no position
 		return fmt.Errorf("the data is being changed to follow the primary of epoch %d", cutting)
 	}
@@ -223,13 +234,13 @@ func (db *DB) Discard(ctx context.Context) error {
 	}
 	db.update(func() { db.cutting, db.cuts = math.MaxUint64, db.cuts+1 })
 	defer db.update(func() { db.cutting, db.foreign, db.led, db.crash = 0, "", 0, nil })
-	db.server.stop(fastShutdown, shutdownLimit)
+	db.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
 	return db.store.setAside(time.Now())
 }
 
 // exited handles the end of the server. err is nil if this node has stopped it.
 func (db *DB) exited(err error) {
-	db.relay.reset()
+	db.relay.Reset()
 	db.store.notePromotionByHand()
 	if err == nil || db.ctx.Err() != nil {
 		return

@@ -2,6 +2,8 @@ package postgres
 
 import (
 	"time"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
 const (
@@ -54,7 +56,7 @@ type observation struct {
 	limited  bool // its limits are lower than a primary's, so it has stopped its replay
 	delayed  bool // it replays late on purpose
 	renewDue bool // its settings do not allow a promotion, and it is this node's turn
-	progress
+	stream.Progress
 
 	// The primary:
 	named       bool
@@ -84,13 +86,13 @@ func decide(o observation) step {
 		return rest
 	case !o.running:
 		return start
-	case o.hangs || o.silent > receiverPatience:
+	case o.hangs || o.Silent > receiverPatience:
 		return restart
 	case o.rejoining && o.complete:
 		return admit
 	case o.rejoining && !o.rewound && !o.restored:
 		return await
-	case !o.named && o.open: // a fence waits for the receiver, which may wait for the replay
+	case !o.named && o.Open: // a fence waits for the receiver, which may wait for the replay
 		return unblock
 	case !o.named:
 		return rest
@@ -111,9 +113,9 @@ func decideCut(o observation) step {
 		return await
 	case o.shared || o.tried.rewinds >= maxRewinds:
 		return copyAgain
-	case !o.asking && (o.limited || o.delayed):
+	case !o.Asking && (o.limited || o.delayed):
 		return restart
-	case !o.asking: // pg_rewind takes the end of the replay for the end of the WAL
+	case !o.Asking: // pg_rewind takes the end of the replay for the end of the WAL
 		return unblock
 	case o.orphaned: // half of an earlier rewind is no basis for another
 		return copyAgain
@@ -123,19 +125,19 @@ func decideCut(o observation) step {
 
 // decideStream is decide for a replica whose relay leads to the primary.
 func decideStream(o observation) step {
-	failing := o.fruitless >= maxFruitless
+	failing := o.Fruitless >= maxFruitless
 	switch {
-	case o.working && o.rejoining:
+	case o.Working && o.rejoining:
 		return await
-	case o.working && o.onTimeline && o.renewDue:
+	case o.Working && o.onTimeline && o.renewDue:
 		return renew
-	case o.working && o.onTimeline:
+	case o.Working && o.onTimeline:
 		return rest
-	case o.open && o.onTimeline && !failing:
+	case o.Open && o.onTimeline && !failing:
 		return await
 	case o.limited, o.delayed && !o.established && o.stalled > followPatience:
 		return restart
-	case failing && o.refusal != nil && o.refusal.Code == undefinedFile:
+	case failing && o.Refusal != nil && o.Refusal.Code == stream.UndefinedFile:
 		if o.restored { // the operator wants no copy, and the archive may have the file in a moment
 			return await
 		}
@@ -144,7 +146,7 @@ func decideStream(o observation) step {
 		return restart
 	case failing && o.stalled > followPatience:
 		return copyAgain
-	case o.asking && !o.open:
+	case o.Asking && !o.Open:
 		return await
 	}
 	return unblock

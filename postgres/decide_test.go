@@ -5,12 +5,15 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -27,11 +30,11 @@ func TestEscalation(t *testing.T) {
 		{"the copy is consistent", func() { o.complete = true }, admit},
 		{"it counts", func() { o.rejoining = false }, connect},
 		{"the replay is held up", func() { o.connected = true }, unblock},
-		{"the primary is unreachable", func() { o.asking, o.stalled = true, time.Hour }, await},
-		{"streams end at once", func() { o.fruitless, o.open, o.onTimeline = maxFruitless, true, true }, restart},
+		{"the primary is unreachable", func() { o.Asking, o.stalled = true, time.Hour }, await},
+		{"streams end at once", func() { o.Fruitless, o.Open, o.onTimeline = maxFruitless, true, true }, restart},
 		{"the restart has not helped", func() { o.tried.restarts = 1 }, copyAgain},
-		{"the WAL is gone", func() { o.tried, o.refusal = attempts{}, &pgwire.Error{Code: undefinedFile} }, copyAgain},
-		{"a stream works", func() { o.working = true }, rest},
+		{"the WAL is gone", func() { o.tried, o.Refusal = attempts{}, &pgwire.Error{Code: stream.UndefinedFile} }, copyAgain},
+		{"a stream works", func() { o.Working = true }, rest},
 		{"the quorum has changed", func() { o.renewDue = true }, renew},
 		{"the next primary has less", func() { o.diverged = true }, await},
 		{"a quorum has its timeline", func() { o.mayReplace = true }, rewind},
@@ -51,9 +54,9 @@ func TestDecisionsKeepData(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 0))
 	for range 100_000 {
 		o := observation{stalled: time.Duration(random.IntN(10)) * time.Second,
-			tried: attempts{random.IntN(5), random.IntN(2), random.IntN(10)}, progress: progress{fruitless: random.IntN(5)}}
+			tried: attempts{random.IntN(5), random.IntN(2), random.IntN(10)}, Progress: stream.Progress{Fruitless: random.IntN(5)}}
 		for _, fact := range []*bool{&o.usable, &o.foreign, &o.rejoining, &o.complete, &o.rewound, &o.orphaned, &o.running,
-			&o.hangs, &o.limited, &o.delayed, &o.renewDue, &o.asking, &o.open, &o.working, &o.named, &o.established,
+			&o.hangs, &o.limited, &o.delayed, &o.renewDue, &o.Asking, &o.Open, &o.Working, &o.named, &o.established,
 			&o.mayReplace, &o.diverged, &o.misled, &o.connected, &o.onTimeline, &o.shared, &o.restored} {
 			*fact = random.IntN(2) == 0
 		}
@@ -67,10 +70,34 @@ func TestDecisionsKeepData(t *testing.T) {
 	}
 }
 
+func TestPromotionSteps(t *testing.T) {
+	o := promotionState{running: true, ready: true, unfit: true, standby: true}
+	for _, c := range []struct {
+		event  string
+		change func()
+		want   step
+	}{
+		{"the replica counts by another quorum", func() {}, stopServer},
+		{"it has stopped", func() { o = promotionState{standby: true} }, start},
+		{"it replays", func() { o.running = true }, await},
+		{"it has met higher limits", func() { o.running, o.failures = false, 1 }, start},
+		{"it has replayed all", func() { o.running, o.asking = true, true }, promote},
+		{"it was told", func() { o.told, o.ready = true, true }, await},
+		{"it is primary, but takes no connection", func() { o.primary, o.ready = true, false }, await},
+		{"it takes connections", func() { o.ready = true }, rest},
+		{"it has died on its new timeline", func() { o = promotionState{failures: 1} }, giveUp},
+		{"no server lasts", func() { o = promotionState{failures: promoteStarts, standby: true} }, giveUp},
+	} {
+		if c.change(); decidePromotion(o) != c.want {
+			t.Errorf("%s: %s, want %s", c.event, decidePromotion(o), c.want)
+		}
+	}
+}
+
 func TestObjections(t *testing.T) {
-	at := func(timeline protocol.Epoch, lsn protocol.LSN, before ...protocol.Segment) walEnd {
-		return walEnd{Position: protocol.Position{Timeline: timeline, LSN: lsn},
-			lineage: append(before, protocol.Segment{Epoch: timeline, End: protocol.MaxLSN})}
+	at := func(timeline protocol.Epoch, lsn protocol.LSN, before ...protocol.Segment) wal.End {
+		return wal.End{Position: protocol.Position{Timeline: timeline, LSN: lsn},
+			Lineage: append(before, protocol.Segment{Epoch: timeline, End: protocol.MaxLSN})}
 	}
 	cluster := protocol.Lineage{{Epoch: 1, End: 100}, {Epoch: 2, End: 200}, {Epoch: 5, End: protocol.MaxLSN}}
 	adopted := func(lsn protocol.LSN, separate bool) origin {
@@ -78,7 +105,7 @@ func TestObjections(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		origin       origin
-		end          walEnd
+		end          wal.End
 		system       string
 		follow, copy bool
 	}{
@@ -104,17 +131,17 @@ func TestObjections(t *testing.T) {
 // A crash after any part of an exchange leaves the new data complete at the next start.
 func TestExchangeSurvivesCrashes(t *testing.T) {
 	for crash, last := 0, false; !last; crash++ {
-		s := &server{cfg: Config{Dir: t.TempDir()}, major: 15}
+		s := &server{cfg: Config{Dir: t.TempDir()}, programs: process.Programs{Major: 15}}
 		space := t.TempDir()
 		for dir, place := range map[string]string{dataDir: space, newDataDir: filepath.Join(space, stagingDir)} {
-			for _, file := range []string{controlPath(s.path(dir)), s.path(dir + "/PG_VERSION"), s.path(dir + "/pg_tblspc/x"),
+			for _, file := range []string{wal.ControlPath(s.path(dir)), s.path(dir + "/PG_VERSION"), s.path(dir + "/pg_tblspc/x"),
 				place + "/PG_15_1/table", space + "/PG_14_1/table"} {
 				check(t, os.MkdirAll(filepath.Dir(file), 0o700))
 				check(t, os.WriteFile(file, []byte(strings.Repeat(dir, 10)), 0o600))
 			}
 			check(t, os.Symlink(place, s.path(dir+"/pg_tblspc/7")))
 		}
-		st := &store{server: s, wal: &walTracker{}, holding: holding{state: hasData}}
+		st := &store{server: s, wal: &wal.Tracker{}, holding: holding{state: hasData}}
 		e, err := st.installation()
 		check(t, errors.Join(err, st.save(exchangeFile, e)))
 		actions := st.actions(e)
@@ -124,7 +151,7 @@ func TestExchangeSurvivesCrashes(t *testing.T) {
 		last = crash == len(actions)
 		check(t, st.finish())
 		for _, name := range []string{"PG_VERSION", "pg_tblspc/7/PG_15_1/table"} {
-			if got := contentOf(s.dataPath(name)); !strings.HasPrefix(got, newDataDir) || !exists(space+"/PG_14_1/table") {
+			if got := contentOf(s.dataPath(name)); !strings.HasPrefix(got, newDataDir) || !files.Exists(space+"/PG_14_1/table") {
 				t.Errorf("after a crash at %d, %s has %q, or the data of another server is gone", crash, name, got)
 			}
 		}
@@ -132,7 +159,7 @@ func TestExchangeSurvivesCrashes(t *testing.T) {
 }
 
 func TestPlanSlots(t *testing.T) {
-	member := memberName(2)
+	member := stream.MemberName(2)
 	for name, c := range map[string]struct {
 		slot               slot
 		statement, warning string
@@ -140,7 +167,7 @@ func TestPlanSlots(t *testing.T) {
 		"an absent member within the limit": {slot{name: member, restart: 0x950}, "", ""},
 		"beyond it":                         {slot{name: member, restart: 1}, "advance('aiondb_ha_node2', '0/900')", ""},
 		"and holding up VACUUM":             {slot{name: member, restart: 1, holds: true}, "drop", ""},
-		"a removed member":                  {slot{name: memberName(9), restart: 0x950}, "drop", ""},
+		"a removed member":                  {slot{name: stream.MemberName(9), restart: 0x950}, "drop", ""},
 		"a slot of a user":                  {slot{name: "backup", restart: 1}, "", "nobody uses"},
 		"one that was left":                 {slot{name: "left", restart: 0x950}, "", "is left"},
 		"and exceeds the limit":             {slot{name: "left", restart: 1}, "drop", ""},
@@ -154,28 +181,5 @@ func TestPlanSlots(t *testing.T) {
 				t.Errorf("%s: %q, want %q", name, pair[0], pair[1])
 			}
 		}
-	}
-}
-
-func TestEnvironment(t *testing.T) {
-	kept := []string{"WALG_FILE_PREFIX=/b", "PGBACKREST_STANZA=main", "PATH=/bin"}
-	withheld := []string{"AIONDB_HA_AUTH_TOKEN=x", "PGDATA=/d", "PGOPTIONS=-x", "NOTIFY_SOCKET=/n", "LANGUAGE=de"}
-	env := environment(slices.Concat(withheld, kept), account{home: "/h"})
-	if !slices.Equal(env[:len(kept)], kept) || !slices.Contains(env, "HOME=/h") {
-		t.Errorf("the environment is %q", env)
-	}
-}
-
-func TestRotateLog(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "log")
-	log, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
-	check(t, err)
-	defer log.Close()
-	for _, line := range []string{"one\n", "two\n", "six\n"} {
-		log.WriteString(line)
-		check(t, rotateLog(path, 5))
-	}
-	if old, now := contentOf(path+".1"), contentOf(path); old != "one\ntwo\n" || now != "six\n" {
-		t.Errorf("the logs have %q and %q", old, now)
 	}
 }

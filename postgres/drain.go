@@ -8,6 +8,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -128,7 +129,9 @@ func (db *DB) endSessions(ctx context.Context, q protocol.WriteQuorum, drainEnds
 	}
 	grace := time.Now().Add(max(time.Until(drainEnds), lastGrace))
 	limit := grace.Add(answerLimit)
-	db.server.refuseSessions(ctx)
+	refusing, cancel := context.WithTimeout(ctx, lastGrace) // the postmaster may hang
+	db.server.postmaster.RefuseSessions(refusing)
+	cancel()
 	var spared transactions
 	for ended := map[int]bool{}; ; {
 		clients, all, err := db.backends(ctx, answerLimit)
@@ -171,7 +174,7 @@ func (db *DB) endCertain(ctx context.Context, q protocol.WriteQuorum, due []back
 		suspended = append(suspended, b.pid)
 	}
 	slices.Sort(suspended)
-	signalAll(suspended, syscall.SIGSTOP)
+	process.SignalAll(suspended, syscall.SIGSTOP)
 	clients, _, _ := db.backends(ctx, suspendLimit) // after an error there are none, and the next round looks again
 	for _, b := range clients {
 		at, is := slices.BinarySearch(suspended, b.pid)
@@ -182,51 +185,36 @@ func (db *DB) endCertain(ctx context.Context, q protocol.WriteQuorum, due []back
 			waiting, suspended = append(waiting, b.pid), slices.Delete(suspended, at, at+1)
 		}
 	}
-	signalAll(ended, syscall.SIGTERM)
-	signalAll(suspended, syscall.SIGCONT)
-	defer signalAll(waiting, syscall.SIGCONT)
+	process.SignalAll(ended, syscall.SIGTERM)
+	process.SignalAll(suspended, syscall.SIGCONT)
+	defer process.SignalAll(waiting, syscall.SIGCONT)
 	// A WAL sender marks a suspended commit as confirmed too. Its backend sees that mark before the signal, and answers.
-	if len(waiting) > 0 && db.awaitQuorum(ctx, q, "flush_lsn", limit) == nil {
-		_ = db.awaitQuorum(ctx, q, "replay_lsn", time.Now().Add(replayGrace)) // a replica may replay late on purpose
-		signalAll(waiting, syscall.SIGTERM)
+	if len(waiting) > 0 && db.awaitQuorum(ctx, q, senders.flushed, limit) == nil {
+		_ = db.awaitQuorum(ctx, q, senders.replayed, time.Now().Add(replayGrace)) // a replica may be late on purpose
+		process.SignalAll(waiting, syscall.SIGTERM)
 		ended = append(ended, waiting...)
 	}
 	return ended
 }
 
-// awaitQuorum waits until a column of pg_stat_replication shows that a quorum has all WAL that is flushed now.
-func (db *DB) awaitQuorum(ctx context.Context, q protocol.WriteQuorum, column string, limit time.Time) error {
+// awaitQuorum waits until a quorum has reached the end of the WAL that is flushed now.
+func (db *DB) awaitQuorum(ctx context.Context, q protocol.WriteQuorum, reached func(senders, protocol.NodeID) protocol.LSN,
+	limit time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, limit)
 	defer cancel()
 	for wanted := protocol.LSN(0); ctx.Err() == nil; _ = sleep(ctx, drainPoll) {
-		reached, err := askReached(ctx, db.quick, q, column)
+		all, err := listSenders(ctx, db.quick, q)
 		if errors.Is(err, context.DeadlineExceeded) {
 			continue
 		} else if err != nil {
 			return err
 		}
 		if wanted == 0 {
-			wanted = reached[db.server.cfg.NodeID]
+			wanted = all.own()
 		}
-		if q.Durable(reached.of) >= wanted {
+		if q.Durable(func(id protocol.NodeID) protocol.LSN { return reached(all, id) }) >= wanted {
 			return nil
 		}
 	}
 	return ctx.Err()
-}
-
-// refuseSessions begins a smart shutdown, in which present sessions and WAL senders continue. The caller calls stop.
-func (s *server) refuseSessions(ctx context.Context) {
-	s.mu.Lock()
-	p := s.process
-	if p != nil {
-		p.expected = true
-	}
-	s.mu.Unlock()
-	s.signal(smartShutdown)
-	ctx, cancel := context.WithTimeout(ctx, lastGrace) // the postmaster may hang
-	defer cancel()
-	for s.ready() && ctx.Err() == nil {
-		_ = sleep(ctx, drainPoll/4)
-	}
 }

@@ -12,6 +12,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -49,8 +51,8 @@ func (c *cluster) resume() {
 func (c *cluster) suspend(id protocol.NodeID, condition string) (resume func()) {
 	c.t.Helper()
 	pids := []int{number(c.must(id, "SELECT pid FROM pg_stat_activity WHERE "+condition)[0][0])}
-	signalAll(pids, syscall.SIGSTOP)
-	resume = sync.OnceFunc(func() { signalAll(pids, syscall.SIGCONT) })
+	process.SignalAll(pids, syscall.SIGSTOP)
+	resume = sync.OnceFunc(func() { process.SignalAll(pids, syscall.SIGCONT) })
 	c.t.Cleanup(resume)
 	return resume
 }
@@ -179,7 +181,7 @@ func stalledReceiversAreNotAwaited(c *cluster) {
 	c.client("replication", "true", "application_name", "backup")
 	c.suspend(1, "application_name = 'backup'")
 	c.handOver(lastGrace)
-	if control, err := readControlHead(c.nodes[0].server.path(dataDir)); err != nil || !control.clean() {
+	if control, err := wal.ReadControlHead(c.nodes[0].server.path(dataDir)); err != nil || !control.Clean() {
 		c.t.Errorf("a backup has prevented a clean shutdown: %+v, %v", control, err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
 // exchangeFile exists while directories of the data change places.
@@ -55,7 +56,7 @@ func (st *store) finish() error {
 func (st *store) actions(e exchange) (all []func() error) {
 	for _, path := range e.Remove {
 		all = append(all, func() error {
-			if !exists(path) {
+			if !files.Exists(path) {
 				return nil
 			}
 			return errors.Join(os.RemoveAll(path), durable.Sync(filepath.Dir(path)))
@@ -65,19 +66,19 @@ func (st *store) actions(e exchange) (all []func() error) {
 	all = append(all, func() error { return st.save(exchangeFile, e) })
 	for _, m := range e.Move {
 		all = append(all, func() error {
-			if !exists(m.From) {
+			if !files.Exists(m.From) {
 				return nil
 			}
-			return rename(m.From, m.To)
+			return files.Rename(m.From, m.To)
 		})
 	}
 	for _, l := range e.Link {
-		all = append(all, func() error { return removeFile(l.From) }, func() error {
+		all = append(all, func() error { return files.Remove(l.From) }, func() error {
 			return errors.Join(os.Symlink(l.To, l.From), durable.Sync(filepath.Dir(l.From)))
 		})
 	}
 	for _, path := range append(e.Clean, st.path(exchangeFile)) {
-		all = append(all, func() error { return removeFile(path) })
+		all = append(all, func() error { return files.Remove(path) })
 	}
 	return all
 }
@@ -85,7 +86,7 @@ func (st *store) actions(e exchange) (all []func() error) {
 // setAside moves the data to a directory with the time in its name, and leaves the node empty. Its
 // tablespaces and its WAL stay on their file systems, so a server can be started on what was set aside.
 func (st *store) setAside(now time.Time) error {
-	if err := errors.Join(st.finish(), st.stopLeftover()); err != nil {
+	if err := errors.Join(st.finish(), st.postmaster.StopLeftover()); err != nil {
 		return err
 	}
 	old, suffix := st.oldData(), "discarded-"+now.UTC().Format("20060102T150405.000")
@@ -104,7 +105,7 @@ func (st *store) setAside(now time.Time) error {
 	for link, place := range links(old) {
 		names, err := st.contents(link, place)
 		if err == nil {
-			err = st.account.makeDir(filepath.Join(place, ownPrefix+suffix))
+			err = st.account.MakeDir(filepath.Join(place, ownPrefix+suffix))
 		}
 		if err != nil {
 			return err
@@ -117,7 +118,7 @@ func (st *store) setAside(now time.Time) error {
 	if err := errors.Join(st.save(belongingsFile, own), st.save(originFile+".new", origin{Discarded: true})); err != nil {
 		return err
 	}
-	if exists(old) {
+	if files.Exists(old) {
 		st.cfg.Logger.Warn("setting the data aside; remove it when you no longer need it", "directory", aside)
 	}
 	return st.commit(e)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -41,7 +42,7 @@ type follower struct {
 type round struct {
 	observation
 	standing standing
-	end      walEnd           // zero unless the data is usable and counts
+	end      wal.End          // zero unless the data is usable and counts
 	unwanted []protocol.Epoch // see misled
 }
 
@@ -114,11 +115,11 @@ func (f *follower) observe() (r round, err error) {
 	if r.named {
 		r.ordered = r.standing.recopy == t.epoch()
 		r.orphaned = r.rewound && data.rejoin.Source != t.epoch()
-		if r.connected = f.relay.follows(t.epoch(), t.peer(), !r.rejoining); !r.connected {
+		if r.connected = f.relay.Follows(t.epoch(), t.peer(), !r.rejoining); !r.connected {
 			f.disconnect()
 		}
 	}
-	r.progress = f.relay.progress()
+	r.Progress = f.relay.Progress()
 	if r.usable && !r.rejoining && data.origin.Foreign == "" {
 		if err := f.observeWAL(&r, data.origin); err != nil && !r.ordered {
 			return r, err
@@ -126,10 +127,10 @@ func (f *follower) observe() (r round, err error) {
 	}
 	r.foreign = f.Contents().Foreign != ""
 	f.observeServer(&r)
-	if r.working {
+	if r.Working {
 		f.worked, f.tried, f.unblocker = time.Now(), attempts{}, unblocker{}
 	}
-	if r.open && r.onTimeline && r.flushed != 0 && r.fruitless == 0 && !f.following {
+	if r.Open && r.onTimeline && r.Flushed != 0 && r.Fruitless == 0 && !f.following {
 		f.following = true
 		if err := f.server.save(followedFile, t.epoch()); err != nil {
 			f.log.Warn("cannot record the epoch of the primary", "error", err)
@@ -144,16 +145,16 @@ func (f *follower) observe() (r round, err error) {
 func (f *follower) disconnect() {
 	ctx, cancel := context.WithTimeout(f.ctx, quickPatience)
 	defer cancel()
-	_ = f.relay.stop(ctx)
+	_ = f.relay.Stop(ctx)
 }
 
 // observeWAL compares the WAL with the lineage of the primary.
 func (f *follower) observeWAL(r *round, o origin) (err error) {
-	if r.open && !r.connected {
+	if r.Open && !r.connected {
 		r.named = false // the WAL may still grow
 		return nil
 	}
-	if r.end, err = f.walEnd(f.ctx, r.standing); err != nil {
+	if r.end, err = f.receivedEnd(f.relay.Progress()); err != nil {
 		return f.server.damaged(err)
 	}
 	if !r.named {
@@ -169,11 +170,11 @@ func (f *follower) observeWAL(r *round, o origin) (err error) {
 		return nil
 	}
 	f.object(o.objectToFollowing(r.end, t.Lineage))
-	r.diverged = t.Lineage.CommonPrefix(r.end.own()) < r.end.LSN
+	r.diverged = t.Lineage.CommonPrefix(r.end.Own()) < r.end.LSN
 	r.shared = r.diverged && f.server.sharesPlaces()
 	// A primary can die after a replica has learned of its timeline, and before it has received a
 	// record of it. PostgreSQL would wait for that timeline for ever.
-	r.unwanted, err = f.server.wal().timelinesAfter(r.end.Timeline)
+	r.unwanted, err = f.server.wal().TimelinesAfter(r.end.Timeline)
 	r.unwanted = slices.DeleteFunc(r.unwanted, func(id protocol.Epoch) bool {
 		return slices.ContainsFunc(t.Lineage, func(s protocol.Segment) bool { return s.Epoch == id })
 	})
@@ -182,21 +183,21 @@ func (f *follower) observeWAL(r *round, o origin) (err error) {
 }
 
 func (f *follower) observeServer(r *round) {
-	s, p := f.server, f.server.current()
+	s, p := f.server, f.server.postmaster.Current()
 	if r.running = p != nil; !r.running {
 		return
 	}
-	r.hangs, r.delayed = p.hangs(), f.monitor.delayed.Load() && !p.launch.undelayed
-	if c := p.launch.catchUp; c != nil {
+	r.hangs, r.delayed = hangs(p), f.monitor.delayed.Load() && !p.Launch.undelayed
+	if c := p.Launch.catchUp; c != nil {
 		r.misled = r.named && c.epoch != r.standing.target.epoch()
-		r.complete = s.ready() && r.working && r.epoch == c.epoch && r.flushed >= c.until
+		r.complete = s.postmaster.Ready() && r.Working && r.Epoch == c.epoch && r.Flushed >= c.until
 	} else if r.rejoining {
-		r.complete = s.ready() || !r.rewound && r.asking || r.rewound && s.consistentAt(f.ctx, r.replayed)
+		r.complete = s.postmaster.Ready() || !r.rewound && r.Asking || r.rewound && s.consistentAt(f.ctx, r.Replayed)
 	}
 	if !r.named || time.Since(r.standing.target.since) < quickPatience { // a failover starts no program
 		return
 	}
-	if r.limited = s.limited(f.ctx, p.launch); !r.limited || f.limitedSince.IsZero() {
+	if r.limited = s.limited(f.ctx, p.Launch); !r.limited || f.limitedSince.IsZero() {
 		f.limitedSince = time.Now()
 	}
 	q, since := r.standing.quorum, r.standing.outdated
@@ -204,7 +205,7 @@ func (f *follower) observeServer(r *round) {
 		since = f.limitedSince
 	}
 	// If a write needs all replicas, a restart would hold up writes now, and there may be no failover.
-	needed := r.limited || !s.counts(p.launch, q) && q.Copies < len(q.Nodes)
+	needed := r.limited || !p.Launch.counts(q) && q.Copies < len(q.Nodes)
 	turn := time.Duration(1+slices.Index(q.Nodes, s.cfg.NodeID)) * renewalTurn
 	r.renewDue = needed && r.established && time.Since(since) >= turn
 }

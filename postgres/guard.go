@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
 // guardName is the beginning of the name of the module in the directory guard. The version of
@@ -17,7 +19,7 @@ func FindGuard(bin string) (string, error) {
 	if err := checkBin(bin); err != nil {
 		return "", fmt.Errorf("%w: %w", ErrNotInstalled, err)
 	}
-	major, minor, err := version(bin)
+	major, minor, err := process.Version(bin)
 	if err != nil {
 		return "", err
 	}
@@ -46,7 +48,7 @@ func (s *server) guardParameters(others string) []parameter {
 
 // Describe returns the version of the server, and whether it has the guard.
 func (db *DB) Describe() string {
-	version := fmt.Sprintf("PostgreSQL %d.%d", db.server.major, db.server.minor)
+	version := fmt.Sprintf("PostgreSQL %d.%d", db.server.programs.Major, db.server.programs.Minor)
 	if db.server.cfg.Guard == "" {
 		return version + " without aiondb_guard"
 	}

@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -79,7 +81,7 @@ func (db *DB) StopWrites(ctx context.Context) error {
 	watching, stop := context.WithCancel(db.ctx)
 	var watcher sync.WaitGroup
 	watcher.Go(func() { db.hurryShutdown(watching, now, senders) })
-	inTime := db.server.stop(fastShutdown, stopWritesLimit)
+	inTime := db.server.postmaster.Stop(process.FastShutdown, stopWritesLimit)
 	stop()
 	if watcher.Wait(); !inTime {
 		db.log.Warn("PostgreSQL did not shut down in time for the switchover, and was stopped at once")
@@ -95,29 +97,28 @@ func (db *DB) hurryShutdown(ctx context.Context, now standing, senders []backend
 	s, began := db.server, time.Now()
 	var consumers []*os.Process // unlike an ID, a Process never means a later process
 	for _, b := range senders {
-		member := func(id protocol.NodeID) bool { return b.name == s.senderName(id) }
-		if slices.ContainsFunc(now.primacy.Quorum.Nodes, member) {
+		if s.names().Node(now.primacy.Quorum, b.name) != protocol.NoNode {
 			continue
 		}
 		if p, err := os.FindProcess(b.pid); err == nil {
 			consumers = append(consumers, p)
 		}
 	}
-	for sent, flowed := s.sent.Load(), began; sleep(ctx, shutdownPoll) == nil; {
+	for sent, flowed := db.gate.Taken(), began; sleep(ctx, shutdownPoll) == nil; {
 		if time.Since(began) >= consumerGrace {
 			for _, p := range consumers { // again and again, because its farewell can block on the same full socket
 				_, _ = p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT) // an error means that it has ended
 			}
 		}
-		if more := s.sent.Load(); more != sent {
+		if more := db.gate.Taken(); more != sent {
 			sent, flowed = more, time.Now()
 		}
 		// A server that starts again as primary waits for its checkpoint, because a recovery would take longer.
-		control, err := readControlHead(s.path(dataDir))
+		control, err := wal.ReadControlHead(s.path(dataDir))
 		if err == nil && time.Since(flowed) >= stallLimit &&
-			(control.clean() || control.state == inProduction && !now.planned.stays) {
-			db.log.Warn("the shutdown of PostgreSQL has stalled, so it is stopped at once", "checkpoint", control.clean())
-			s.signal(immediateShutdown)
+			(control.Clean() || control.State == wal.InProduction && !now.planned.stays) {
+			db.log.Warn("the shutdown of PostgreSQL has stalled, so it is stopped at once", "checkpoint", control.Clean())
+			s.postmaster.Signal(process.ImmediateShutdown)
 			return
 		}
 	}
@@ -145,7 +146,7 @@ func (db *DB) ResumeWrites() {
 	}
 	ctx, cancel := context.WithTimeout(p.current, resumeLimit)
 	defer cancel()
-	for err == nil && db.server.running() && !db.server.ready() {
+	for err == nil && db.server.postmaster.Running() && !db.server.postmaster.Ready() {
 		err = sleep(ctx, promotePoll)
 	}
 }
@@ -167,13 +168,13 @@ func (db *DB) restartPrimary(ctx context.Context, p *primacy) error {
 // that only this node writes, and no client can connect meanwhile.
 func (db *DB) settle(led protocol.Epoch) {
 	s := db.server
-	s.stop(immediateShutdown, killAfter)
-	if end, err := db.store.wal.end(); err != nil || end.Timeline != led {
+	s.postmaster.Stop(process.ImmediateShutdown, process.KillAfter)
+	if end, err := db.store.wal.End(); err != nil || end.Timeline != led {
 		return
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()
-	err := removeFile(s.dataPath(standbyFile))
+	err := files.Remove(s.dataPath(standbyFile))
 	if err == nil {
 		err = s.alone(ctx, s.path(dataDir), "")
 	}

@@ -55,7 +55,7 @@ func (c *cluster) edit(id protocol.NodeID, name string, edit func(string) string
 	c.t.Helper()
 	_, err := c.nodes[id-1].server.editFile(name, edit)
 	check(c.t, err)
-	c.nodes[id-1].server.signal(syscall.SIGHUP)
+	c.nodes[id-1].server.postmaster.Signal(syscall.SIGHUP)
 }
 
 func (c *cluster) reopen(id protocol.NodeID) *DB {
@@ -119,7 +119,7 @@ func (c *cluster) switchWAL(id protocol.NodeID) string {
 // makeDir makes a directory of the servers' user.
 func (c *cluster) makeDir(name string) string {
 	c.t.Helper()
-	check(c.t, c.nodes[0].server.account.makeDir(filepath.Join(c.dir, name)))
+	check(c.t, c.nodes[0].server.account.MakeDir(filepath.Join(c.dir, name)))
 	return filepath.Join(c.dir, name)
 }
 

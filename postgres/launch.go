@@ -4,11 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -35,6 +40,7 @@ type launch struct {
 	catchUp   *catchUp // not nil: the data is a restored backup
 
 	// Filled in by start:
+	names      stream.Names // of the senders that it counts
 	configured map[string]string
 	limits     map[string]int // in effect
 	lowerable  bool           // some are higher than the operator wants
@@ -42,9 +48,10 @@ type launch struct {
 
 // start starts the server, and does not wait until it accepts connections.
 func (s *server) start(ctx context.Context, l launch) (err error) {
-	if err := s.stopLeftover(); err != nil {
+	if err := s.postmaster.StopLeftover(); err != nil {
 		return err
 	}
+	l.names = stream.NewNames(s.cfg.Listener != nil)
 	if l.configured, err = s.configured(ctx); err != nil {
 		return err
 	}
@@ -62,20 +69,24 @@ func (s *server) start(ctx context.Context, l launch) (err error) {
 			return err
 		}
 	}
-	return s.spawn(l)
+	if err := s.service.Write(); err != nil {
+		return err
+	}
+	return s.postmaster.Spawn(s.programs, append(ownFiles(s.path(dataDir)), options(s.parameters(l))...),
+		[]string{"PGSERVICEFILE=" + s.service.Path}, l)
 }
 
 // prepareReplica makes the next start one of a replica.
 func (s *server) prepareReplica() error {
-	if !exists(s.dataPath(standbyFile)) {
+	if !files.Exists(s.dataPath(standbyFile)) {
 		if err := s.noteLeftSlots(); err != nil {
 			return err
 		}
-		if err := s.account.writeFile(s.dataPath(standbyFile), nil); err != nil {
+		if err := s.account.WriteFile(s.dataPath(standbyFile), nil); err != nil {
 			return err
 		}
 	}
-	return errors.Join(removeFile(s.dataPath("recovery.signal")), s.wal().dropReserved(), s.removeMemberSlots(),
+	return errors.Join(files.Remove(s.dataPath("recovery.signal")), s.wal().DropReserved(), s.removeMemberSlots(),
 		s.save(signalFile, s.signalTime()))
 }
 
@@ -105,12 +116,6 @@ func (s *server) chooseLimits(ctx context.Context, l *launch) error {
 		}
 	}
 	return s.save(limitsFile, had)
-}
-
-// counts reports whether a server was started with a write quorum. That is on the command line, where no
-// client and no configuration file can change it, so a new one takes a restart.
-func (s *server) counts(l launch, q protocol.WriteQuorum) bool {
-	return s.synchronousNames(l.quorum) == s.synchronousNames(q)
 }
 
 // limited reports whether the replay has met a primary with higher limits than the server has.
@@ -155,9 +160,9 @@ func (s *server) show(ctx context.Context, names ...string) (map[string]string, 
 	values := map[string]string{}
 	for _, name := range names {
 		args := slices.Concat([]string{"-C", name}, ownFiles(s.path(dataDir)), options(noRecoveryTarget))
-		out, err := s.command(ctx, "postgres", args...).Output()
+		out, err := s.programs.Command(ctx, "postgres", args...).Output()
 		if err != nil {
-			return nil, fmt.Errorf("PostgreSQL rejects its configuration: %w", commandError(nil, err))
+			return nil, fmt.Errorf("PostgreSQL rejects its configuration: %w", process.CommandError(nil, err))
 		}
 		values[name] = strings.TrimSpace(string(out))
 	}
@@ -182,4 +187,27 @@ func (m *memo) get(input string, run func() (map[string]string, error)) (map[str
 		m.input, m.output = input, output
 	}
 	return m.output, nil
+}
+
+// control returns the fields of pg_control in a data directory by name.
+func (s *server) control(ctx context.Context, dir string) (map[string]string, error) {
+	raw, err := os.ReadFile(wal.ControlPath(dir))
+	if err != nil {
+		return nil, err
+	}
+	return s.controls.get(string(raw), func() (map[string]string, error) {
+		out, err := s.programs.Run(ctx, "pg_controldata", dir)
+		fields := map[string]string{}
+		for line := range strings.Lines(out) {
+			name, value, _ := strings.Cut(line, ":")
+			fields[name] = strings.TrimSpace(value)
+		}
+		return fields, err
+	})
+}
+
+// counts reports whether a server was started with a write quorum. That is on the command line, where no
+// client and no configuration file can change it, so a new one takes a restart.
+func (l launch) counts(q protocol.WriteQuorum) bool {
+	return l.names.Synchronous(l.quorum) == l.names.Synchronous(q)
 }

@@ -13,6 +13,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -50,6 +52,8 @@ type monitor struct {
 	flowed    time.Time // when commits or WAL last got through
 	answered  time.Time
 	confirmed protocol.LSN
+	received  protocol.LSN
+	way       string
 	lockedOut int // see maxLockedOut
 	flush     flushWatch
 
@@ -79,6 +83,10 @@ type vitals struct {
 	walHangs  bool          // see flushWatch
 	refusal   *pgwire.Error // of the primary
 	replayLag uint64
+	keepsUp   bool    // the replica has replayed all that it had at the sample before
+	way       string  // the value of waySetting
+	senders   senders // of a primary
+	idle      bool    // the primary has flushed nothing since the sample before
 }
 
 // Condition implements failover.ConditionReporter.
@@ -96,8 +104,9 @@ func (db *DB) Condition() failover.Condition {
 	if now.primacy != nil && m.sampled == now.primacy { // a sample may be late, or this node may have been suspended
 		v.still += min(time.Since(m.sampledAt), 2*sampleEvery)
 	}
-	v.ready = v.ready && db.server.running()
+	v.ready = v.ready && db.server.postmaster.Running()
 	c := failover.Condition{Fault: diagnose(now, data, v), ReplayLag: v.replayLag, Warnings: m.warnings, Copy: data.copy}
+	c.Stream, c.StreamReason = db.mover.way()
 	c.Disconnected = strings.HasPrefix(c.Fault, faultNoWAL)
 	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
 	if m.full != "" {
@@ -154,8 +163,8 @@ func diagnose(now standing, data holding, v vitals) string {
 // sample takes the vitals.
 func (m *monitor) sample(ctx context.Context) {
 	db, now := m.db, m.db.look()
-	p := db.server.current()
-	v := vitals{ready: db.server.status(p) == "ready", deaf: p != nil && p.missed.Load() > 0}
+	p := db.server.postmaster.Current()
+	v := vitals{ready: db.server.postmaster.Status(p) == "ready", deaf: p != nil && p.Missed.Load() > 0}
 	elected := now.primacy != nil
 	if now.phase == promoting {
 		now.primacy = nil
@@ -164,7 +173,7 @@ func (m *monitor) sample(ctx context.Context) {
 	var fed time.Time
 	var err error
 	if now.primacy != nil {
-		flows, err = m.sampleCommits(ctx, now.primacy.Quorum)
+		flows, err = m.sampleCommits(ctx, now.primacy.Quorum, &v)
 		v.walHangs = m.flush.hangs()
 	} else {
 		m.flush = flushWatch{}
@@ -205,10 +214,12 @@ func (m *monitor) breakLockout(p *primacy, flows bool, login error) {
 }
 
 // sampleCommits reports whether a quorum has all WAL, or more than last time. It writes nothing.
-func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum) (bool, error) {
-	flushed, err := askFlushed(ctx, m.db.quick, q)
+func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum, v *vitals) (bool, error) {
+	all, err := listSenders(ctx, m.db.quick, q)
 	if err == nil {
-		m.flush.observe(flushed[m.db.server.cfg.NodeID], func() bool {
+		m.db.gate.Tell(all.beat)
+		v.senders, v.idle = all, all.own() == m.flush.flushed
+		m.flush.observe(all.own(), func() bool {
 			rows, err := m.db.quick.query(ctx, sampleEvery, walWriters)
 			return err == nil && len(rows) > 0
 		})
@@ -217,77 +228,57 @@ func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum) (bo
 		return !errors.Is(err, context.DeadlineExceeded), err // a refusal says nothing about commits
 	}
 	before := m.confirmed
-	m.confirmed = q.Durable(flushed.of)
-	return m.confirmed > before || m.confirmed >= flushed[m.db.server.cfg.NodeID], nil
+	m.confirmed = q.Durable(all.flushed)
+	return m.confirmed > before || m.confirmed >= all.own(), nil
 }
 
 // sampleReplay returns when a working stream last got through in both directions, or the zero time.
 func (m *monitor) sampleReplay(ctx context.Context, v *vitals) (time.Time, error) {
-	end := m.db.store.wal.known()
-	rows, err := m.db.quick.query(ctx, sampleEvery, "SELECT pg_last_wal_replay_lsn()")
-	p := m.db.relay.progress()
+	before, end := m.received, m.db.store.wal.Known()
+	if m.received = end; end != before {
+		m.db.relay.NoteArrival()
+	}
+	rows, err := m.db.quick.query(ctx, sampleEvery,
+		"SELECT pg_last_wal_replay_lsn(), current_setting('"+waySetting+"', true)")
+	p := m.db.relay.Progress()
 	if err == nil {
-		p.replayed = lsnOrZero(rows[0][0])
+		p.Replayed, m.way = wal.LSNOrZero(rows[0][0]), rows[0][1]
 	}
-	if v.refusal = p.refusal; p.replayed != 0 {
-		v.replayLag = uint64(end - min(end, p.replayed))
+	if v.refusal, v.way = p.Refusal, m.way; p.Replayed != 0 {
+		v.replayLag, v.keepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
 	}
-	if heard := time.Now().Add(-p.silent); heard.Before(p.fed) {
+	if heard := time.Now().Add(-p.Silent); heard.Before(p.Fed) {
 		return heard, err
 	}
-	return p.fed, err
+	return p.Fed, err
 }
 
-// flushedBy has how far the primary and the replicas that count have flushed the WAL.
-type flushedBy map[protocol.NodeID]protocol.LSN
-
-func (f flushedBy) of(id protocol.NodeID) protocol.LSN { return f[id] }
-
-func askFlushed(ctx context.Context, primary *session, q protocol.WriteQuorum) (flushedBy, error) {
-	return askReached(ctx, primary, q, "flush_lsn")
-}
-
-// askReached is askFlushed with any position of pg_stat_replication for the replicas.
-func askReached(ctx context.Context, primary *session, q protocol.WriteQuorum, column string) (flushedBy, error) {
-	// The view pg_stat_replication would wait for a lock on pg_authid.
-	rows, err := primary.query(ctx, sampleEvery, `SELECT pg_current_wal_flush_lsn();
-		SELECT a.application_name, s.`+column+` FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a
-		WHERE s.state IN ('streaming', 'stopping')`)
-	if err != nil {
-		return nil, err
-	}
-	flushed := flushedBy{primary.server.cfg.NodeID: lsnOrZero(rows[0][0])}
-	for _, row := range rows[1:] {
-		for _, id := range q.Nodes {
-			if row[0] == primary.server.senderName(id) {
-				flushed[id] = max(flushed[id], lsnOrZero(row[1]))
-			}
-		}
-	}
-	return flushed, nil
+// look returns the last vitals.
+func (m *monitor) look() vitals {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.vitals
 }
 
 // ping ends the primacy if the postmaster hangs. The follower restarts a replica.
 func (m *monitor) ping(ctx context.Context) {
-	s, p := m.db.server, m.db.server.current()
-	if s.status(p) != "ready" {
+	s, p := m.db.server, m.db.server.postmaster.Current()
+	if s.postmaster.Status(p) != "ready" {
 		return
 	}
 	attempt, cancel := context.WithTimeout(ctx, pingTimeout)
 	defer cancel()
 	err := s.ping(attempt)
 	if err == nil || errors.Is(err, io.EOF) || ctx.Err() != nil {
-		p.missed.Store(0)
+		p.Missed.Store(0)
 		return
 	}
 	<-attempt.Done() // an attempt that fails at once does not shorten the limit
-	p.missed.Add(1)
-	if primacy := m.db.look().primacy; p.hangs() && primacy != nil && s.current() == p {
+	p.Missed.Add(1)
+	if primacy := m.db.look().primacy; hangs(p) && primacy != nil && s.postmaster.Current() == p {
 		primacy.fail(fmt.Errorf("PostgreSQL has not answered %d connection attempts in a row: %w", maxMissedPings, err))
 	}
 }
-
-func (p *process) hangs() bool { return p.missed.Load() >= maxMissedPings }
 
 func (m *monitor) archive(ctx context.Context) {
 	err := m.db.server.archiveSpool(ctx)
@@ -295,3 +286,6 @@ func (m *monitor) archive(ctx context.Context) {
 	defer m.mu.Unlock()
 	m.unarchived = err
 }
+
+// hangs reports whether a postmaster has long answered no connection attempt.
+func hangs(p *process.Postmaster[launch]) bool { return p.Missed.Load() >= maxMissedPings }

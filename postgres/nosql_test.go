@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -88,7 +89,7 @@ func TestPromotionBeforeHotStandby(t *testing.T) {
 	c.kill(1)
 	for _, id := range others(1) {
 		c.reopen(id)
-		if c.position(id); c.nodes[id-1].server.ready() {
+		if c.position(id); c.nodes[id-1].server.postmaster.Ready() {
 			t.Errorf("node %d accepts connections, so this test shows nothing", id)
 		}
 	}
@@ -102,7 +103,7 @@ func TestQuorumCountsMembersOnce(t *testing.T) {
 	c := workingCluster(t, "")
 	s := c.nodes[0].server
 	ctx, cancel := context.WithCancel(t.Context())
-	outsider := s.command(ctx, "pg_receivewal", "--synchronous", "-D", c.makeDir("outside"), "-d",
+	outsider := s.programs.Command(ctx, "pg_receivewal", "--synchronous", "-D", c.makeDir("outside"), "-d",
 		conninfo("host", s.cfg.Dir, "port", strconv.Itoa(s.port), "user", AdminRole, "application_name", "node2"))
 	check(t, outsider.Start())
 	defer outsider.Wait()
@@ -114,7 +115,7 @@ func TestQuorumCountsMembersOnce(t *testing.T) {
 	old := c.must(1, "SELECT pid"+senders)[0][0]
 	check(t, syscall.Kill(number(old), syscall.SIGSTOP))
 	defer syscall.Kill(number(old), syscall.SIGCONT)
-	conn, err := s.dialPeer(c.within(), peer{node: 1})
+	conn, err := s.dialPeer(c.within(), stream.Peer{Node: 1})
 	check(t, err)
 	patience, stop := context.WithTimeout(t.Context(), time.Second)
 	defer stop()
@@ -138,7 +139,7 @@ func TestReplicationWithPassword(t *testing.T) {
 			c.nodes = append(c.nodes, c.open(1, change), c.open(2, change))
 			c.must(c.elect(2, 1, 2), "CREATE TABLE t AS SELECT 1")
 			c.untilRows(2, "1")
-			conn, err := c.nodes[1].server.dialPeer(c.within(), peer{1, c.addrs[0]})
+			conn, err := c.nodes[1].server.dialPeer(c.within(), stream.Peer{1, c.addrs[0]})
 			check(t, err)
 			if _, err := pgwire.Start(c.within(), conn, replicationRole, "postgres"); !errors.Is(err, pgwire.ErrPassword) {
 				t.Errorf("a connection without the password: %v", err)
@@ -181,8 +182,8 @@ func TestCondition(t *testing.T) {
 	check(t, c.nodes[1].Close())
 	c.untilFault(1, "commits wait")
 
-	check(t, c.nodes[0].server.current().cmd.Process.Signal(syscall.SIGSTOP))
-	defer c.nodes[0].server.signal(syscall.SIGCONT)
+	check(t, c.nodes[0].server.postmaster.Current().Cmd.Process.Signal(syscall.SIGSTOP))
+	defer c.nodes[0].server.postmaster.Signal(syscall.SIGCONT)
 	c.untilFault(1, "connection attempts")
 	select {
 	case <-c.failed:

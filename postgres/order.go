@@ -6,13 +6,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"path/filepath"
 	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -24,9 +25,9 @@ const (
 	// orderTimeout limits an order, the checkpoint of a restart included.
 	orderTimeout = 10 * time.Minute
 
-	orderParameter, nodeParameter = "aiondb_ha.order", "aiondb_ha.node"
-	reloadOrder, restartOrder     = "reload", "restart"
-	recopyOrder                   = "recopy"
+	nodeParameter             = "aiondb_ha.node"
+	reloadOrder, restartOrder = "reload", "restart"
+	recopyOrder               = "recopy"
 )
 
 // Reload makes the server of a node read its configuration, unless that has an error. dir is the
@@ -72,7 +73,7 @@ func (db *DB) orderRecopy() error {
 
 func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order string) error {
 	conn, err := pgwire.Connect(ctx, filepath.Join(dir, relayDir), orderPort, replicationRole, "postgres",
-		orderParameter, order, nodeParameter, node.String())
+		stream.OrderParameter, order, nodeParameter, node.String())
 	if reported := (*pgwire.Error)(nil); errors.As(err, &reported) {
 		return errors.New(reported.Message)
 	}
@@ -95,25 +96,14 @@ func (db *DB) serveOrders(l net.Listener) {
 			defer cancel()
 			context.AfterFunc(ctx, func() { _ = conn.Close() })
 			if hello, err := pgwire.ReadStartup(conn); err == nil {
-				answerOrder(conn, db.routeOrder(ctx, hello))
+				stream.AnswerOrder(conn, db.routeOrder(ctx, hello))
 			}
 		})
 	}
 }
 
-// obeyed is the answer to an order that was carried out. A server sends more before it is ready.
-var obeyed = pgwire.Message('Z', []byte{'I'})
-
-func answerOrder(to io.Writer, err error) {
-	answer := obeyed
-	if err != nil {
-		answer = pgwire.Message('E', []byte("M"+err.Error()+"\x00\x00"))
-	}
-	_, _ = to.Write(answer) // the caller may have gone
-}
-
 func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
-	if hello.Get(orderParameter) == recopyOrder {
+	if hello.Get(stream.OrderParameter) == recopyOrder {
 		return db.orderRecopy()
 	}
 	node, err := protocol.ParseNodeID(hello.Get(nodeParameter))
@@ -121,11 +111,11 @@ func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 		return err
 	}
 	if node == db.server.cfg.NodeID {
-		return db.obey(hello.Get(orderParameter))
+		return db.obey(hello.Get(stream.OrderParameter))
 	}
-	dialing, cancel := context.WithTimeout(ctx, loginTimeout)
+	dialing, cancel := context.WithTimeout(ctx, stream.LoginTimeout)
 	defer cancel()
-	conn, err := db.server.dialPeer(dialing, peer{node: node})
+	conn, err := db.server.dialPeer(dialing, stream.Peer{Node: node})
 	if err != nil {
 		return err
 	}
@@ -135,7 +125,7 @@ func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 	if reported := (*pgwire.Error)(nil); errors.As(err, &reported) && reported.Code == "" {
 		return errors.New(reported.Message)
 	}
-	if pgwire.Unauthorized(err) || err == nil && !bytes.Equal(answer, obeyed) {
+	if pgwire.Unauthorized(err) || err == nil && !bytes.Equal(answer, stream.Obeyed) {
 		return errors.New("that node takes no orders: upgrade it")
 	}
 	return err
@@ -160,7 +150,7 @@ func (db *DB) obey(order string) error {
 	}
 	db.log.Info("carrying out an operator's order", "order", order)
 	if order == reloadOrder {
-		db.server.signal(syscall.SIGHUP)
+		db.server.postmaster.Signal(syscall.SIGHUP)
 		return nil
 	}
 	if err := db.restartServer(ctx); err != nil {
@@ -168,7 +158,7 @@ func (db *DB) obey(order string) error {
 	}
 	for {
 		now := db.look()
-		if db.server.ready() && (now.primacy != nil || db.relay.progress().working) && db.Condition().Fault == "" {
+		if db.server.postmaster.Ready() && (now.primacy != nil || db.relay.Progress().Working) && db.Condition().Fault == "" {
 			return nil
 		}
 		if err := cmp.Or(now.crash, sleep(ctx, retryMin)); err != nil {
@@ -189,7 +179,7 @@ func (db *DB) restartServer(ctx context.Context) error {
 	if db.look().primacy != nil {
 		return errors.New("this node has become primary meanwhile: try again")
 	}
-	db.server.stop(fastShutdown, shutdownLimit)
+	db.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
 	db.follower.poke()
 	return nil
 }

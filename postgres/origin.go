@@ -3,6 +3,7 @@ package postgres
 import (
 	"fmt"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -26,8 +27,8 @@ type origin struct {
 }
 
 // objectToFollowing returns why WAL with this origin must be neither continued nor cut to fit a lineage, or "".
-func (o origin) objectToFollowing(end walEnd, lineage protocol.Lineage) string {
-	own := end.own()
+func (o origin) objectToFollowing(end wal.End, lineage protocol.Lineage) string {
+	own := end.Own()
 	parent := func(l protocol.Lineage, epoch protocol.Epoch) (before protocol.Segment) {
 		for _, s := range l {
 			if s.Epoch == epoch {
@@ -41,13 +42,13 @@ func (o origin) objectToFollowing(end walEnd, lineage protocol.Lineage) string {
 		mine, theirs := parent(own, s.Epoch), parent(lineage, s.Epoch)
 		if mine.End != 0 && theirs.End != 0 && mine != theirs {
 			return fmt.Sprintf("its timeline %d starts at %s, and that of the cluster at %s", s.Epoch,
-				formatLSN(mine.End), formatLSN(theirs.End))
+				wal.FormatLSN(mine.End), wal.FormatLSN(theirs.End))
 		}
 	}
 	switch common := lineage.CommonPrefix(own); {
 	case common < o.Adopted.LSN:
 		return fmt.Sprintf("it was adopted, or run by hand, with WAL up to %s, of which the primary lacks all after %s",
-			formatLSN(o.Adopted.LSN), formatLSN(common))
+			wal.FormatLSN(o.Adopted.LSN), wal.FormatLSN(common))
 	case o.Separate && common > o.Adopted.LSN:
 		return "it was adopted from a primary, and the cluster continues another server"
 	}
@@ -56,7 +57,7 @@ func (o origin) objectToFollowing(end walEnd, lineage protocol.Lineage) string {
 
 // objectToReplacing returns why the data must not be rewound or copied from a primary with a system
 // identifier, or "".
-func (h holding) objectToReplacing(how step, end walEnd, system string) string {
+func (h holding) objectToReplacing(how step, end wal.End, system string) string {
 	switch {
 	case h.system == "" || h.origin.Unused && end.Timeline == 1:
 	case h.system != system:
@@ -87,12 +88,12 @@ func (st *store) markUsed() error { return st.editOrigin(func(o *origin) { o.Unu
 // notePromotionByHand marks the data as foreign if somebody else has promoted the running replica.
 func (st *store) notePromotionByHand() {
 	const reason = "somebody has promoted it by hand, and clients may have written to it"
-	p := st.current()
-	if p == nil || p.launch.primary || p.promoted.Load() || st.look().origin.Foreign != "" {
+	p := st.postmaster.Current()
+	if p == nil || p.Launch.primary || p.Promoted.Load() || st.look().origin.Foreign != "" {
 		return
 	}
 	// The node may begin a promotion meanwhile, so the process is asked again afterwards.
-	if st.inProduction() && !p.promoted.Load() && st.current() == p {
+	if st.inProduction() && !p.Promoted.Load() && st.postmaster.Current() == p {
 		if err := st.markForeign(reason); err != nil {
 			st.cfg.Logger.Error("cannot record that; do not restart this node with this data", "error", err)
 		}

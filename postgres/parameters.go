@@ -7,7 +7,8 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/aiondb/aiondb-ha/protocol"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
 // parameter is a setting on the server's command line, where it takes precedence over the
@@ -23,7 +24,7 @@ func (s *server) parameters(l launch) []parameter {
 	}
 	slot := ""
 	if l.syncsSlots() {
-		slot = memberName(s.cfg.NodeID)
+		slot = stream.MemberName(s.cfg.NodeID)
 	}
 	restore, timeline := "", "latest"
 	if c := l.catchUp; c != nil {
@@ -33,9 +34,9 @@ func (s *server) parameters(l launch) []parameter {
 		{"listen_addresses", host},
 		{"port", strconv.Itoa(s.port)},
 		{"unix_socket_directories", s.cfg.Dir},
-		{"cluster_name", nodeName(s.cfg.NodeID)},
-		{"primary_conninfo", s.relayConninfo()},
-		{"synchronous_standby_names", s.synchronousNames(l.quorum)},
+		{"cluster_name", stream.NodeName(s.cfg.NodeID)},
+		{"primary_conninfo", "service=" + stream.ServiceName + " dbname=postgres"}, // copies of slots need the name here
+		{"synchronous_standby_names", l.names.Synchronous(l.quorum)},
 		{"primary_slot_name", slot},
 		{"synchronous_commit", "on"},
 		{"restore_command", restore},
@@ -46,9 +47,9 @@ func (s *server) parameters(l launch) []parameter {
 		{"wal_receiver_status_interval", "1s"},
 		{"wal_receiver_timeout", "5s"},
 		{"restart_after_crash", "off"},
-		{"recovery_init_sync_method", syncMethod},
+		{"recovery_init_sync_method", process.SyncMethod},
 	}
-	if s.major < 16 {
+	if s.programs.Major < 16 {
 		all = append(all, parameter{"promote_trigger_file", ""})
 	}
 	if l.undelayed {
@@ -83,39 +84,11 @@ func options(parameters []parameter) (args []string) {
 	return args
 }
 
-// memberPrefix begins the names of the nodes' WAL senders and slots. Many other standbys are called node1.
-const memberPrefix = "aiondb_ha_"
-
-// memberName is the name of a node on its primary, see gate.
-func memberName(id protocol.NodeID) string { return memberPrefix + nodeName(id) }
-
 // ownFiles makes a server use a directory and the configuration in it, whatever that says about
 // other places.
 func ownFiles(dir string) []string {
 	return []string{"-D", dir, "-c", "data_directory=" + dir, "-c", "hba_file=" + filepath.Join(dir, "pg_hba.conf"),
 		"-c", "ident_file=" + filepath.Join(dir, "pg_ident.conf"), "-c", "external_pid_file="}
-}
-
-// nodeName is the name under which a node receives WAL.
-func nodeName(id protocol.NodeID) string { return "node" + id.String() }
-
-// synchronousNames returns the write quorum in PostgreSQL's form. The primary's own copy is
-// not part of the number.
-func (s *server) synchronousNames(q protocol.WriteQuorum) string {
-	if q.Copies <= 1 {
-		return ""
-	}
-	names := make([]string, len(q.Nodes))
-	for i, id := range q.Nodes {
-		names[i] = s.senderName(id)
-	}
-	return fmt.Sprintf("ANY %d (%s)", q.Copies-1, strings.Join(names, ", "))
-}
-
-func (s *server) relayConninfo() string {
-	return conninfo("host", s.path(relayDir), "port", strconv.Itoa(relayPort), "user", replicationRole,
-		"dbname", "postgres", "application_name", nodeName(s.cfg.NodeID), "passfile", s.path(passFile),
-		"options", "-c wal_sender_timeout="+senderTimeout)
 }
 
 // conninfo returns a connection string of keywords and values.
@@ -129,12 +102,4 @@ func conninfo(pairs ...string) string {
 		fmt.Fprintf(&b, "%s='%s'", pairs[i], escape.Replace(pairs[i+1])) //nolint:gosec // the length is even
 	}
 	return b.String()
-}
-
-// senderName returns the name of a node in pg_stat_replication. Without a gate, it is the receiver's own.
-func (s *server) senderName(id protocol.NodeID) string {
-	if s.cfg.Listener == nil {
-		return nodeName(id)
-	}
-	return memberName(id)
 }

@@ -2,11 +2,8 @@ package postgres
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"io"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,51 +12,22 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// sourcePort is part of the name of the socket that leads to the server of the primary.
-	sourcePort = 2
-	// admitted is what a node sends first on a connection to its server. Without it, the caller could
-	// not know whether the server runs.
-	admitted = 1
-)
+// sourcePort is part of the name of the socket that leads to the server of the primary.
+const sourcePort = 2
 
-// peer is the server of another node.
-type peer struct {
-	node    protocol.NodeID
-	address string // of the server, for clients
-}
-
-// dialer connects to the server of another node.
-type dialer func(context.Context, peer) (net.Conn, error)
-
-// dial connects to the server of another node, through that node if it can.
-func (s *server) dialPeer(ctx context.Context, p peer) (net.Conn, error) {
-	cfg := s.cfg
-	if cfg.DialNode == nil {
-		return new(net.Dialer).DialContext(ctx, "tcp", p.address)
-	}
-	conn, err := cfg.DialNode(ctx, p.node)
-	if err != nil {
-		return nil, err
-	}
-	release := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	if _, err = io.ReadFull(conn, make([]byte, 1)); err != nil {
-		err = fmt.Errorf("the server of node %s does not accept a connection: %w", p.node, err)
-	}
-	if !release() {
-		err = context.Cause(ctx)
-	}
-	if err != nil {
-		return nil, errors.Join(err, conn.Close())
-	}
-	return conn, nil
+// dialPeer connects to the server of another node, through that node if it can.
+func (s *server) dialPeer(ctx context.Context, p stream.Peer) (net.Conn, error) {
+	return stream.DialPeer(ctx, s.cfg.DialNode, p)
 }
 
 // askPeer runs a query on the server of a node that trusts this one.
-func (s *server) askPeer(ctx context.Context, p peer, query string) ([][]string, error) {
+func (s *server) askPeer(ctx context.Context, p stream.Peer, query string) ([][]string, error) {
 	conn, err := s.dialPeer(ctx, p)
 	if err != nil {
 		return nil, err
@@ -72,24 +40,6 @@ func (s *server) askPeer(ctx context.Context, p peer, query string) ([][]string,
 	return session.Query(ctx, query)
 }
 
-// join copies between a client and a server until both sides have ended. What the server has sent
-// arrives even if it closes first.
-func join(client, server net.Conn) {
-	joinWith(client, server, func() { _, _ = io.Copy(onlyWriter{server}, onlyReader{client}) })
-}
-
-// joinWith is join with a function that passes on what the client sends.
-func joinWith(client, server net.Conn, send func()) {
-	var copying sync.WaitGroup
-	copying.Go(func() {
-		_, _ = io.CopyBuffer(onlyWriter{client}, onlyReader{server}, make([]byte, relayBuffer))
-		closeWrite(client)
-	})
-	send()
-	_ = server.Close()
-	copying.Wait()
-}
-
 // source is a socket by which PostgreSQL's programs on this machine reach the server of a primary.
 type source struct {
 	server   *server
@@ -97,13 +47,13 @@ type source struct {
 	conninfo string
 	listener net.Listener
 	running  sync.WaitGroup
-	hidden   atomic.Pointer[commonWAL] // from the sessions that begin afterwards; nil: nothing
+	hidden   atomic.Pointer[wal.Common] // from the sessions that begin afterwards; nil: nothing
 }
 
 // openSource opens the socket to the server of t. Only one may be open at a time.
 func openSource(own *server, t target) (*source, error) {
 	dir := own.path(relayDir)
-	l, err := listenFor(own.account, pgwire.SocketPath(dir, sourcePort))
+	l, err := own.account.Listen(pgwire.SocketPath(dir, sourcePort))
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +68,7 @@ func openSource(own *server, t target) (*source, error) {
 			}
 			s.running.Go(func() {
 				defer program.Close()
-				ctx, cancel := context.WithTimeout(t.current, relayDialTimeout)
+				ctx, cancel := context.WithTimeout(t.current, stream.DialTimeout)
 				server, err := own.dialPeer(ctx, t.peer())
 				cancel()
 				if err == nil {
@@ -134,15 +84,10 @@ func openSource(own *server, t target) (*source, error) {
 func (s *source) join(program, server net.Conn) {
 	hidden := s.hidden.Load()
 	if hidden == nil {
-		join(program, server)
+		stream.Join(program, server)
 		return
 	}
-	joinWith(program, server, func() {
-		if hello, err := pgwire.ReadStartup(program); err == nil {
-			_, _ = server.Write(hello.Bytes()) // after an error, the copy ends at once
-			_ = copyReplies(server, program, hidden.hide, func() bool { return false })
-		}
-	})
+	stream.JoinEditing(program, server, hidden.Hide)
 }
 
 // close closes the socket. The programs that use it must have ended.
@@ -151,26 +96,11 @@ func (s *source) close() {
 	s.running.Wait()
 }
 
-// listenFor listens on a Unix socket that only the account and root can use, whatever the umask is.
-func listenFor(owner account, path string) (net.Listener, error) {
-	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
-		return nil, err
-	}
-	l, err := net.Listen("unix", path)
-	if err != nil {
-		return nil, err
-	}
-	if err := errors.Join(os.Chmod(path, 0o600), owner.own(path)); err != nil {
-		return nil, errors.Join(err, l.Close())
-	}
-	return l, nil
-}
-
 // query runs a command on the primary, and returns the fields of all rows. more is added to conninfo.
 func (s *source) query(more, command string) ([]string, error) {
-	out, err := s.server.command(s.target.current, "psql", "-XAtqwz0", "-d", s.conninfo+" "+more, "-c", command).Output()
+	out, err := s.server.programs.Command(s.target.current, "psql", "-XAtqwz0", "-d", s.conninfo+" "+more, "-c", command).Output()
 	if err != nil {
-		return nil, fmt.Errorf("ask the server of node %d: %w", s.target.Primary, commandError(nil, err))
+		return nil, fmt.Errorf("ask the server of node %d: %w", s.target.Primary, process.CommandError(nil, err))
 	}
 	fields := strings.Split(string(out), "\x00")
 	return fields[:len(fields)-1], nil
@@ -192,7 +122,7 @@ func (s *source) identify() (identity, error) {
 	if len(fields) < 3 || fields[1] != s.timeline() {
 		return identity{}, fmt.Errorf("the server of node %d is not on timeline %s yet", s.target.Primary, s.timeline())
 	}
-	flushed, err := parseLSN(fields[2])
+	flushed, err := wal.ParseLSN(fields[2])
 	return identity{fields[0], flushed}, err
 }
 

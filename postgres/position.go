@@ -4,9 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -54,7 +58,7 @@ func (db *DB) recovering() bool {
 	if crash == nil {
 		return false
 	}
-	if p := db.server.current(); p == nil || p.ended.Load() || !db.server.ready() && !db.relay.progress().asking {
+	if p := db.server.postmaster.Current(); p == nil || p.Ended.Load() || !db.server.postmaster.Ready() && !db.relay.Progress().Asking {
 		return true
 	}
 	db.update(func() {
@@ -66,25 +70,62 @@ func (db *DB) recovering() bool {
 }
 
 // walEnd returns the end of the durable WAL. If the server says what it has flushed, that saves a sync.
-func (db *DB) walEnd(ctx context.Context, now standing) (walEnd, error) {
+func (db *DB) walEnd(ctx context.Context, now standing) (wal.End, error) {
 	if now.primacy == nil || now.phase != serving {
-		if p := db.relay.progress(); p.open {
-			return db.store.wal.flushed(p.epoch, p.flushed)
+		p := db.relay.Progress()
+		if !p.Direct {
+			return db.receivedEnd(p)
 		}
-		return db.store.wal.end()
+		end, _ := db.askEnd(ctx, p.Epoch, "SELECT pg_last_wal_receive_lsn()") // without an answer, the files say it
+		if end.LSN != 0 {
+			return end, nil
+		}
+		return db.store.wal.End()
 	}
-	if rows, err := db.quick.query(ctx, quickPatience, "SELECT pg_current_wal_flush_lsn()"); err == nil {
-		return db.store.wal.flushed(now.primacy.Epoch, lsnOrZero(rows[0][0]))
-	} else if errors.Is(err, context.DeadlineExceeded) && db.server.ready() {
+	end, err := db.askEnd(ctx, now.primacy.Epoch, "SELECT pg_current_wal_flush_lsn()")
+	if err == nil {
+		return end, nil
+	} else if errors.Is(err, context.DeadlineExceeded) && db.server.postmaster.Ready() {
 		if err := db.server.ping(ctx); err != nil {
-			return walEnd{}, fmt.Errorf("PostgreSQL answers neither queries nor connection attempts: %w", err)
+			return wal.End{}, fmt.Errorf("PostgreSQL answers neither queries nor connection attempts: %w", err)
 		}
 	}
-	return db.store.wal.end()
+	return db.store.wal.End()
 }
 
-// lsnOrZero parses a column of the type pg_lsn, which may be NULL.
-func lsnOrZero(text string) protocol.LSN {
-	lsn, _ := parseLSN(text)
-	return lsn
+// askEnd returns the end of the WAL that the server has flushed in an epoch. It sends no query while the files have
+// nothing new, and the server answers those of the monitor.
+func (db *DB) askEnd(ctx context.Context, epoch protocol.Epoch, query string) (wal.End, error) {
+	if db.quick.answeredWithin(sampleEvery + quickPatience) {
+		if end, same := db.store.wal.Unchanged(epoch); same {
+			return end, nil
+		}
+	}
+	rows, err := db.quick.query(ctx, quickPatience, query)
+	if err != nil {
+		return wal.End{}, err
+	}
+	return db.store.wal.Flushed(epoch, wal.LSNOrZero(rows[0][0]))
+}
+
+// receivedEnd is walEnd for a replica, without a query. The end of a direct stream may be a moment old.
+func (db *DB) receivedEnd(p stream.Progress) (wal.End, error) {
+	if p.Open {
+		return db.store.wal.Flushed(p.Epoch, p.Flushed)
+	}
+	return db.store.wal.End()
+}
+
+// End returns where the WAL of a server ends that does not run, also after a crash. dir is its
+// Config.Dir. If there is no database, the error wraps fs.ErrNotExist.
+func End(_ context.Context, dir string) (protocol.Position, error) {
+	data := filepath.Join(dir, dataDir)
+	if _, err := os.Stat(filepath.Join(data, "PG_VERSION")); err != nil {
+		return protocol.Position{}, err
+	}
+	end, err := wal.NewTracker(data).End()
+	if err != nil {
+		return protocol.Position{}, errors.New("the database is damaged: " + err.Error()) // but it exists
+	}
+	return end.Position, nil
 }

@@ -1,25 +1,21 @@
 package postgres
 
 import (
-	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
-	"os"
-	"sync"
-	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// promotePoll is the time between two looks at a server that promotes itself.
 	promotePoll = time.Millisecond
-	// promoteStarts is how often a promotion starts the server. It ends when it meets higher limits in the WAL.
-	promoteStarts = 3
 	// confirmPoll is the first time between two looks at the replicas of a new timeline. It grows to retryMin.
 	confirmPoll = 5 * time.Millisecond
 	// forever is the patience for a query that only its context ends.
@@ -66,19 +62,19 @@ func (db *DB) Promote(ctx context.Context, promotion failover.Promotion) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.current, cancel)()
-	unused, err := db.promoteServer(ctx, p, at)
+	unused, err := (&promoter{db: db, primacy: p, at: at}).run(ctx)
 	if err != nil {
 		return err
 	}
-	first, err := db.store.wal.end()
+	first, err := db.store.wal.End()
 	if err == nil && db.store.look().origin.Unused {
 		err = db.store.markUsed()
 	}
 	if err != nil {
 		return err
 	}
-	if n := len(first.lineage); first.Timeline != p.Epoch || n < 2 || first.lineage[n-2].End != at.LSN {
-		return fmt.Errorf("PostgreSQL has not started timeline %d at %s: its timelines are %v", p.Epoch, at, first.lineage)
+	if n := len(first.Lineage); first.Timeline != p.Epoch || n < 2 || first.Lineage[n-2].End != at.LSN {
+		return fmt.Errorf("PostgreSQL has not started timeline %d at %s: its timelines are %v", p.Epoch, at, first.Lineage)
 	}
 	err = fmt.Errorf("epoch %d ended during the promotion", p.Epoch)
 	db.update(func() {
@@ -87,7 +83,7 @@ func (db *DB) Promote(ctx context.Context, promotion failover.Promotion) error {
 		}
 	})
 	if err == nil {
-		db.log.Info("promoted PostgreSQL", "timeline", p.Epoch, "at", formatLSN(at.LSN), "took", time.Since(began))
+		db.log.Info("promoted PostgreSQL", "timeline", p.Epoch, "at", wal.FormatLSN(at.LSN), "took", time.Since(began))
 		db.running.Go(func() { db.confirm(p, first.LSN, unused) })
 	}
 	return err
@@ -96,7 +92,7 @@ func (db *DB) Promote(ctx context.Context, promotion failover.Promotion) error {
 // beginPrimacy checks that the data fits a promotion, or creates it, and returns where its WAL ends. From
 // then on, Fence and Demote stop the server.
 func (db *DB) beginPrimacy(ctx context.Context, p *primacy) (protocol.Position, error) {
-	if err := db.relay.stop(ctx); err != nil {
+	if err := db.relay.Stop(ctx); err != nil {
 		return protocol.Position{}, err
 	}
 	at, err := db.Position(ctx)
@@ -116,7 +112,7 @@ func (db *DB) beginPrimacy(ctx context.Context, p *primacy) (protocol.Position, 
 	if err != nil {
 		return at, err
 	}
-	end, err := db.store.wal.end()
+	end, err := db.store.wal.End()
 	if err != nil {
 		return at, err
 	}
@@ -132,94 +128,13 @@ func (db *DB) beginPrimacy(ctx context.Context, p *primacy) (protocol.Position, 
 	return end.Position, nil
 }
 
-// promoteServer makes the server primary, after a restart if its settings or its files need one. It
-// returns the epochs before this one that have no timeline.
-func (db *DB) promoteServer(ctx context.Context, p *primacy, at protocol.Position) ([]protocol.Epoch, error) {
-	s, l := db.server, launch{quorum: p.Quorum}
-	empty, err := s.wal().timelinesAfter(at.Timeline)
-	if err != nil {
-		return nil, err
-	}
-	if running := s.current(); running != nil {
-		l.lowering = running.launch.lowerable
-		if l.lowering || len(empty) > 0 || !s.counts(running.launch, p.Quorum) {
-			db.log.Info("restarting PostgreSQL for its promotion", "synchronous_standby_names", s.synchronousNames(p.Quorum),
-				"lower_limits", l.lowering, "timelines_without_records", empty)
-			s.stop(fastShutdown, shutdownLimit)
-		}
-	}
-	for range promoteStarts {
-		var unused []protocol.Epoch
-		err = db.during(p, func() error {
-			if s.running() {
-				return nil
-			}
-			db.update(func() { db.crash = nil })
-			return db.store.startReplica(ctx, l, empty)
-		})
-		if err == nil {
-			unused, err = db.awaitPromotion(ctx, p, at)
-		}
-		if err == nil || ctx.Err() != nil || s.running() || !exists(s.dataPath(standbyFile)) {
-			return unused, err
-		}
-		l.lowering, empty = false, nil
-	}
-	return nil, err
-}
-
-// awaitPromotion waits until the server has replayed its WAL, tells it to promote itself, and waits for that.
-func (db *DB) awaitPromotion(ctx context.Context, p *primacy, at protocol.Position) (unused []protocol.Epoch, _ error) {
-	s, process := db.server, db.server.current()
-	var helping sync.WaitGroup
-	defer helping.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	helping.Go(func() {
-		for u := (unblocker{}); sleep(ctx, unblockEvery) == nil; {
-			u.unblock(ctx, db.quick)
-		}
-	})
-	for process != nil && s.current() == process {
-		switch {
-		case process.promoted.Load():
-			if s.inProduction() && s.ready() {
-				return unused, nil
-			}
-		case s.ready() || db.relay.progress().asking: // earlier, it would take a reserved timeline for its target
-			if err := db.during(p, func() (err error) {
-				if unused, err = s.wal().reserve(at.Timeline, p.Epoch); err != nil {
-					return err
-				}
-				return s.promote(process)
-			}); err != nil {
-				return nil, err
-			}
-		}
-		if err := sleep(ctx, promotePoll); err != nil {
-			return nil, err
-		}
-	}
-	return nil, cmp.Or(db.look().crash, errors.New("PostgreSQL was stopped"))
-}
-
-// promote does what pg_ctl promote does. Only a restart as a replica undoes it.
-func (s *server) promote(p *process) error {
-	p.promoted.Store(true)
-	f, err := os.OpenFile(s.dataPath(promoteFile), os.O_WRONLY|os.O_CREATE|syscall.O_NOFOLLOW, 0o600)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Close(), p.cmd.Process.Signal(syscall.SIGUSR1))
-}
-
 // inProduction reports whether a server that was started as a replica has been promoted.
 func (s *server) inProduction() bool {
-	if exists(s.dataPath(standbyFile)) {
+	if files.Exists(s.dataPath(standbyFile)) {
 		return false
 	}
-	control, err := readControlHead(s.path(dataDir))
-	return err == nil && control.state == inProduction
+	control, err := wal.ReadControlHead(s.path(dataDir))
+	return err == nil && control.State == wal.InProduction
 }
 
 // during runs f unless the primacy has ended. The primacy does not end meanwhile.
@@ -243,7 +158,7 @@ func (db *DB) endPrimacy(epoch protocol.Epoch) {
 	db.halting.Lock()
 	defer db.halting.Unlock()
 	if db.look().primacy == p {
-		db.server.stop(immediateShutdown, killAfter)
+		db.server.postmaster.Stop(process.ImmediateShutdown, process.KillAfter)
 		db.update(func() { db.primacy = nil })
 		db.follower.poke()
 	}
@@ -258,7 +173,7 @@ func (db *DB) confirm(p *primacy, first protocol.LSN, unused []protocol.Epoch) {
 		if sleep(p.current, wait) != nil {
 			return
 		}
-		if flushed, err := askFlushed(p.current, db.quick, p.Quorum); err == nil && p.Quorum.Durable(flushed.of) >= first {
+		if all, err := listSenders(p.current, db.quick, p.Quorum); err == nil && p.Quorum.Durable(all.flushed) >= first {
 			break
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/proxy"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -52,12 +53,12 @@ func TestRegressionSuite(t *testing.T) {
 
 	data := filepath.Join(c.makeDir("lone"), "data")
 	check(t, s.initdb(c.within(), data))
-	check(t, s.account.writeFile(filepath.Join(data, "postgresql.auto.conf"),
+	check(t, s.account.WriteFile(filepath.Join(data, "postgresql.auto.conf"),
 		[]byte(settings+"listen_addresses = ''\nport = 1\nunix_socket_directories = '"+data+"'\n")))
-	check(t, s.account.writeFile(filepath.Join(data, "pg_hba.conf"), []byte("local all all trust\n")))
-	_, err = s.run(c.within(), "pg_ctl", "start", "-D", data, "-l", data+".log")
+	check(t, s.account.WriteFile(filepath.Join(data, "pg_hba.conf"), []byte("local all all trust\n")))
+	_, err = s.programs.Run(c.within(), "pg_ctl", "start", "-D", data, "-l", data+".log")
 	check(t, err)
-	defer s.run(t.Context(), "pg_ctl", "stop", "-D", data, "-m", "immediate")
+	defer s.programs.Run(t.Context(), "pg_ctl", "stop", "-D", data, "-m", "immediate")
 	sameResults(t, c.regress(suite, "plain", data, 1), guarded)
 }
 
@@ -129,7 +130,7 @@ func (c *cluster) buildSuite(source string) (dir string) {
 func (c *cluster) regress(suite, name, host string, port int) []string {
 	c.t.Helper()
 	dir := c.makeDir(name)
-	run := c.nodes[0].server.command(c.t.Context(), "pg_regress", "--bindir", c.bin, "--inputdir", suite,
+	run := c.nodes[0].server.programs.Command(c.t.Context(), "pg_regress", "--bindir", c.bin, "--inputdir", suite,
 		"--dlpath", suite, "--outputdir", dir, "--schedule", filepath.Join(suite, "parallel_schedule"), "--max-connections=4",
 		"--host", host, "--port", strconv.Itoa(port), "--user", AdminRole)
 	run.Path, run.Dir = filepath.Join(filepath.Dir(c.pgConfig("--pgxs")), "../test/regress/pg_regress"), suite
@@ -140,7 +141,7 @@ func (c *cluster) regress(suite, name, host string, port int) []string {
 		c.t.Errorf("%s: %v; the source code must have the version of the server\n%s\n%.5000s", name, err,
 			out[max(len(out)-500, 0):], contentOf(filepath.Join(dir, "regression.diffs")))
 	}
-	results, err := list(filepath.Join(dir, "results"), "", ".out")
+	results, err := files.List(filepath.Join(dir, "results"), "", ".out")
 	check(c.t, err)
 	return slices.Sorted(slices.Values(results))
 }

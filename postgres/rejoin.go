@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"math"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -74,7 +75,7 @@ func (st *store) editRejoin(first *rejoin, edit func(*rejoin)) error {
 func (st *store) endRejoin() error {
 	st.saving.Lock()
 	defer st.saving.Unlock()
-	if err := removeFile(st.path(rejoinFile)); err != nil {
+	if err := files.Remove(st.path(rejoinFile)); err != nil {
 		return err
 	}
 	st.update(func(h *holding) { h.rejoin = nil })

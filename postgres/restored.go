@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -53,29 +54,29 @@ func (f *follower) prepareCatchUp(t target) (*catchUp, error) {
 	}
 	defer source.close()
 	primary, err := source.awaitIdentity()
-	if err != nil || f.object(f.store.look().objectToReplacing(rewind, walEnd{}, primary.system)) {
+	if err != nil || f.object(f.store.look().objectToReplacing(rewind, wal.End{}, primary.system)) {
 		return nil, err
 	}
 	control, err := f.server.control(t.current, f.server.path(dataDir))
 	if err != nil {
 		return nil, err
 	}
-	w, checkpoint := f.server.wal(), lsnOrZero(control["Latest checkpoint location"])
+	w, checkpoint := f.server.wal(), wal.LSNOrZero(control["Latest checkpoint location"])
 	timeline, _ := strconv.ParseUint(control["Latest checkpoint's TimeLineID"], 10, 32)
-	w.segmentSize, _ = strconv.ParseUint(control["Bytes per WAL segment"], 10, 32)
-	if timeline == 0 || w.segmentSize == 0 {
-		return nil, f.server.damaged(fmt.Errorf("%s is not valid", controlPath(f.server.path(dataDir))))
+	w.SegmentSize, _ = strconv.ParseUint(control["Bytes per WAL segment"], 10, 32)
+	if timeline == 0 || w.SegmentSize == 0 {
+		return nil, f.server.damaged(fmt.Errorf("%s is not valid", wal.ControlPath(f.server.path(dataDir))))
 	}
 	if err := source.fetchHistories(w, protocol.Epoch(timeline)); err != nil {
 		return nil, err
 	}
-	lineage, err := w.lineage(t.epoch())
+	lineage, err := w.Lineage(t.epoch())
 	if err != nil {
 		return nil, err
 	}
 	if lineage.EpochAt(checkpoint+1) != protocol.Epoch(timeline) {
 		f.object(fmt.Sprintf("it is a backup from %s on timeline %d, which is not in the history of the primary",
-			formatLSN(checkpoint), timeline))
+			wal.FormatLSN(checkpoint), timeline))
 		return nil, nil
 	}
 	settings, err := f.server.show(t.current, "restore_command")
@@ -83,8 +84,8 @@ func (f *follower) prepareCatchUp(t target) (*catchUp, error) {
 }
 
 // fetchHistories copies the primary's history files from a timeline on. A backup may have none, or those of a fork.
-func (s *source) fetchHistories(w walDir, from protocol.Epoch) error {
-	if err := w.owner.makeDir(w.path); err != nil {
+func (s *source) fetchHistories(w wal.Dir, from protocol.Epoch) error {
+	if err := w.Owner.MakeDir(w.Path); err != nil {
 		return err
 	}
 	last := s.target.epoch()
@@ -94,7 +95,7 @@ func (s *source) fetchHistories(w walDir, from protocol.Epoch) error {
 			err = fmt.Errorf("the primary has sent %d fields for the history of timeline %d", len(fields), timeline)
 		}
 		if err == nil {
-			err = w.owner.writeFile(w.historyFile(timeline), []byte(fields[1]))
+			err = w.Owner.WriteFile(w.HistoryFile(timeline), []byte(fields[1]))
 		}
 		if err != nil && timeline == last { // PostgreSQL needs no other file
 			return err
@@ -106,7 +107,7 @@ func (s *source) fetchHistories(w walDir, from protocol.Epoch) error {
 // limitRestore returns a restore_command that runs command only for the WAL files of a lineage. The archive may also
 // have files that a former primary has written after the cluster had left its timeline, and the histories of forks.
 // So a timeline ends before the file in which the lineage leaves it: the next timeline's file has those records too.
-func limitRestore(command string, w walDir, lineage protocol.Lineage) string {
+func limitRestore(command string, w wal.Dir, lineage protocol.Lineage) string {
 	if command == "" {
 		return ""
 	}
@@ -114,7 +115,7 @@ func limitRestore(command string, w walDir, lineage protocol.Lineage) string {
 	var begin protocol.LSN
 	for _, s := range lineage {
 		ranges = append(ranges, fmt.Sprintf(`{ [ ! %%f \< %s ] && [ %%f \< %s ]; }`,
-			filepath.Base(w.file(s.Epoch, begin)), filepath.Base(w.file(s.Epoch, s.End))))
+			filepath.Base(w.File(s.Epoch, begin)), filepath.Base(w.File(s.Epoch, s.End))))
 		begin = s.End
 	}
 	ranges = ranges[max(0, len(ranges)-maxArchiveTimelines):]

@@ -11,6 +11,9 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -18,7 +21,7 @@ import (
 func (c *cluster) backUp(id protocol.NodeID, name string) string {
 	c.t.Helper()
 	s, dir := c.nodes[id-1].server, c.makeDir(name)+"/data"
-	_, err := s.run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole, "-D", dir,
+	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole, "-D", dir,
 		"-X", "none", "-c", "fast", "--no-sync")
 	check(c.t, err)
 	return dir
@@ -47,7 +50,7 @@ func (c *cluster) forgetWAL(primary protocol.NodeID) {
 	c.until("the removal of "+last, func() error {
 		c.switchWAL(primary)
 		c.must(primary, "CHECKPOINT")
-		if exists(filepath.Join(c.nodes[primary-1].server.wal().path, last)) {
+		if files.Exists(filepath.Join(c.nodes[primary-1].server.wal().Path, last)) {
 			return errors.New("it exists")
 		}
 		return nil
@@ -82,7 +85,7 @@ func TestReplicaFromABackup(t *testing.T) {
 
 	c.restore(1, func(data string) error { return os.Rename(backup, data) })
 	marker := c.nodes[0].server.dataPath("restored")
-	check(t, c.nodes[0].server.account.writeFile(marker, nil))
+	check(t, c.nodes[0].server.account.WriteFile(marker, nil))
 	if _, err := c.nodes[0].Position(c.within()); !errors.Is(err, failover.ErrStarting) {
 		t.Fatalf("a node with an old backup has a position: %v", err)
 	}
@@ -97,8 +100,8 @@ func TestReplicaFromABackup(t *testing.T) {
 	c.untilAnswer(2, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
 	c.untilRows(1, "3")
 	c.untilAnswer(1, "SHOW restore_command", "")
-	if p := c.position(1); p.Timeline != 3 || !exists(marker) {
-		t.Errorf("the position is %v, and the restored data is kept: %v", p, exists(marker))
+	if p := c.position(1); p.Timeline != 3 || !files.Exists(marker) {
+		t.Errorf("the position is %v, and the restored data is kept: %v", p, files.Exists(marker))
 	}
 }
 
@@ -123,19 +126,19 @@ func TestReplicaFromPgBackRest(t *testing.T) {
 	}
 	c := newCluster(t)
 	s, home := c.nodes[0].server, c.makeDir("pgbackrest")
-	check(t, s.account.writeFile(home+"/conf", fmt.Appendf(nil, "[global]\nrepo1-path=%[1]s/repo\nlock-path=%[1]s\n"+
+	check(t, s.account.WriteFile(home+"/conf", fmt.Appendf(nil, "[global]\nrepo1-path=%[1]s/repo\nlock-path=%[1]s\n"+
 		"spool-path=%[1]s\nlog-level-file=off\nstart-fast=y\ncompress-type=none\n[db]\npg1-path=%[2]s\n"+
 		"pg1-socket-path=%[3]s\npg1-port=%[4]d\npg1-user=postgres\n", home, s.path(dataDir), s.cfg.Dir, s.port)))
 	common := []string{"--config=" + home + "/conf", "--stanza=db"}
 	run := func(args ...string) error {
-		cmd := s.command(c.within(), "pgbackrest", append(common, args...)...)
+		cmd := s.programs.Command(c.within(), "pgbackrest", append(common, args...)...)
 		cmd.Path, cmd.Args[0] = program, program
 		if out, err := cmd.CombinedOutput(); err != nil {
-			return commandError(out, err)
+			return process.CommandError(out, err)
 		}
 		return nil
 	}
-	if out, _ := exec.Command(program, "version").Output(); s.major > 15 && string(out) < "pgBackRest 2.55" {
+	if out, _ := exec.Command(program, "version").Output(); s.programs.Major > 15 && string(out) < "pgBackRest 2.55" {
 		t.Skip("pgBackRest is too old for this PostgreSQL")
 	}
 	c.work(forgetful + "archive_mode = on\narchive_command = 'pgbackrest " + strings.Join(common, " ") +
@@ -157,7 +160,7 @@ func TestReplicaFromPgBackRest(t *testing.T) {
 
 func TestArchiveIsLimitedToTheLineage(t *testing.T) {
 	const file = 4 << 20
-	command := limitRestore("echo %f", walDir{segmentSize: file},
+	command := limitRestore("echo %f", wal.Dir{SegmentSize: file},
 		protocol.Lineage{{Epoch: 2, End: 5*file + 100}, {Epoch: 5, End: 9 * file}, {Epoch: 7, End: protocol.MaxLSN}})
 	name := func(timeline, n int) string { return fmt.Sprintf("%08X%08X%08X", timeline, n>>10, n&1023) }
 	for wanted, allowed := range map[string]bool{
@@ -176,10 +179,10 @@ func TestArchiveIsLimitedToTheLineage(t *testing.T) {
 func TestDamagedReplica(t *testing.T) {
 	c := workingCluster(t, "")
 	s := c.nodes[2].server
-	control := controlPath(s.path(dataDir))
+	control := wal.ControlPath(s.path(dataDir))
 	for name, damage := range map[string]func(wal string) error{
 		"an empty pg_control":   func(string) error { return os.Truncate(control, 0) },
-		"a pg_control of zeros": func(string) error { return os.WriteFile(control, make([]byte, pageSize), 0o600) },
+		"a pg_control of zeros": func(string) error { return os.WriteFile(control, make([]byte, wal.PageSize), 0o600) },
 		"no pg_control":         func(string) error { return os.Remove(control) },
 		"an empty WAL file":     func(wal string) error { return os.Truncate(wal, 0) },
 	} {
@@ -190,7 +193,7 @@ func TestDamagedReplica(t *testing.T) {
 		c.untilRows(3, last[1])
 		id := c.nodes[2].Contents().ID
 		c.kill(3)
-		check(t, damage(filepath.Join(s.wal().path, last[0])))
+		check(t, damage(filepath.Join(s.wal().Path, last[0])))
 		c.nodes[2] = c.open(3, nil)
 		c.demote(3, 2, 1)
 		c.untilFault(3, "aiondb-ha postgres recopy")

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
 const (
@@ -56,24 +57,27 @@ const delayWarning = "the replay of WAL is delayed by %s: the node ends that del
 
 // review looks after the log and the slots, and collects the warnings.
 func (m *monitor) review(ctx context.Context) {
-	s, now, p := m.db.server, m.db.look(), m.db.server.current()
+	s, now, p := m.db.server, m.db.look(), m.db.server.postmaster.Current()
 	var warnings []string
-	if err := rotateLog(s.path(logFile), maxLogBytes); err != nil {
+	if err := process.RotateLog(s.path(logFile), process.MaxLogBytes); err != nil {
 		warnings = append(warnings, "cannot rotate the log of PostgreSQL: "+err.Error())
 	}
-	if s.status(p) == "ready" {
+	if err := s.service.Write(); err != nil {
+		warnings = append(warnings, "cannot write the file that leads the WAL receiver to its node: "+err.Error())
+	}
+	if s.postmaster.Status(p) == "ready" {
 		if now.primacy != nil && now.phase != serving {
 			return
 		}
-		aboutSlots, slotErr := m.tendSlots(ctx, now, p.launch)
+		aboutSlots, slotErr := m.tendSlots(ctx, now, p.Launch)
 		if m.reviews++; m.reviews%checkEvery != 1 {
 			return
 		}
-		found, err := m.check(ctx, now, p.launch)
+		found, err := m.check(ctx, now, p.Launch)
 		if err = cmp.Or(err, slotErr); errors.Is(err, context.DeadlineExceeded) {
 			return // a checkpoint takes its time
 		}
-		if (pgwire.Code(err) != "" || pgwire.Unauthorized(err)) && s.status(p) == "ready" {
+		if (pgwire.Code(err) != "" || pgwire.Unauthorized(err)) && s.postmaster.Status(p) == "ready" {
 			found = append(found, "PostgreSQL refuses a query of its node: "+err.Error())
 		}
 		warnings = slices.Concat(warnings, found, aboutSlots)

@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -26,7 +29,7 @@ func (st *store) rewind(from *source, diverges protocol.LSN, cut func() error) (
 	if err := cut(); err != nil {
 		return err
 	}
-	if control, err := readControlHead(st.path(dataDir)); err != nil || !control.clean() {
+	if control, err := wal.ReadControlHead(st.path(dataDir)); err != nil || !control.Clean() {
 		return errors.Join(errors.New("PostgreSQL has not shut down cleanly, which pg_rewind needs"), err)
 	}
 	dir := st.path(rewindDir)
@@ -34,7 +37,7 @@ func (st *store) rewind(from *source, diverges protocol.LSN, cut func() error) (
 		return err
 	}
 	defer func() { err = errors.Join(err, st.reload()) }()
-	if err := rename(st.path(dataDir), dir); err != nil {
+	if err := files.Rename(st.path(dataDir), dir); err != nil {
 		return err
 	}
 	for name := range own.Files { // pg_rewind fails on a file that it cannot write
@@ -44,31 +47,31 @@ func (st *store) rewind(from *source, diverges protocol.LSN, cut func() error) (
 			return err
 		}
 	}
-	common := st.holdCommonWAL(dir, theirWAL, diverges)
+	common := wal.HoldCommon(dir, st.path(commonDir), theirWAL, diverges)
 	from.hidden.Store(&common)
-	out, failed := st.command(from.target.current, "pg_rewind", "-D", dir, "--source-server="+from.conninfo,
+	out, failed := st.programs.Command(from.target.current, "pg_rewind", "-D", dir, "--source-server="+from.conninfo,
 		"--no-sync").CombinedOutput()
 	if failed != nil {
-		if failed = fmt.Errorf("pg_rewind: %w", commandError(out, failed)); !untouched(string(out)) {
+		if failed = fmt.Errorf("pg_rewind: %w", process.CommandError(out, failed)); !untouched(string(out)) {
 			return failed
 		}
 	}
-	if err := errors.Join(common.restore(dir), own.restore(dir, st.account)); err != nil {
+	if err := errors.Join(common.Restore(dir), own.restore(dir, st.account)); err != nil {
 		return err
 	}
-	if exists(filepath.Join(dir, labelFile)) { // otherwise pg_rewind has changed nothing
+	if files.Exists(filepath.Join(dir, labelFile)) { // otherwise pg_rewind has changed nothing
 		if err := errors.Join(st.setRejoinSource(from.target.epoch()), dropArchiveOrders(dir),
 			st.editOrigin(func(o *origin) { o.Separate = false })); err != nil {
 			return err
 		}
 	}
-	if err := st.syncData(context.Background(), dir); err != nil {
+	if err := st.programs.SyncData(context.Background(), dir); err != nil {
 		return err
 	}
-	if err := rename(dir, st.path(dataDir)); err != nil {
+	if err := files.Rename(dir, st.path(dataDir)); err != nil {
 		return err
 	}
-	return errors.Join(failed, removeFile(st.path(belongingsFile)))
+	return errors.Join(failed, files.Remove(st.path(belongingsFile)))
 }
 
 // sharesPlaces reports whether a tablespace or a linked pg_wal has directories that are no part of the data:
@@ -98,6 +101,6 @@ func (s *server) consistentAt(ctx context.Context, replayed protocol.LSN) bool {
 		return false
 	}
 	fields, _ := s.control(ctx, s.path(dataDir)) // after an error, the next look decides
-	needed := lsnOrZero(fields["Minimum recovery ending location"])
+	needed := wal.LSNOrZero(fields["Minimum recovery ending location"])
 	return needed != 0 && replayed >= needed
 }

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
 // A primary is replaced, and its successor dies before the first one has followed. The third node needs the first one
@@ -15,7 +17,7 @@ func TestRewindAfterTwoFailovers(t *testing.T) {
 	quorumPatience = time.Hour
 	c := workingCluster(t, "autovacuum = off")
 	s := c.nodes[0].server
-	common := filepath.Join(s.wal().path, c.switchWAL(1))
+	common := filepath.Join(s.wal().Path, c.switchWAL(1))
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.must(1, "CHECKPOINT")
 	contents, long := contentOf(common), time.Unix(1, 0)
@@ -35,7 +37,7 @@ func TestRewindAfterTwoFailovers(t *testing.T) {
 	if info, err := os.Stat(common); err != nil || !info.ModTime().Equal(long) || contentOf(common) != contents {
 		t.Errorf("the rewind has copied or lost %s: %v", common, err)
 	}
-	if exists(s.path(commonDir)) {
+	if files.Exists(s.path(commonDir)) {
 		t.Error("the links to the common WAL are left")
 	}
 }

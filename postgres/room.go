@@ -5,6 +5,8 @@ import (
 	"context"
 	"path/filepath"
 	"syscall"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
 // minFreeBytes is the free space below which a disk counts as full. PostgreSQL extends a table by up to 512 kB.
@@ -22,7 +24,7 @@ func (m *monitor) checkRoom(context.Context) {
 
 // fullDirectory returns the data directory, its WAL directory or a tablespace if that has no room, otherwise "".
 func fullDirectory(data string, statfs func(string, *syscall.Statfs_t) error) string {
-	tablespaces, _ := list(filepath.Join(data, "pg_tblspc"), "", "") // a server without data has none
+	tablespaces, _ := files.List(filepath.Join(data, "pg_tblspc"), "", "") // a server without data has none
 	for _, dir := range append([]string{data, filepath.Join(data, "pg_wal")}, tablespaces...) {
 		var fs syscall.Statfs_t
 		if statfs(dir, &fs) != nil || fs.Blocks == 0 { // some file systems report no size

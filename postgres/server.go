@@ -1,24 +1,26 @@
 package postgres
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 )
 
 const (
@@ -27,39 +29,34 @@ const (
 	logFile    = "postgresql.log"
 	passFile   = "password"
 	quorumFile = "quorum"
+	// serviceFile, in relayDir, tells the WAL receiver where to connect.
+	serviceFile = "service"
 
 	// relayPort is part of the name of the relay's socket. No port is used.
 	relayPort = 1
 
 	// Files of PostgreSQL in dataDir.
-	pidFile     = "postmaster.pid"
 	standbyFile = "standby.signal"
-	promoteFile = "promote"
 	labelFile   = "backup_label"
 )
 
 // server is a PostgreSQL server of this machine: its files and its process. Only one
 // goroutine at a time may start it.
 type server struct {
-	cfg          Config
-	account      account
-	major, minor int
-	host         string
-	port         int
-
-	exited func(error) // called when the server has ended, with nil after stop; may lock
+	cfg        Config
+	account    files.Account
+	programs   process.Programs
+	service    *stream.Service
+	postmaster *process.Supervisor[launch]
+	host       string
+	port       int
 
 	controls, settings memo
 
 	access   sync.Mutex // held while the rules for authentication are edited
 	repaired time.Time
 
-	restoring sync.Mutex // see restorePartials
-
-	sent atomic.Int64 // bytes that other nodes have taken from the server, through the gate
-
-	mu      sync.Mutex
-	process *process // nil: it does not run
+	restoring sync.Mutex // see restorePartialFiles
 }
 
 // newServer finds the programs and the user of a server. It changes nothing.
@@ -78,44 +75,25 @@ func newServer(cfg Config) (s *server, err error) {
 		return nil, err
 	}
 	s = &server{cfg: cfg}
-	if s.major, s.minor, err = version(cfg.Bin); err != nil {
+	if s.programs.Major, s.programs.Minor, err = process.Version(cfg.Bin); err != nil {
 		return nil, err
 	}
-	s.account, err = findAccount(cfg.User)
+	s.account, err = files.FindAccount(cfg.User, DefaultUser)
+	s.programs.Bin, s.programs.Account = cfg.Bin, s.account
+	s.service = &stream.Service{Path: filepath.Join(s.path(relayDir), serviceFile), Owner: s.account, Relay: s.relayRoute()}
+	s.postmaster = &process.Supervisor[launch]{Data: s.path(dataDir), Log: s.path(logFile)}
 	return s, err
 }
 
 func (s *server) dataPath(name string) string { return filepath.Join(s.cfg.Dir, dataDir, name) }
 
 // hasData reports whether there is a database.
-func (s *server) hasData() bool { return exists(s.dataPath("PG_VERSION")) }
+func (s *server) hasData() bool { return files.Exists(s.dataPath("PG_VERSION")) }
 
 // wal returns pg_wal for work on its history files. Segments need openWALDir.
-func (s *server) wal() walDir { return walDir{path: s.dataPath("pg_wal"), owner: s.account} }
+func (s *server) wal() wal.Dir { return wal.Dir{Path: s.dataPath("pg_wal"), Owner: s.account} }
 
 func (s *server) path(name string) string { return filepath.Join(s.cfg.Dir, name) }
-
-// command returns a program of PostgreSQL that runs as the server's user.
-func (s *server) command(ctx context.Context, name string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, filepath.Join(s.cfg.Bin, name), args...)
-	cmd.Dir = "/" // the user may not be able to enter the directory of this process
-	cmd.Env = environment(os.Environ(), s.account)
-	// Programs such as initdb start others, which must end with them.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Credential: s.account.credential(), Setpgid: true}
-	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
-	cmd.WaitDelay = killAfter
-	endWithNode(cmd.SysProcAttr, syscall.SIGKILL)
-	return cmd
-}
-
-// run runs a program to its end. The error has what it said.
-func (s *server) run(ctx context.Context, name string, args ...string) (string, error) {
-	out, err := s.command(ctx, name, args...).CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("%s: %w", name, commandError(out, err))
-	}
-	return string(out), nil
-}
 
 // checkAddr fails if the server cannot listen on its address. The server itself would say so only
 // in its log, and perhaps much later, when there is data.
@@ -128,42 +106,13 @@ func (s *server) checkAddr(ctx context.Context) error {
 	return l.Close()
 }
 
-// maxComplaintLines is how many of a program's last lines an error quotes. The cause is seldom the last.
-const maxComplaintLines = 4
-
-// commandError adds the last lines that a program wrote to its error.
-func commandError(out []byte, err error) error {
-	var exit *exec.ExitError
-	if errors.As(err, &exit) && len(exit.Stderr) > 0 {
-		out = exit.Stderr
-	}
-	lines := strings.FieldsFunc(string(out), func(r rune) bool { return r == '\n' || r == '\r' })
-	if len(lines) == 0 {
-		return err
-	}
-	return fmt.Errorf("%w: %s", err, strings.Join(lines[max(len(lines)-maxComplaintLines, 0):], "; "))
-}
-
-// environment returns the variables for PostgreSQL's programs, and so for archive_command. They are those
-// of the node, without its secrets, its link to systemd, and what would redirect or translate a program.
-func environment(own []string, a account) []string {
-	withheld := []string{"AIONDB_", "PG", "LC_", "LANG", "NOTIFY_SOCKET=", "WATCHDOG_", "LISTEN_",
-		"CREDENTIALS_DIRECTORY="}
-	env := slices.DeleteFunc(slices.Clone(own), func(variable string) bool {
-		has := func(prefix string) bool { return strings.HasPrefix(variable, prefix) }
-		return slices.ContainsFunc(withheld, has) && !has("PGBACKREST_") && !has("PG_OOM_")
-	})
-	// Of two values, the last one counts.
-	return append(env, "LC_ALL=C", "TZ=UTC", "HOME="+a.home, "USER="+a.name, "LOGNAME="+a.name)
-}
-
 // makeHome creates the directories and the password file of a server.
 func (s *server) makeHome() error {
-	if err := s.account.checkParents(s.cfg.Dir); err != nil {
+	if err := s.account.CheckParents(s.cfg.Dir); err != nil {
 		return err
 	}
 	for _, dir := range []string{s.cfg.Dir, s.path(relayDir)} {
-		if err := s.account.makeDir(dir); err != nil {
+		if err := s.account.MakeDir(dir); err != nil {
 			return err
 		}
 	}
@@ -172,15 +121,15 @@ func (s *server) makeHome() error {
 		return err
 	}
 	if s.cfg.Guard != "" { // the server must be able to read it
-		if err := s.account.own(s.cfg.LeaseFile); err != nil {
+		if err := s.account.Own(s.cfg.LeaseFile); err != nil {
 			return err
 		}
 	}
-	if exists(s.path(passFile)) {
+	if files.Exists(s.path(passFile)) {
 		return nil
 	}
 	line := fmt.Sprintf("*:*:*:%s:%s\n", replicationRole, s.cfg.Password.Bytes())
-	return errors.Join(s.account.writeFile(s.path(passFile), []byte(line)), durable.Sync(filepath.Dir(s.cfg.Dir)))
+	return errors.Join(s.account.WriteFile(s.path(passFile), []byte(line)), durable.Sync(filepath.Dir(s.cfg.Dir)))
 }
 
 // checkVersion rejects a data directory that the programs cannot run.
@@ -189,9 +138,44 @@ func (s *server) checkVersion(dir string) error {
 	if err != nil {
 		return fmt.Errorf("this is no data directory of PostgreSQL: %w", err)
 	}
-	if data := strings.TrimSpace(string(has)); data != strconv.Itoa(s.major) {
+	if data := strings.TrimSpace(string(has)); data != strconv.Itoa(s.programs.Major) {
 		return fmt.Errorf("the data has version %s, and the programs in %s have version %d: name those of the same "+
-			"version with --pg-bin", data, s.cfg.Bin, s.major)
+			"version with --pg-bin", data, s.cfg.Bin, s.programs.Major)
 	}
 	return nil
+}
+
+// load reads a JSON file of the node. If there is none, value stays as it is.
+func (s *server) load(name string, value any) error {
+	text, err := os.ReadFile(s.path(name))
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, value)
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %w", s.path(name), err)
+	}
+	return nil
+}
+
+// save replaces a JSON file of the node durably, unless it has that value.
+func (s *server) save(name string, value any) error {
+	text, err := json.Marshal(value)
+	if err != nil {
+		return err
+	}
+	if saved, err := os.ReadFile(s.path(name)); err == nil && bytes.Equal(saved, text) {
+		return nil
+	}
+	return s.account.WriteFile(s.path(name), text)
+}
+
+// names returns the names of the WAL senders that the running server counts.
+func (s *server) names() stream.Names {
+	if p := s.postmaster.Current(); p != nil {
+		return p.Launch.names
+	}
+	return stream.Names{}
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"net"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
 // reconnectAfter is the time until a session that was refused tries again. The server logs each attempt.
@@ -23,7 +25,7 @@ func (s *server) sessionSettings() []string {
 		"default_transaction_read_only", "off", "exit_on_error", "off", "jit", "off", "log_statement", "none",
 		"log_min_duration_statement", "-1", "log_duration", "off",
 	}
-	if s.major >= 17 {
+	if s.programs.Major >= 17 {
 		settings = append(settings, "event_triggers", "off")
 	}
 	return append(settings, s.noTimeouts()...)
@@ -33,7 +35,7 @@ func (s *server) sessionSettings() []string {
 func (s *server) noTimeouts() []string {
 	settings := []string{"statement_timeout", "0", "lock_timeout", "0", "idle_session_timeout", "0",
 		"idle_in_transaction_session_timeout", "0"}
-	if s.major >= 17 {
+	if s.programs.Major >= 17 {
 		settings = append(settings, "transaction_timeout", "0")
 	}
 	return settings
@@ -69,9 +71,11 @@ func (s *server) ping(ctx context.Context) error {
 type session struct {
 	server *server
 	life   context.Context
-	turn   chan struct{} // held during a query; guards the other fields
+	turn   chan struct{} // held during a query; guards the fields below the next one
 
-	process   *process // to which the rest belongs
+	answered atomic.Pointer[time.Time]
+
+	process   *process.Postmaster[launch] // to which the rest belongs
 	conn      *pgwire.Conn
 	refusal   error
 	refusedAt time.Time
@@ -107,12 +111,12 @@ func (s *session) query(ctx context.Context, patience time.Duration, query strin
 }
 
 func (s *session) run(query string) ([][]string, error) {
-	if p := s.server.current(); p != s.process {
+	if p := s.server.postmaster.Current(); p != s.process {
 		s.disconnect()
 		s.process, s.refusal = p, nil
 	}
 	if s.conn == nil {
-		if !s.server.ready() {
+		if !s.server.postmaster.Ready() {
 			return nil, errNotReady
 		}
 		if s.refusal != nil && time.Since(s.refusedAt) < reconnectAfter {
@@ -126,8 +130,16 @@ func (s *session) run(query string) ([][]string, error) {
 	rows, err := s.conn.Query(s.life, query)
 	if s.conn.Broken() {
 		s.disconnect()
+	} else {
+		s.answered.Store(new(time.Now()))
 	}
 	return rows, err
+}
+
+// answeredWithin reports whether the server has lately answered a query.
+func (s *session) answeredWithin(d time.Duration) bool {
+	at := s.answered.Load()
+	return at != nil && time.Since(*at) <= d
 }
 
 func (s *session) disconnect() {

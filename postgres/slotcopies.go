@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -16,7 +18,7 @@ import (
 // But a copy starts no later than the replica's other slots. The node therefore holds a temporary slot, the anchor,
 // at the position of the original. The catalog rows are still there, because the original has kept them on the primary.
 const (
-	anchorSlot = memberPrefix + "anchor"
+	anchorSlot = stream.MemberPrefix + "anchor"
 	// anchorFor limits the life of an anchor. PostgreSQL starts the worker that copies slots at most every 10 s.
 	anchorFor = 20 * time.Second
 
@@ -55,7 +57,7 @@ func (m *monitor) tendCopies(t target, l launch) (lacking []string) {
 	if m.db.server.cfg.TrustListener {
 		theirs, _ = m.db.server.askPeer(ctx, t.peer(), originals) // a primary that does not answer is another fault
 	}
-	lacking, needed := planAnchor(own, theirs, m.db.server.hasWAL)
+	lacking, needed := planAnchor(own, theirs, func(at protocol.LSN) bool { return wal.Has(m.db.server.path(dataDir), at) })
 	switch held := m.anchor.held != nil && m.anchor.held.Err() == nil; {
 	case held && needed == horizon{}:
 		m.anchor.release()
@@ -84,7 +86,7 @@ func planAnchor(copies, theirs [][]string, hasWAL func(protocol.LSN) bool) (lack
 		}
 		lacking = append(lacking, row[0])
 		xmin, err := strconv.ParseUint(row[2], 10, 64)
-		if restart := lsnOrZero(row[1]); err == nil && hasWAL(restart) {
+		if restart := wal.LSNOrZero(row[1]); err == nil && hasWAL(restart) {
 			if needed == (horizon{}) {
 				needed = horizon{protocol.MaxLSN, math.MaxUint64}
 			}
@@ -93,16 +95,6 @@ func planAnchor(copies, theirs [][]string, hasWAL func(protocol.LSN) bool) (lack
 	}
 	slices.Sort(lacking)
 	return slices.Compact(lacking), needed
-}
-
-// hasWAL reports whether the file for a position is still there.
-func (s *server) hasWAL(at protocol.LSN) bool {
-	w, err := openWALDir(s.path(dataDir))
-	if err != nil {
-		return false
-	}
-	files, _ := list(w.path, "", w.segmentFile(at)) // after an error there are none
-	return len(files) > 0
 }
 
 // setAnchor creates the anchor, and makes PostgreSQL begin its copies again. Only the reports of a standby can

@@ -12,6 +12,9 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -54,14 +57,14 @@ func planSlots(v slotView) (statements, warnings []string) {
 	drop := func(s slot) { statements = append(statements, "SELECT pg_drop_replication_slot('"+s.name+"')") }
 	advance := func(s slot, to protocol.LSN) {
 		if s.restart != 0 && to > s.restart {
-			statements = append(statements, fmt.Sprintf("SELECT pg_replication_slot_advance('%s', '%s')", s.name, formatLSN(to)))
+			statements = append(statements, fmt.Sprintf("SELECT pg_replication_slot_advance('%s', '%s')", s.name, wal.FormatLSN(to)))
 		}
 	}
 	missing := maps.Clone(v.members)
 	for _, s := range v.slots {
 		reached, wanted := v.members[s.name]
 		delete(missing, s.name)
-		member, left := strings.HasPrefix(s.name, memberPrefix+"node"), slices.Contains(v.left, s.name) && !s.synced
+		member, left := strings.HasPrefix(s.name, stream.MemberPrefix+"node"), slices.Contains(v.left, s.name) && !s.synced
 		switch {
 		case v.primary && s.logical && (!s.failover || !v.syncs):
 			warnings = append(warnings, fmt.Sprintf("the logical slot %s is lost in a failover: to keep it takes "+
@@ -93,7 +96,7 @@ func planSlots(v slotView) (statements, warnings []string) {
 // askSlots fills in what the server knows of a view.
 func askSlots(ctx context.Context, chores *session, v *slotView) error {
 	synchronized := "failover, synced"
-	if chores.server.major < 17 {
+	if chores.server.programs.Major < 17 {
 		synchronized = "false, false"
 	}
 	rows, err := chores.query(ctx, reviewPatience, `SELECT
@@ -105,13 +108,13 @@ func askSlots(ctx context.Context, chores *session, v *slotView) error {
 	if err != nil {
 		return err
 	}
-	v.end, v.free, v.limit = lsnOrZero(rows[0][0]), number(rows[0][1])-len(rows[1:]), defaultSlotLimit
+	v.end, v.free, v.limit = wal.LSNOrZero(rows[0][0]), number(rows[0][1])-len(rows[1:]), defaultSlotLimit
 	if limit, err := strconv.ParseUint(rows[0][2], 10, 64); err == nil {
 		v.limit = protocol.LSN(limit)
 	}
 	for _, r := range rows[1:] {
 		v.slots = append(v.slots, slot{name: r[0], logical: r[1] == "t", active: r[2] == "t", failover: r[3] == "t",
-			synced: r[4] == "t", holds: r[5] != "", restart: lsnOrZero(r[6])})
+			synced: r[4] == "t", holds: r[5] != "", restart: wal.LSNOrZero(r[6])})
 	}
 	return nil
 }
@@ -125,11 +128,11 @@ func (m *monitor) tendSlots(ctx context.Context, now standing, l launch) ([]stri
 	}
 	reached := func(protocol.NodeID) protocol.LSN { return v.end } // a replica has them for its promotion
 	if v.primary {
-		flushed, err := askFlushed(ctx, chores, now.quorum)
+		all, err := listSenders(ctx, chores, now.quorum)
 		if err != nil {
 			return nil, err
 		}
-		reached = flushed.of
+		reached = all.flushed
 	} else if now.target.named() && now.target.Established {
 		if err := s.loadLeftSlots(&v); err != nil {
 			return nil, err
@@ -137,7 +140,7 @@ func (m *monitor) tendSlots(ctx context.Context, now standing, l launch) ([]stri
 	}
 	for _, id := range now.quorum.Nodes {
 		if id != s.cfg.NodeID {
-			v.members[memberName(id)] = reached(id)
+			v.members[stream.MemberName(id)] = reached(id)
 		}
 	}
 	statements, warnings := planSlots(v)
@@ -158,8 +161,8 @@ func (m *monitor) tendSlots(ctx context.Context, now standing, l launch) ([]stri
 // holdWAL makes the slots of the members before a checkpoint of the primary. A server that has just started lacks them,
 // and would remove WAL that replicas still read.
 func (db *DB) holdWAL(ctx context.Context) {
-	if now, p := db.look(), db.server.current(); now.primacy != nil && p != nil {
-		_, _ = db.monitor.tendSlots(ctx, now, p.launch) // the review reports an error
+	if now, p := db.look(), db.server.postmaster.Current(); now.primacy != nil && p != nil {
+		_, _ = db.monitor.tendSlots(ctx, now, p.Launch) // the review reports an error
 	}
 }
 
@@ -176,18 +179,18 @@ func (s *server) loadLeftSlots(v *slotView) error {
 
 // noteLeftSlots records the slots of a server that was primary.
 func (s *server) noteLeftSlots() error {
-	paths, err := list(s.dataPath("pg_replslot"), "", "")
+	paths, err := files.List(s.dataPath("pg_replslot"), "", "")
 	if err != nil {
 		return err
 	}
 	var names []string
 	for _, path := range paths {
-		if name := filepath.Base(path); !strings.HasPrefix(name, memberPrefix) {
+		if name := filepath.Base(path); !strings.HasPrefix(name, stream.MemberPrefix) {
 			names = append(names, name)
 		}
 	}
 	if len(names) == 0 {
-		return removeFile(s.path(leftSlotsFile))
+		return files.Remove(s.path(leftSlotsFile))
 	}
 	return s.save(leftSlotsFile, names)
 }
@@ -195,16 +198,16 @@ func (s *server) noteLeftSlots() error {
 // removeMemberSlots removes the node's slots from a server that does not run. Without this node, or with
 // an older release, they would keep all WAL.
 func (s *server) removeMemberSlots() error {
-	paths, err := list(s.dataPath("pg_replslot"), memberPrefix+"node", "")
+	paths, err := files.List(s.dataPath("pg_replslot"), stream.MemberPrefix+"node", "")
 	return errors.Join(err, removeSlots(paths))
 }
 
 // physicalSlots returns the directories of the slots in a data directory that are certainly physical.
 func physicalSlots(data string) []string {
 	const databaseAt = 16 + 64 // in ReplicationSlotOnDisk, after the header and the name
-	paths, _ := list(filepath.Join(data, "pg_replslot"), "", "")
+	paths, _ := files.List(filepath.Join(data, "pg_replslot"), "", "")
 	return slices.DeleteFunc(paths, func(path string) bool {
-		head, err := readHead(filepath.Join(path, "state"), databaseAt+4)
+		head, err := files.Head(filepath.Join(path, "state"), databaseAt+4)
 		return err != nil || binary.NativeEndian.Uint32(head[databaseAt:]) != 0
 	})
 }
@@ -212,7 +215,7 @@ func physicalSlots(data string) []string {
 func removeSlots(paths []string) (err error) {
 	for _, path := range paths {
 		gone := path + ".tmp" // PostgreSQL removes such a directory, and does not start with half a slot
-		if failed := rename(path, gone); failed != nil {
+		if failed := files.Rename(path, gone); failed != nil {
 			return failed
 		}
 		err = errors.Join(err, os.RemoveAll(gone))

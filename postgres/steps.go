@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -14,12 +16,12 @@ func (f *follower) act(next step, r round) error {
 	t := r.standing.target
 	switch next {
 	case keep:
-		f.server.stop(fastShutdown, shutdownLimit)
+		f.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
 	case start:
 		return f.start(r, false)
 	case admit:
 		if r.restored { // no fence stops the WAL from an archive
-			f.server.stop(fastShutdown, shutdownLimit)
+			f.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
 			f.log.Info("the restored backup has caught up with the primary")
 		}
 		return f.store.endRejoin()
@@ -27,7 +29,7 @@ func (f *follower) act(next step, r round) error {
 		if !r.rejoining {
 			f.server.spoolUnarchived(t.current)
 		}
-		if !f.relay.follow(t.epoch(), t.peer(), !r.rejoining) {
+		if !f.relay.Follow(t.epoch(), t.peer(), !r.rejoining) {
 			return fmt.Errorf("epoch %d is fenced", t.epoch())
 		}
 	case unblock:
@@ -42,9 +44,9 @@ func (f *follower) act(next step, r round) error {
 		fallthrough
 	case restart:
 		f.log.Info("restarting PostgreSQL", "in_advance", next == renew, "limits_too_low", r.limited, "hangs", r.hangs,
-			"timelines_without_records", r.unwanted, "fruitless_connections", r.fruitless)
+			"timelines_without_records", r.unwanted, "fruitless_connections", r.Fruitless)
 		f.tried.restarts++
-		f.server.stop(fastShutdown, shutdownLimit)
+		f.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
 		return f.start(r, r.delayed && next == restart)
 	case rewind, copyAgain:
 		return f.replace(next, r)
@@ -54,7 +56,7 @@ func (f *follower) act(next step, r round) error {
 
 // start starts the server. After a crash it first returns that error, so that attempts slow down.
 func (f *follower) start(r round, undelayed bool) (err error) {
-	if crash := f.look().crash; errors.Is(crash, errEnded) && !errors.Is(crash, f.reported) {
+	if crash := f.look().crash; errors.Is(crash, process.ErrEnded) && !errors.Is(crash, f.reported) {
 		f.reported = crash
 		if f.tried.crashes++; f.tried.crashes >= maxCrashes {
 			return f.server.damaged(crash)
@@ -86,8 +88,8 @@ func (f *follower) continueReplay(r round) {
 	}
 	f.unblocker.unblock(f.ctx, f.quick)
 	rows, _ := f.quick.query(f.ctx, quickPatience, "SELECT pg_get_wal_replay_pause_state()") // unblock handles errors
-	p := f.server.current()
-	if len(rows) == 1 && rows[0][0] == "paused" && p != nil && !f.server.limited(f.ctx, p.launch) {
+	p := f.server.postmaster.Current()
+	if len(rows) == 1 && rows[0][0] == "paused" && p != nil && !f.server.limited(f.ctx, p.Launch) {
 		f.log.Warn("continuing the replay of WAL, which somebody has paused, to follow another primary")
 		_, _ = f.quick.query(f.ctx, quickPatience, "SELECT pg_wal_replay_resume()")
 	}
@@ -118,9 +120,9 @@ func (f *follower) replace(how step, r round) error {
 	cut := func() error { return f.startCutting(t, had) }
 	defer f.update(func() { f.cutting = 0 })
 	if how == rewind {
-		diverges := t.Lineage.CommonPrefix(r.end.own())
+		diverges := t.Lineage.CommonPrefix(r.end.Own())
 		f.log.Info("this node has WAL that the primary does not have, and that was never acknowledged",
-			"from", formatLSN(diverges), "to", formatLSN(r.end.LSN), "primary", t.Primary)
+			"from", wal.FormatLSN(diverges), "to", wal.FormatLSN(r.end.LSN), "primary", t.Primary)
 		f.tried.rewinds++
 		if err := f.store.rewind(source, diverges, cut); err != nil {
 			return err
@@ -130,7 +132,7 @@ func (f *follower) replace(how step, r round) error {
 		return nil
 	}
 	if r.usable && !r.ordered {
-		f.log.Warn("this replica cannot follow; it keeps its data until a new copy is complete", "refusal", r.refusal)
+		f.log.Warn("this replica cannot follow; it keeps its data until a new copy is complete", "refusal", r.Refusal)
 	}
 	if err := f.store.copy(source, cut); err != nil {
 		return fmt.Errorf("copy the data of node %d at %s: %w", t.Primary, t.Address, err)
@@ -156,8 +158,8 @@ func (f *follower) startCutting(t target, had protocol.Epoch) (err error) {
 		err = f.store.startRejoin(had)
 	}
 	if err == nil {
-		f.server.stop(fastShutdown, shutdownLimit)
-		err = errors.Join(f.store.updateRejoin(f.look().target), f.server.stopLeftover())
+		f.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
+		err = errors.Join(f.store.updateRejoin(f.look().target), f.server.postmaster.StopLeftover())
 	}
 	return err
 }

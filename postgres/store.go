@@ -8,6 +8,8 @@ import (
 	"sync"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -18,6 +20,8 @@ const (
 	newDataDir = "data.new"
 	// rewindDir is dataDir while pg_rewind changes it. If that does not finish, no server can use it.
 	rewindDir = "data.rewind"
+	// commonDir has a second link to each WAL file that pg_rewind need not copy, while it runs.
+	commonDir = "wal.rewind"
 )
 
 // dataState tells whether a node has a database.
@@ -42,7 +46,7 @@ type holding struct {
 // goroutine at a time may do any of that.
 type store struct {
 	*server
-	wal *walTracker
+	wal *wal.Tracker
 
 	saving  sync.Mutex // held while the origin or the rejoin changes with its file
 	guard   sync.Mutex
@@ -51,7 +55,7 @@ type store struct {
 
 // openStore completes what a crash has interrupted, and adopts the data that the configuration names.
 func openStore(ctx context.Context, s *server) (*store, error) {
-	st := &store{server: s, wal: &walTracker{data: s.path(dataDir)}}
+	st := &store{server: s, wal: wal.NewTracker(s.path(dataDir))}
 	if err := errors.Join(st.finish(), st.reload()); err != nil {
 		return nil, err
 	}
@@ -61,7 +65,7 @@ func openStore(ctx context.Context, s *server) (*store, error) {
 		if err := st.adopt(ctx); err != nil {
 			return nil, fmt.Errorf("adopt the data in %s: %w", s.cfg.Adopt, err)
 		}
-	case exists(filepath.Join(s.cfg.Adopt, "PG_VERSION")):
+	case files.Exists(filepath.Join(s.cfg.Adopt, "PG_VERSION")):
 		s.cfg.Logger.Warn("this node has had data, so it leaves the directory to adopt as it is", "directory", s.cfg.Adopt)
 	}
 	if !s.hasData() {
@@ -89,18 +93,18 @@ func (st *store) update(change func(*holding)) {
 func (st *store) reload() error {
 	st.saving.Lock()
 	defer st.saving.Unlock()
-	st.wal.reset()
+	st.wal.Reset()
 	var h holding
 	err := errors.Join(st.load(originFile, &h.origin), st.load(rejoinFile, &h.rejoin))
-	switch had := exists(st.path(hadDataFile)); {
+	switch had := files.Exists(st.path(hadDataFile)); {
 	case st.hasData():
-		h.state, h.system = hasData, systemOf(st.path(dataDir))
+		h.state, h.system = hasData, wal.SystemOf(st.path(dataDir))
 		if !had { // from now on this node must never count as one without data
-			err = errors.Join(err, st.account.writeFile(st.path(hadDataFile), nil))
+			err = errors.Join(err, st.account.WriteFile(st.path(hadDataFile), nil))
 		}
 	case had:
-		control, _ := readControlHead(st.path(rewindDir)) // there may be nothing left
-		h.state, h.system, h.origin = lostData, control.system, origin{}
+		control, _ := wal.ReadControlHead(st.path(rewindDir)) // there may be nothing left
+		h.state, h.system, h.origin = lostData, control.System, origin{}
 	}
 	st.update(func(old *holding) { *old = h })
 	return err
@@ -109,7 +113,7 @@ func (st *store) reload() error {
 // startReplica starts the server as a replica. It first removes the files of timelines without records
 // that are not wanted.
 func (st *store) startReplica(ctx context.Context, l launch, unwanted []protocol.Epoch) error {
-	if err := errors.Join(st.stopLeftover(), st.save(quorumFile, l.quorum)); err != nil {
+	if err := errors.Join(st.postmaster.StopLeftover(), st.save(quorumFile, l.quorum)); err != nil {
 		return err
 	}
 	if st.look().rejoin == nil {
@@ -119,38 +123,9 @@ func (st *store) startReplica(ctx context.Context, l launch, unwanted []protocol
 		if reason := st.look().origin.Foreign; reason != "" {
 			return errors.New(st.keeps(reason))
 		}
-		if err := st.tidyWAL(unwanted); err != nil {
+		if err := st.wal.Tidy(unwanted); err != nil {
 			return err
 		}
 	}
 	return st.start(ctx, l)
-}
-
-// tidyWAL removes files of timelines without records. The end of the WAL stays where it is.
-func (st *store) tidyWAL(unwanted []protocol.Epoch) error {
-	end, err := st.wal.end()
-	if err != nil {
-		return err
-	}
-	st.wal.mu.Lock() // a reader must not miss a file that moves
-	defer st.wal.mu.Unlock()
-	w := st.wal.dir
-	if err := w.dropPartialSegments(end); err != nil {
-		return err
-	}
-	for _, timeline := range unwanted {
-		if timeline <= end.Timeline {
-			return fmt.Errorf("timeline %d has got records meanwhile", timeline)
-		}
-		// If its first file is left, that has all WAL before the fork, and the parent's file may have less.
-		if first := w.file(timeline, end.LSN-1); exists(first) {
-			if err := rename(first, w.file(end.Timeline, end.LSN-1)); err != nil {
-				return err
-			}
-		}
-		if err := w.remove([]protocol.Epoch{timeline}); err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -23,7 +24,7 @@ type target struct {
 	end     context.CancelFunc
 }
 
-func (t target) peer() peer { return peer{t.Primary, t.Address} }
+func (t target) peer() stream.Peer { return stream.Peer{Node: t.Primary, Address: t.Address} }
 
 // epoch returns the epoch of the primary.
 func (t target) epoch() protocol.Epoch { return t.Lineage[len(t.Lineage)-1].Epoch }

@@ -4,6 +4,8 @@ import (
 	"context"
 	"syscall"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
 const (
@@ -35,13 +37,13 @@ func (u *unblocker) unblock(ctx context.Context, quick *session) {
 		s.cfg.Logger.Warn("ended transactions on this replica that held up the replay of WAL", "number", len(rows))
 	}
 	switch {
-	case err == nil || ctx.Err() != nil || !s.ready():
+	case err == nil || ctx.Err() != nil || !s.postmaster.Ready():
 		u.blind = time.Time{}
 	case u.blind.IsZero():
 		u.blind = time.Now()
 	case time.Since(u.blind) > blindPatience:
 		u.blind = time.Time{}
 		s.cfg.Logger.Warn("ending all sessions on this replica, which may hold up the replay of WAL", "reason", err)
-		signalAll(clientProcesses(s.path(dataDir)), syscall.SIGTERM)
+		process.SignalAll(process.OfClients(s.path(dataDir)), syscall.SIGTERM)
 	}
 }

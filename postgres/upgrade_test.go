@@ -8,15 +8,17 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 )
 
 // The steps of the guide lead from the installed major version to the one under test.
 func TestMajorUpgrade(t *testing.T) {
 	next := emptyCluster(t)
 	t.Setenv("AIONDB_TEST_PG_BIN", "")
-	from, _, _ := version(emptyCluster(t).bin)
+	from, _, _ := process.Version(emptyCluster(t).bin)
 	s, err := newServer(Config{Bin: next.bin})
-	if check(t, err); s.major <= from || from >= 17 {
+	if check(t, err); s.programs.Major <= from || from >= 17 {
 		t.Skip("needs PostgreSQL 15 or 16, and a later version: make postgres-short")
 	}
 	c := workingCluster(t, "")
@@ -30,7 +32,7 @@ func TestMajorUpgrade(t *testing.T) {
 			"--wal-segsize=4", "--no-sync"},
 		{"pg_upgrade", "-b", c.bin, "-d", c.nodes[0].server.path(dataDir), "-D", data, "-U", AdminRole, "--no-sync"},
 	} {
-		cmd := s.command(t.Context(), args[0], args[1:]...)
+		cmd := s.programs.Command(t.Context(), args[0], args[1:]...)
 		cmd.Dir = work
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", args[0], err, out)
@@ -47,7 +49,7 @@ func TestPointInTimeRestore(t *testing.T) {
 	s, backup := c.nodes[0].server, c.makeDir("backup")
 	run := func(name string, args ...string) {
 		t.Helper()
-		_, err := s.run(c.within(), name, args...)
+		_, err := s.programs.Run(c.within(), name, args...)
 		check(t, err)
 	}
 	run("pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole, "-D", backup, "-c", "fast", "-N")
@@ -61,14 +63,14 @@ func TestPointInTimeRestore(t *testing.T) {
 	c.untilAnswer(primary, "SELECT last_archived_wal FROM pg_stat_archiver", filepath.Base(last))
 	check(t, errors.Join(c.nodes[1].Close(), c.nodes[2].Close()))
 
-	check(t, s.account.writeFile(filepath.Join(backup, "recovery.signal"), nil))
-	check(t, s.account.writeFile(filepath.Join(backup, "postgresql.auto.conf"), []byte("restore_command = 'cp "+archive+
+	check(t, s.account.WriteFile(filepath.Join(backup, "recovery.signal"), nil))
+	check(t, s.account.WriteFile(filepath.Join(backup, "postgresql.auto.conf"), []byte("restore_command = 'cp "+archive+
 		"/%f %p'\nrecovery_target_name = before\nrecovery_target_action = promote\narchive_mode = off\n")))
 	run("pg_ctl", "start", "-D", backup, "-l", backup+"/log", "-o", "-c listen_addresses= -k "+backup)
-	defer s.run(context.Background(), "pg_ctl", "stop", "-D", backup, "-m", "immediate")
+	defer s.programs.Run(context.Background(), "pg_ctl", "stop", "-D", backup, "-m", "immediate")
 	c.until("the end of the restore", func() error {
-		if control, err := readControlHead(backup); err != nil || control.state != inProduction {
-			return errors.New(lastComplaint(backup + "/log"))
+		if control, err := wal.ReadControlHead(backup); err != nil || control.State != wal.InProduction {
+			return errors.New(process.LastComplaint(backup + "/log"))
 		}
 		return nil
 	})

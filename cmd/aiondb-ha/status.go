@@ -53,6 +53,13 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 		row("database", "%s", term.Safe(s.Database))
 	}
 	row("position", "timeline %d, LSN %s", s.Position.Timeline, notation(s.Database).lsn(s.Position.LSN))
+	for _, stream := range s.Streams {
+		way := stream.Way
+		if stream.Reason != "" {
+			way += ": " + stream.Reason
+		}
+		row("stream", "node %s, %s", stream.NodeID, term.Safe(way))
+	}
 	row("state", "%s, floor %d, applied to index %d", term.Safe(s.State), s.Floor, s.AppliedIndex)
 	row("disk", "%s MB in the state directory, limit %s MB", megabytes(s.Disk.UsedBytes), megabytes(s.Disk.LimitBytes))
 	row("timing", "%s", describeTiming(s.Timing))

@@ -43,6 +43,9 @@ type Startup struct {
 	pairs   []string // names and values in turn
 }
 
+// NewStartup returns the first message of a client. pairs has names and values in turn.
+func NewStartup(pairs ...string) Startup { return Startup{version: protocolVersion}.With(pairs...) }
+
 // ReadStartup reads the first message of a client that asks for a session without encryption.
 func ReadStartup(r io.Reader) (Startup, error) {
 	var head [8]byte

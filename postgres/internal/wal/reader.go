@@ -1,4 +1,4 @@
-package postgres
+package wal
 
 import (
 	"encoding/binary"
@@ -13,7 +13,7 @@ import (
 
 // The layout of the WAL, from PostgreSQL's headers xlog_internal.h and xlogrecord.h.
 const (
-	pageSize        = 8192
+	PageSize        = 8192
 	pageHeader      = 24
 	longPageHeader  = 40 // of the first page of a segment
 	recordHeader    = 24
@@ -31,12 +31,12 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // walReader reads the records of one lineage from the files, and accepts those that recovery would.
 type walReader struct {
-	dir     walDir
+	dir     Dir
 	lineage protocol.Lineage
 	limit   protocol.LSN // records that end later do not count
 
 	segments map[protocol.LSN]segment // by their start
-	buffer   [pageSize]byte
+	buffer   [PageSize]byte
 	loaded   protocol.LSN // the page in buffer; 0: none
 	err      error        // an I/O error, which must not pass for the end of the WAL
 }
@@ -54,7 +54,7 @@ type record struct {
 	check      uint32
 }
 
-func newWALReader(dir walDir, lineage protocol.Lineage, limit protocol.LSN) *walReader {
+func newWALReader(dir Dir, lineage protocol.Lineage, limit protocol.LSN) *walReader {
 	return &walReader{dir: dir, lineage: lineage, limit: limit, segments: map[protocol.LSN]segment{}}
 }
 
@@ -86,7 +86,7 @@ func (r *walReader) segmentAt(lsn protocol.LSN) segment {
 		if i > 0 && start < r.dir.segmentStart(r.lineage[i-1].End) {
 			continue
 		}
-		f, err := os.Open(r.dir.file(s.Epoch, start))
+		f, err := os.Open(r.dir.File(s.Epoch, start))
 		if err == nil {
 			found = segment{f, s.End}
 			break
@@ -102,7 +102,7 @@ func (r *walReader) segmentAt(lsn protocol.LSN) segment {
 // load reads the page with the byte at lsn, and reports whether it has been written. A file that
 // PostgreSQL has prepared or recycled has pages with other addresses.
 func (r *walReader) load(lsn protocol.LSN) bool {
-	page := lsn - lsn%pageSize
+	page := lsn - lsn%PageSize
 	if page == r.loaded {
 		return page != 0
 	}
@@ -138,7 +138,7 @@ func (r *walReader) skipHeader(lsn protocol.LSN) protocol.LSN {
 	switch {
 	case lsn == r.dir.segmentStart(lsn):
 		return lsn + longPageHeader
-	case lsn%pageSize == 0:
+	case lsn%PageSize == 0:
 		return lsn + pageHeader
 	}
 	return lsn
@@ -150,18 +150,18 @@ func align(lsn protocol.LSN) protocol.LSN {
 
 // read returns the record at a position if it is whole. previous is the start of the one before, or 0.
 func (r *walReader) read(at, previous protocol.LSN) record {
-	if !r.load(at) || at%pageSize == 0 && r.flagged(pageContinues) {
+	if !r.load(at) || at%PageSize == 0 && r.flagged(pageContinues) {
 		return record{}
 	}
 	start := r.skipHeader(at)
-	left := protocol.LSN(binary.NativeEndian.Uint32(r.buffer[start%pageSize:]))
+	left := protocol.LSN(binary.NativeEndian.Uint32(r.buffer[start%PageSize:]))
 	if left < recordHeader {
 		return record{}
 	}
 	var header [recordHeader]byte
 	filled, sum := 0, uint32(0)
 	for at = start; left > 0; {
-		if at%pageSize == 0 {
+		if at%PageSize == 0 {
 			switch {
 			case at >= r.limit || !r.load(at):
 				return record{}
@@ -172,15 +172,15 @@ func (r *walReader) read(at, previous protocol.LSN) record {
 			}
 			at = r.skipHeader(at)
 		}
-		size := min(left, pageSize-at%pageSize)
-		part := r.buffer[at%pageSize:][:size]
+		size := min(left, PageSize-at%PageSize)
+		part := r.buffer[at%PageSize:][:size]
 		n := copy(header[filled:], part)
 		filled, sum = filled+n, crc32.Update(sum, castagnoli, part[n:])
 		at, left = at+size, left-size
 	}
 	end := align(at)
 	if header[recordManagerAt] == 0 && header[recordInfoAt]&0xF0 == switchInfo {
-		end = r.dir.segmentStart(end + protocol.LSN(r.dir.segmentSize) - 1)
+		end = r.dir.segmentStart(end + protocol.LSN(r.dir.SegmentSize) - 1)
 	}
 	found := record{start: start, end: end, check: binary.NativeEndian.Uint32(header[recordCheckAt:]),
 		previous: protocol.LSN(binary.NativeEndian.Uint64(header[recordPreviousAt:]))}
@@ -194,12 +194,12 @@ func (r *walReader) read(at, previous protocol.LSN) record {
 
 // last returns the last whole record. The WAL must have no hole before reached, where the search starts.
 func (r *walReader) last(reached protocol.LSN) (last record) {
-	for page := (reached - 1) &^ (pageSize - 1); last.end == 0; page -= pageSize {
+	for page := (reached - 1) &^ (PageSize - 1); last.end == 0; page -= PageSize {
 		if page == 0 || r.segmentAt(page).file == nil {
 			return record{}
 		}
 		if r.load(page) {
-			if first := r.skipHeader(page) + align(r.remainder()); first < min(page+pageSize, reached) {
+			if first := r.skipHeader(page) + align(r.remainder()); first < min(page+PageSize, reached) {
 				last = r.read(first, 0)
 			}
 		}
@@ -217,7 +217,7 @@ func (r *walReader) last(reached protocol.LSN) (last record) {
 // before it writes to the next, so there is no hole before that.
 func (r *walReader) skipSegments(reached protocol.LSN) protocol.LSN {
 	for {
-		next := r.dir.segmentStart(reached) + protocol.LSN(r.dir.segmentSize)
+		next := r.dir.segmentStart(reached) + protocol.LSN(r.dir.SegmentSize)
 		if !r.load(next) {
 			return reached
 		}

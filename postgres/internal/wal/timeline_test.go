@@ -1,4 +1,4 @@
-package postgres
+package wal
 
 import (
 	"os"
@@ -9,20 +9,20 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-func newWALDir(t *testing.T, files map[string]string) walDir {
+func newWALDir(t *testing.T, files map[string]string) Dir {
 	t.Helper()
-	w := walDir{path: t.TempDir(), segmentSize: 1 << 20}
+	w := Dir{Path: t.TempDir(), SegmentSize: 1 << 20}
 	for name, text := range files {
-		if err := os.WriteFile(filepath.Join(w.path, name), []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(w.Path, name), []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
 	return w
 }
 
-func (w walDir) names(t *testing.T) (names []string) {
+func (w Dir) names(t *testing.T) (names []string) {
 	t.Helper()
-	entries, err := os.ReadDir(w.path)
+	entries, err := os.ReadDir(w.Path)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -37,24 +37,24 @@ func (w walDir) names(t *testing.T) (names []string) {
 func TestUnusedEpochs(t *testing.T) {
 	const history = "1\t0/1000\tno recovery target specified\n"
 	w := newWALDir(t, map[string]string{"00000003.history": history})
-	if unused, err := w.reserve(1, 6); err != nil || len(unused) == 0 {
+	if unused, err := w.Reserve(1, 6); err != nil || len(unused) == 0 {
 		t.Fatal(err)
 	}
 	want := []string{"00000002.history", "00000003.history", "00000004.history", "00000005.history"}
 	if names := w.names(t); !slices.Equal(names, want) {
 		t.Errorf("files %q, want %q", names, want)
 	}
-	if text, err := os.ReadFile(w.historyFile(3)); err != nil || string(text) != history {
+	if text, err := os.ReadFile(w.HistoryFile(3)); err != nil || string(text) != history {
 		t.Errorf("the history of a real timeline is now %q, %v", text, err)
 	}
-	if err := w.dropReserved(); err != nil {
+	if err := w.DropReserved(); err != nil {
 		t.Fatal(err)
 	}
 	if names := w.names(t); !slices.Equal(names, want[:2]) {
 		t.Errorf("files %q after the promotion was given up, want %q", names, want[:2])
 	}
 	for _, bad := range []protocol.Epoch{5, 6, 6 + maxUnusedEpochs + 1, maxTimeline + 1} {
-		if _, err := w.reserve(6, bad); err == nil {
+		if _, err := w.Reserve(6, bad); err == nil {
 			t.Errorf("epoch %d after timeline 6 is accepted", bad)
 		}
 	}
@@ -69,24 +69,13 @@ func TestLineage(t *testing.T) {
 		"000000010000000000000000": "", "000000070000000000000000": "", "000000070000000100000000": "",
 	})
 	want := protocol.Lineage{{Epoch: 1, End: 0x1000}, {Epoch: 4, End: 1<<32 + 0x2000}, {Epoch: 7, End: protocol.MaxLSN}}
-	if l, err := w.lineage(7); err != nil || !slices.Equal(l, want) {
+	if l, err := w.Lineage(7); err != nil || !slices.Equal(l, want) {
 		t.Errorf("%v, %v; want %v", l, err, want)
 	}
-	if _, err := w.lineage(10); err == nil {
+	if _, err := w.Lineage(10); err == nil {
 		t.Error("a broken history file is accepted")
 	}
-	if after, err := w.timelinesAfter(1); err != nil || !slices.Equal(after, []protocol.Epoch{7, 10}) {
+	if after, err := w.TimelinesAfter(1); err != nil || !slices.Equal(after, []protocol.Epoch{7, 10}) {
 		t.Errorf("timelines after 1: %v, %v", after, err)
-	}
-}
-
-func TestLastLine(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "log")
-	text := "LOG:  ready\nERROR:  no such table\nSTATEMENT:  SELECT *\n\t\tFROM t\n\n"
-	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if got := lastLine(path); got != "ERROR:  no such table" {
-		t.Errorf("lastLine returned %q", got)
 	}
 }

@@ -1,4 +1,4 @@
-package postgres
+package stream
 
 import (
 	"context"
@@ -14,41 +14,44 @@ import (
 )
 
 const (
-	relayDialTimeout = time.Second
+	DialTimeout = time.Second
 	// relayRetry is the time between two attempts to connect to a primary.
 	relayRetry = 5 * time.Millisecond
 	// relayRetryMax is that time after many failures.
 	relayRetryMax = 200 * time.Millisecond
 	// slotRetryMin and slotRetryMax bound how long a receiver streams without its slot before it asks again.
 	slotRetryMin, slotRetryMax = time.Second, 10 * time.Minute
-	// senderTimeout is the wal_sender_timeout for the streams of nodes. Copies and other receivers have the server's.
-	senderTimeout = "5s"
+	// SenderTimeout is the wal_sender_timeout for the streams of nodes. Copies and other receivers have the server's.
+	SenderTimeout = "5s"
 	// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
 	relayBuffer = 64 << 10
 )
 
-// relay connects the WAL receiver of this node's server to the primary. The server always
+// Relay connects the WAL receiver of this node's server to the primary. The server always
 // connects to the relay's socket, whoever the primary is. If there is none, the relay keeps
 // the connection open, so that the stream can start as soon as there is one.
-type relay struct {
+type Relay struct {
 	listener net.Listener
-	dial     dialer
+	dial     Dialer
+	service  *Service
 	running  sync.WaitGroup
 
 	mu      sync.Mutex
 	closed  bool
 	fence   protocol.Epoch
 	epoch   protocol.Epoch // of the primary
-	primary peer           // zero: none
+	primary Peer           // zero: none
 	counted bool           // the primary may count this node in its write quorum
 	change  chan struct{}  // closed and replaced when epoch or primary change
 	streams map[*stream]struct{}
 	conns   map[net.Conn]bool // accepted ones; true for a WAL receiver
+	moving  *move             // nil: none
 
 	// About this primary:
-	fruitless int // see progress
-	refusal   *pgwire.Error
-	slotRetry time.Duration
+	lastDirect Ended
+	fruitless  int // see progress
+	refusal    *pgwire.Error
+	slotRetry  time.Duration
 }
 
 // stream is a connection between the WAL receiver and a primary.
@@ -57,25 +60,33 @@ type stream struct {
 	epoch protocol.Epoch
 	up    net.Conn
 	done  chan struct{} // closed when the receiver has closed its connection: it has flushed everything
+
+	slotless bool        // see editCommand
+	direct   *directFlow // not nil: up carries no WAL, but beats
 }
 
-// openRelay listens on a Unix socket that belongs to the account.
-func openRelay(path string, owner account, dial dialer) (*relay, error) {
-	l, err := listenFor(owner, path)
+// OpenRelay listens on a Unix socket that belongs to the owner of the service, and makes the service lead there.
+func OpenRelay(path string, service *Service, dial Dialer) (*Relay, error) {
+	if err := service.Write(); err != nil {
+		return nil, err
+	}
+	l, err := service.Owner.Listen(path)
 	if err != nil {
 		return nil, err
 	}
-	r := &relay{listener: l, dial: dial, change: make(chan struct{}), streams: map[*stream]struct{}{},
+	r := &Relay{listener: l, dial: dial, service: service, change: make(chan struct{}), streams: map[*stream]struct{}{},
 		conns: map[net.Conn]bool{}}
 	r.running.Go(r.accept)
 	return r, nil
 }
 
-func (r *relay) close() {
+// Close ends all connections. The server must have ended.
+func (r *Relay) Close() {
 	_ = r.listener.Close()
 	r.mu.Lock()
 	r.closed = true
-	r.point(r.epoch, peer{})
+	r.killDirect()
+	r.point(r.epoch, Peer{})
 	for s := range r.streams {
 		_ = s.up.Close()
 	}
@@ -86,7 +97,7 @@ func (r *relay) close() {
 	r.running.Wait()
 }
 
-func (r *relay) accept() {
+func (r *Relay) accept() {
 	for {
 		c, err := r.listener.Accept()
 		if err != nil {
@@ -114,28 +125,37 @@ func (r *relay) accept() {
 
 // serve waits for a primary, and then copies in both directions until one side closes. If
 // the receiver has gone meanwhile, that ends at once.
-func (r *relay) serve(down *net.UnixConn) {
+func (r *Relay) serve(down *net.UnixConn) {
 	hello, err := pgwire.ReadStartup(down)
 	if err != nil {
 		return
 	}
+	if wantsDirect(hello) {
+		r.redirect(down, hello)
+		return
+	}
 	for attempt := 0; ; attempt++ {
 		r.mu.Lock()
-		epoch, primary, counted, change := r.epoch, r.primary, r.counted, r.change
+		epoch, primary, counted, change, moving := r.epoch, r.primary, r.counted, r.change, r.moving
 		pause := time.Duration(min(attempt, 1)+attempt/20+r.fruitless) * relayRetry
 		if r.refusal != nil && r.fruitless == 0 {
 			pause += relayRetryMax / 4 // both servers log each refusal
 		}
 		_, wanted := r.conns[down]
 		if wanted = wanted && !r.closed; wanted {
-			r.conns[down] = replicates(hello)
+			r.conns[down] = Replicates(hello)
 		}
 		r.mu.Unlock()
-		if !wanted || primary == (peer{}) && !replicates(hello) {
+		if !wanted || primary == (Peer{}) && !Replicates(hello) {
+			return
+		}
+		if moving != nil && Replicates(hello) { // it has read the service file too early
+			<-moving.armed
+			_, _ = down.Write(tryAgain) // the connection is closed next
 			return
 		}
 		var due <-chan time.Time
-		if primary != (peer{}) {
+		if primary != (Peer{}) {
 			due = time.After(min(pause, relayRetryMax))
 		}
 		select {
@@ -148,7 +168,7 @@ func (r *relay) serve(down *net.UnixConn) {
 		if err != nil {
 			continue
 		}
-		if !replicates(hello) {
+		if !Replicates(hello) {
 			r.copySession(down, up, hello, change)
 			return
 		}
@@ -163,19 +183,16 @@ func (r *relay) serve(down *net.UnixConn) {
 	}
 }
 
-// uncountedSuffix is appended to the name of a receiver that the primary must not count.
-const uncountedSuffix = "_joins"
-
 // connect dials a primary. A dead one does not hold up the connection to its successor.
-func (r *relay) connect(primary peer, change <-chan struct{}) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), relayDialTimeout)
+func (r *Relay) connect(primary Peer, change <-chan struct{}) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
 	defer cancel()
 	defer r.onChange(change, cancel)()
 	return r.dial(ctx, primary)
 }
 
 // onChange calls f if change is closed before stop is called.
-func (r *relay) onChange(change <-chan struct{}, f func()) (stop func()) {
+func (r *Relay) onChange(change <-chan struct{}, f func()) (stop func()) {
 	stopped := make(chan struct{})
 	r.running.Go(func() {
 		select {
@@ -188,22 +205,23 @@ func (r *relay) onChange(change <-chan struct{}, f func()) (stop func()) {
 }
 
 // copySession connects the worker that synchronizes slots. It carries no WAL, so no fence waits for it.
-func (r *relay) copySession(down, up net.Conn, hello pgwire.Startup, change <-chan struct{}) {
+func (r *Relay) copySession(down, up net.Conn, hello pgwire.Startup, change <-chan struct{}) {
 	defer r.onChange(change, func() { _ = up.Close() })()
 	_, _ = up.Write(hello.Bytes()) // after an error, the copy ends at once
-	join(down, up)
+	Join(down, up)
 }
 
-// reset drops the connections of a server that has ended, and names no primary.
-func (r *relay) reset() {
+// Reset drops the connections of a server that has ended, and names no primary.
+func (r *Relay) Reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	r.killDirect()
 	r.end(func(*stream) bool { return true })
 	for c := range r.conns {
 		_ = c.Close()
 	}
 	clear(r.conns)
-	r.point(r.epoch, peer{})
+	r.point(r.epoch, Peer{})
 }
 
 // slotClause matches the slot in a receiver's command START_REPLICATION.
@@ -211,12 +229,13 @@ var slotClause = regexp.MustCompile(` SLOT "\w+"`)
 
 // editCommand leaves the slot out of a command if the primary has refused the last stream. A slot that is
 // missing there must not keep this node from confirming commits. The stream then ends after a while.
-func (r *relay) editCommand(s *stream, command []byte) []byte {
+func (r *Relay) editCommand(s *stream, command []byte) []byte {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.refusal == nil || !slotClause.Match(command) {
 		return command
 	}
+	s.slotless = true
 	r.slotRetry = min(max(2*r.slotRetry, slotRetryMin), slotRetryMax)
 	due := time.After(r.slotRetry)
 	r.running.Go(func() {
@@ -230,11 +249,12 @@ func (r *relay) editCommand(s *stream, command []byte) []byte {
 }
 
 // register adds a stream, unless another primary has been named since the connection was
-// started.
-func (r *relay) register(epoch protocol.Epoch, primary peer, counted bool, up net.Conn) (*stream, bool) {
+// started, or a move has begun.
+func (r *Relay) register(epoch protocol.Epoch, primary Peer, counted bool, up net.Conn) (*stream, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.closed || r.epoch != epoch || r.primary != primary || r.counted != counted || epoch < r.fence {
+	if r.closed || r.epoch != epoch || r.primary != primary || r.counted != counted || epoch < r.fence ||
+		r.moving != nil {
 		return nil, false
 	}
 	s := &stream{flow: flow{heard: time.Now()}, epoch: epoch, up: up, done: make(chan struct{})}
@@ -244,7 +264,7 @@ func (r *relay) register(epoch protocol.Epoch, primary peer, counted bool, up ne
 
 // copy copies until both sides have ended. When the connection to the primary ends, the
 // receiver sees the end of the stream, flushes what it has received, and closes.
-func (r *relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
+func (r *Relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
 	var copying sync.WaitGroup
 	copying.Go(func() {
 		_, _ = io.CopyBuffer(onlyWriter{down}, io.TeeReader(s.up, r.tap(s.fromPrimary)), make([]byte, relayBuffer))
@@ -265,24 +285,18 @@ func (r *relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
 	close(s.done) // last, because who waits for it asks next whether anything streams
 }
 
-// onlyWriter and onlyReader hide the methods by which io.CopyBuffer would ignore its buffer.
-type (
-	onlyWriter struct{ io.Writer }
-	onlyReader struct{ io.Reader }
-)
-
 // point names the primary, or none. The caller holds mu.
-func (r *relay) point(epoch protocol.Epoch, primary peer) {
+func (r *Relay) point(epoch protocol.Epoch, primary Peer) {
 	r.epoch, r.primary = epoch, primary
-	r.fruitless, r.refusal, r.slotRetry = 0, nil, 0
+	r.fruitless, r.refusal, r.slotRetry, r.lastDirect = 0, nil, 0, Ended{}
 	close(r.change)
 	r.change = make(chan struct{})
 }
 
-// follow names the primary of an epoch. It returns false if the epoch is fenced. counted is false
+// Follow names the primary of an epoch. It returns false if the epoch is fenced. counted is false
 // for a server that could not be started without the primary: the primary must not count it in its
 // write quorum, so it learns another name.
-func (r *relay) follow(epoch protocol.Epoch, primary peer, counted bool) bool {
+func (r *Relay) Follow(epoch protocol.Epoch, primary Peer, counted bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if epoch < r.fence || r.closed {
@@ -299,31 +313,31 @@ func (r *relay) follow(epoch protocol.Epoch, primary peer, counted bool) bool {
 	return true
 }
 
-// follows reports whether the relay leads to that primary.
-func (r *relay) follows(epoch protocol.Epoch, primary peer, counted bool) bool {
+// Follows reports whether the relay leads to that primary.
+func (r *Relay) Follows(epoch protocol.Epoch, primary Peer, counted bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.epoch == epoch && r.primary == primary && r.counted == counted
 }
 
-// raise ends the streams of all epochs below epoch, and rejects new ones. When it returns
+// Raise ends the streams of all epochs below epoch, and rejects new ones. When it returns
 // nil, the receiver has flushed what it got from them.
-func (r *relay) raise(ctx context.Context, epoch protocol.Epoch) error {
+func (r *Relay) Raise(ctx context.Context, epoch protocol.Epoch) error {
 	r.mu.Lock()
 	r.fence = max(r.fence, epoch)
-	if r.epoch < r.fence && r.primary != (peer{}) {
-		r.point(r.epoch, peer{})
+	if r.epoch < r.fence && r.primary != (Peer{}) {
+		r.point(r.epoch, Peer{})
 	}
 	ending := r.end(func(s *stream) bool { return s.epoch < r.fence })
 	r.mu.Unlock()
 	return wait(ctx, ending)
 }
 
-// stop ends all streams, and names no primary. It returns like raise.
-func (r *relay) stop(ctx context.Context) error {
+// Stop ends all streams, and names no primary. It returns like raise.
+func (r *Relay) Stop(ctx context.Context) error {
 	r.mu.Lock()
-	if r.primary != (peer{}) {
-		r.point(r.epoch, peer{})
+	if r.primary != (Peer{}) {
+		r.point(r.epoch, Peer{})
 	}
 	ending := r.end(func(*stream) bool { return true })
 	r.mu.Unlock()
@@ -331,7 +345,7 @@ func (r *relay) stop(ctx context.Context) error {
 }
 
 // end closes the streams that match. The caller holds mu.
-func (r *relay) end(match func(*stream) bool) (ending []*stream) {
+func (r *Relay) end(match func(*stream) bool) (ending []*stream) {
 	for s := range r.streams {
 		if match(s) {
 			_ = s.up.Close()

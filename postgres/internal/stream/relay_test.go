@@ -1,7 +1,9 @@
-package postgres
+package stream
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"path/filepath"
@@ -9,10 +11,12 @@ import (
 	"testing"
 	"testing/iotest"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
 )
 
 // receiver connects to a relay as the WAL receiver of a server does.
-func receiver(t *testing.T, r *relay) *net.UnixConn {
+func receiver(t *testing.T, r *Relay) *net.UnixConn {
 	t.Helper()
 	conn, err := net.Dial("unix", r.listener.Addr().String())
 	if err != nil {
@@ -33,10 +37,10 @@ func sender(t *testing.T) net.Listener {
 	return l
 }
 
-func at(l net.Listener) peer { return peer{1, l.Addr().String()} }
+func at(l net.Listener) Peer { return Peer{1, l.Addr().String()} }
 
-func plainly(ctx context.Context, p peer) (net.Conn, error) {
-	return new(net.Dialer).DialContext(ctx, "tcp", p.address)
+func plainly(ctx context.Context, p Peer) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", p.Address)
 }
 
 func accept(t *testing.T, l net.Listener) net.Conn {
@@ -73,15 +77,15 @@ func greet(t *testing.T, down net.Conn, primary net.Listener) net.Conn {
 }
 
 func TestRelayFence(t *testing.T) {
-	r, err := openRelay(filepath.Join(t.TempDir(), "r"), account{}, plainly)
+	r, err := OpenRelay(filepath.Join(t.TempDir(), "r"), &Service{Path: filepath.Join(t.TempDir(), "s")}, plainly)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer r.close()
+	defer r.Close()
 	old, next := sender(t), sender(t)
 
 	down := receiver(t, r) // before there is a primary
-	if !r.follow(3, at(old), true) {
+	if !r.Follow(3, at(old), true) {
 		t.Fatal("cannot follow the first primary")
 	}
 	up := greet(t, down, old)
@@ -90,7 +94,7 @@ func TestRelayFence(t *testing.T) {
 	// The fence waits for the receiver, which flushes what it has and then closes.
 	hurry, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 	defer cancel()
-	if err := r.raise(hurry, 5); err == nil {
+	if err := r.Raise(hurry, 5); err == nil {
 		t.Fatal("the fence does not wait until the receiver has closed its connection")
 	}
 	if n, err := down.Read(make([]byte, 1)); err != io.EOF {
@@ -99,18 +103,18 @@ func TestRelayFence(t *testing.T) {
 	if err := down.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := r.raise(t.Context(), 5); err != nil {
+	if err := r.Raise(t.Context(), 5); err != nil {
 		t.Fatal(err)
 	}
-	if r.progress().open {
+	if r.Progress().Open {
 		t.Error("there is still a stream after the fence")
 	}
 
-	if r.follow(4, at(next), true) {
+	if r.Follow(4, at(next), true) {
 		t.Error("a fenced epoch can be followed")
 	}
 	down = receiver(t, r)
-	if !r.follow(5, at(next), true) {
+	if !r.Follow(5, at(next), true) {
 		t.Fatal("cannot follow the next primary")
 	}
 	greet(t, down, next)
@@ -118,13 +122,13 @@ func TestRelayFence(t *testing.T) {
 
 // TestRelayRenames checks that a primary does not count a server that needs it to start.
 func TestRelayRenames(t *testing.T) {
-	r, err := openRelay(filepath.Join(t.TempDir(), "r"), account{}, plainly)
+	r, err := OpenRelay(filepath.Join(t.TempDir(), "r"), &Service{Path: filepath.Join(t.TempDir(), "s")}, plainly)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer r.close()
+	defer r.Close()
 	primary := sender(t)
-	r.follow(3, at(primary), false)
+	r.Follow(3, at(primary), false)
 	down := receiver(t, r)
 	const (
 		version = "\x00\x03\x00\x00user\x00u\x00application_name\x00"
@@ -184,5 +188,29 @@ func TestRelaySkipsReplies(t *testing.T) {
 	}
 	if err := copyReplies(io.Discard, strings.NewReader("d\x00\x00\x00\x03"), nil, nil); err == io.EOF {
 		t.Error("a message without room for its own length is accepted")
+	}
+}
+
+// Only a name that is safe in the service file passes for a seat. Whatever else a gate sends is an error.
+func FuzzSeat(f *testing.F) {
+	f.Add(pgwire.Message(seatMessage, []byte(NewNames(true).Direct(2))))
+	f.Add(pgwire.Message(seatMessage, []byte(MemberName(2)+"\nhost=elsewhere")))
+	f.Add(fatal(seatRefused, "not now"))
+	f.Add([]byte("R\xff\xff\xff\xff"))
+	f.Fuzz(func(t *testing.T, answer []byte) {
+		name, err := readSeat(bytes.NewReader(answer))
+		if (err == nil) != strings.HasPrefix(name, MemberPrefix) || len(name) > maxName || strings.ContainsAny(name, "\n =") {
+			t.Errorf("%q, %v", name, err)
+		}
+	})
+}
+
+func TestSeatOfAnEarlierRelease(t *testing.T) {
+	var unknownOrder bytes.Buffer
+	AnswerOrder(&unknownOrder, errors.New("this node does not know the order"))
+	for _, answer := range [][]byte{unknownOrder.Bytes(), pgwire.Message('R', make([]byte, 4))} {
+		if _, err := readSeat(bytes.NewReader(answer)); !errors.Is(err, errOldPrimary) {
+			t.Errorf("%q: %v", answer, err)
+		}
 	}
 }

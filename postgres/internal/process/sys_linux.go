@@ -1,4 +1,4 @@
-package postgres
+package process
 
 import (
 	"bytes"
@@ -14,23 +14,25 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
 // endWithNode makes a program get a signal when the node dies. A server would go on without a
 // fence.
 func endWithNode(attr *syscall.SysProcAttr, signal syscall.Signal) { attr.Pdeathsig = signal }
 
-// syncMethod is how PostgreSQL makes its files durable at a start after a crash.
-const syncMethod = "syncfs"
+// SyncMethod is how PostgreSQL makes its files durable at a start after a crash.
+const SyncMethod = "syncfs"
 
-// syncData makes all files of a data directory durable, also its WAL and its tablespaces elsewhere. One
+// SyncData makes all files of a data directory durable, also its WAL and its tablespaces elsewhere. One
 // call for a whole file system is many times faster than one for each file.
-func (s *server) syncData(_ context.Context, dir string) error {
-	places, err := list(filepath.Join(dir, "pg_tblspc"), "", "")
+func (in Programs) SyncData(_ context.Context, dir string) error {
+	places, err := files.List(filepath.Join(dir, "pg_tblspc"), "", "")
 	if err != nil {
 		return err
 	}
-	if wal := filepath.Join(dir, "pg_wal"); isLink(wal) {
+	if wal := filepath.Join(dir, "pg_wal"); files.IsLink(wal) {
 		places = append(places, wal)
 	}
 	for _, place := range append(places, dir) {
@@ -45,9 +47,9 @@ func (s *server) syncData(_ context.Context, dir string) error {
 	return nil
 }
 
-// serves reports whether a process belongs to a PostgreSQL server on the data in dir, which is then its
+// Serves reports whether a process belongs to a PostgreSQL server on the data in dir, which is then its
 // working directory. A zombie does not. An ID from a lock file may belong to another server by now.
-func serves(pid int, dir string) bool {
+func Serves(pid int, dir string) bool {
 	proc := "/proc/" + strconv.Itoa(pid)
 	exe, err := os.Readlink(proc + "/exe")
 	if err != nil || filepath.Base(strings.TrimSuffix(exe, " (deleted)")) != "postgres" {
@@ -61,11 +63,11 @@ func serves(pid int, dir string) bool {
 	return err == nil && os.SameFile(working, data)
 }
 
-// serverProcesses returns the processes of PostgreSQL on the data in dir.
-func serverProcesses(dir string) (pids []int) {
+// OfServer returns the processes of PostgreSQL on the data in dir.
+func OfServer(dir string) (pids []int) {
 	entries, _ := os.ReadDir("/proc") // without it, PostgreSQL's own locks remain
 	for _, e := range entries {
-		if pid, err := strconv.Atoi(e.Name()); err == nil && serves(pid, dir) {
+		if pid, err := strconv.Atoi(e.Name()); err == nil && Serves(pid, dir) {
 			pids = append(pids, pid)
 		}
 	}
@@ -75,9 +77,9 @@ func serverProcesses(dir string) (pids []int) {
 // clientTitle matches the title of a backend, which has the address of its client.
 var clientTitle = regexp.MustCompile(`^postgres: .*( \[local\]|\(\d+\))`)
 
-// clientProcesses returns the backends of clients on the data in dir.
-func clientProcesses(dir string) []int {
-	return slices.DeleteFunc(serverProcesses(dir), func(pid int) bool {
+// OfClients returns the backends of clients on the data in dir.
+func OfClients(dir string) []int {
+	return slices.DeleteFunc(OfServer(dir), func(pid int) bool {
 		title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline") // it may have ended
 		return !clientTitle.Match(title) || bytes.Contains(title, []byte(": walsender "))
 	})

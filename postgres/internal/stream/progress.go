@@ -1,4 +1,4 @@
-package postgres
+package stream
 
 import (
 	"encoding/binary"
@@ -15,22 +15,26 @@ const (
 	steadyAfter = 500 * time.Millisecond
 	// quietAfter is how long a primary must have sent nothing before it is asked for a sign of life.
 	quietAfter = 100 * time.Millisecond
-	// undefinedFile is the SQLSTATE of a primary that no longer has a WAL or history file.
-	undefinedFile = "58P01"
+	// UndefinedFile is the SQLSTATE of a primary that no longer has a WAL or history file.
+	UndefinedFile = "58P01"
 )
 
-// progress is what the relay has seen of the WAL receiver. It needs neither SQL nor the server's log.
-type progress struct {
-	asking    bool           // the receiver is connected, so the server has replayed the WAL that it had
-	open      bool           // there is a connection to a primary
-	working   bool           // that connection has brought the replay on, or has lasted
-	silent    time.Duration  // since the receiver last said anything on it
-	fed       time.Time      // when the primary last did
-	epoch     protocol.Epoch // of that primary
-	flushed   protocol.LSN
-	replayed  protocol.LSN
-	fruitless int           // connections in a row that the primary accepted, and that never worked
-	refusal   *pgwire.Error // the last error of the primary since one worked
+// Progress is what the relay has seen of the WAL receiver. It needs neither SQL nor the server's log.
+type Progress struct {
+	Asking    bool           // the receiver is connected, so the server has replayed the WAL that it had
+	Open      bool           // there is a connection to a primary
+	Working   bool           // that connection has brought the replay on, or has lasted
+	Silent    time.Duration  // since the receiver last said anything on it
+	Fed       time.Time      // when the primary last did
+	Epoch     protocol.Epoch // of that primary
+	Flushed   protocol.LSN
+	Replayed  protocol.LSN
+	Fruitless int           // connections in a row that the primary accepted, and that never worked
+	Refusal   *pgwire.Error // the last error of the primary since one worked
+
+	// Of a direct stream, the primary's node says how far it is, four times a second. Replayed is 0.
+	Direct bool
+	Behind time.Duration // for so long, that node has seen WAL that does not arrive
 }
 
 // flow is what has happened on one stream. The mutex of the relay guards it.
@@ -75,7 +79,7 @@ func (f *flow) fromReceiver(kind byte, body []byte) {
 }
 
 // tap returns a writer that passes the messages in a stream to note, under the mutex.
-func (r *relay) tap(note func(byte, []byte)) io.Writer {
+func (r *Relay) tap(note func(byte, []byte)) io.Writer {
 	return &pgwire.Tap{Seen: func(kind byte, body []byte) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -83,16 +87,16 @@ func (r *relay) tap(note func(byte, []byte)) io.Writer {
 	}}
 }
 
-func (r *relay) quiet(s *stream) bool {
+func (r *Relay) quiet(s *stream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return time.Since(s.fed) > quietAfter
 }
 
 // tally counts a stream that has ended. The caller holds mu.
-func (r *relay) tally(s *stream) {
+func (r *Relay) tally(s *stream) {
 	switch {
-	case s.epoch != r.epoch || r.primary == (peer{}): // the relay has ended it
+	case s.epoch != r.epoch || r.primary == (Peer{}): // the relay has ended it
 	case s.working(time.Now()):
 		r.fruitless, r.refusal = 0, nil
 	case s.accepted:
@@ -103,20 +107,30 @@ func (r *relay) tally(s *stream) {
 	}
 }
 
-func (r *relay) progress() progress {
+// Progress returns what the relay has seen.
+func (r *Relay) Progress() Progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now, p := time.Now(), progress{fruitless: r.fruitless, refusal: r.refusal}
+	now, p := time.Now(), Progress{Fruitless: r.fruitless, Refusal: r.refusal}
 	for _, receiver := range r.conns {
-		p.asking = p.asking || receiver
+		p.Asking = p.Asking || receiver
 	}
 	for s := range r.streams {
-		if p.open, p.epoch = true, s.epoch; !s.copying.IsZero() {
-			p.silent = now.Sub(s.heard)
+		if p.Open, p.Epoch = true, s.epoch; !s.copying.IsZero() {
+			p.Silent = now.Sub(s.heard)
 		}
-		p.flushed, p.replayed = max(p.flushed, s.flushed), max(p.replayed, s.replayed)
+		if d := s.direct; d != nil {
+			p.Direct = true
+			if !d.behind.IsZero() {
+				p.Behind = d.beaten.Sub(d.behind)
+			}
+			if !d.ended.IsZero() {
+				p.Silent = now.Sub(d.ended)
+			}
+		}
+		p.Flushed, p.Replayed = max(p.Flushed, s.flushed), max(p.Replayed, s.replayed)
 		if s.working(now) {
-			p.working, p.fed, p.fruitless, p.refusal = true, s.fed, 0, nil
+			p.Working, p.Fed, p.Fruitless, p.Refusal = true, s.fed, 0, nil
 		}
 	}
 	return p

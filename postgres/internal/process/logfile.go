@@ -1,4 +1,4 @@
-package postgres
+package process
 
 import (
 	"errors"
@@ -17,18 +17,18 @@ func fileSize(path string) int64 {
 	return info.Size()
 }
 
-// maxLogTail limits how much of a log is read.
-const maxLogTail = 64 << 10
+// MaxLogTail limits how much of a log is read.
+const MaxLogTail = 64 << 10
 
-// readFrom returns the contents of a log after offset, or the last part of it.
-func readFrom(path string, offset int64) string {
+// ReadFrom returns the contents of a log after offset, or the last part of it.
+func ReadFrom(path string, offset int64) string {
 	f, err := os.Open(path)
 	if err != nil {
 		return err.Error()
 	}
 	defer f.Close()
 	size := fileSize(path)
-	offset = max(offset, size-maxLogTail)
+	offset = max(offset, size-MaxLogTail)
 	text := make([]byte, max(size-offset, 0))
 	n, _ := f.ReadAt(text, offset) // what could be read is enough for a message
 	return string(text[:n])
@@ -37,7 +37,7 @@ func readFrom(path string, offset int64) string {
 // lastLine returns the last message of a log, without the lines that show a statement.
 func lastLine(path string) string {
 	last := ""
-	for line := range strings.Lines(readFrom(path, 0)) {
+	for line := range strings.Lines(ReadFrom(path, 0)) {
 		if line = strings.TrimRight(line, "\n"); line != "" && line[0] != '\t' && !strings.Contains(line, "STATEMENT: ") {
 			last = line
 		}
@@ -45,10 +45,10 @@ func lastLine(path string) string {
 	return last
 }
 
-// lastComplaint returns why a server may have ended. It is for messages: no decision depends on the log.
-func lastComplaint(path string) string {
+// LastComplaint returns why a server may have ended. It is for messages: no decision depends on the log.
+func LastComplaint(path string) string {
 	const recentLines = 12
-	lines := strings.Split(readFrom(path, 0), "\n")
+	lines := strings.Split(ReadFrom(path, 0), "\n")
 	for _, line := range slices.Backward(lines[max(len(lines)-recentLines, 0):]) {
 		if strings.Contains(line, "FATAL:") || strings.Contains(line, "PANIC:") {
 			return line
@@ -57,12 +57,12 @@ func lastComplaint(path string) string {
 	return lastLine(path)
 }
 
-// maxLogBytes is the size at which the server's log is rotated.
-const maxLogBytes = 32 << 20
+// MaxLogBytes is the size at which the server's log is rotated.
+const MaxLogBytes = 32 << 20
 
-// rotateLog moves the contents of a log that exceeds limit to the file with the suffix ".1". The server's
+// RotateLog moves the contents of a log that exceeds limit to the file with the suffix ".1". The server's
 // processes keep the log open, so it is copied and truncated.
-func rotateLog(path string, limit int64) error {
+func RotateLog(path string, limit int64) error {
 	if fileSize(path) <= limit {
 		return nil
 	}

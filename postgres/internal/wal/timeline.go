@@ -1,4 +1,4 @@
-package postgres
+package wal
 
 import (
 	"encoding/binary"
@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -25,19 +26,19 @@ const (
 	maxTimeline = 1<<32 - 1
 )
 
-// walDir is the pg_wal directory of a server.
-type walDir struct {
-	path        string
-	segmentSize uint64
+// Dir is the pg_wal directory of a server.
+type Dir struct {
+	Path        string
+	SegmentSize uint64
 	system      string // the identifier of the database
-	owner       account
+	Owner       files.Account
 }
 
-// openWALDir learns the size of the WAL files of a database, which it keeps for ever, from their headers.
-func openWALDir(data string) (walDir, error) {
+// Open learns the size of the WAL files of a database, which it keeps for ever, from their headers.
+func Open(data string) (Dir, error) {
 	const systemAt, segmentSizeAt, pageSizeAt = 24, 32, 36
-	w := walDir{path: filepath.Join(data, "pg_wal")}
-	names, err := list(w.path, "", "")
+	w := Dir{Path: filepath.Join(data, "pg_wal")}
+	names, err := files.List(w.Path, "", "")
 	if err != nil {
 		return w, err
 	}
@@ -45,21 +46,21 @@ func openWALDir(data string) (walDir, error) {
 		if !segmentName.MatchString(filepath.Base(name)) {
 			continue
 		}
-		head, err := readHead(name, longPageHeader)
-		if err != nil || binary.NativeEndian.Uint32(head[pageSizeAt:]) != pageSize {
+		head, err := files.Head(name, longPageHeader)
+		if err != nil || binary.NativeEndian.Uint32(head[pageSizeAt:]) != PageSize {
 			continue // not used yet, or just recycled
 		}
-		if size := uint64(binary.NativeEndian.Uint32(head[segmentSizeAt:])); size >= pageSize && size&(size-1) == 0 {
-			w.segmentSize, w.system = size, strconv.FormatUint(binary.NativeEndian.Uint64(head[systemAt:]), 10)
+		if size := uint64(binary.NativeEndian.Uint32(head[segmentSizeAt:])); size >= PageSize && size&(size-1) == 0 {
+			w.SegmentSize, w.system = size, strconv.FormatUint(binary.NativeEndian.Uint64(head[systemAt:]), 10)
 			return w, nil
 		}
 	}
-	return w, fmt.Errorf("%s has no WAL file with pages of %d bytes", w.path, pageSize)
+	return w, fmt.Errorf("%s has no WAL file with pages of %d bytes", w.Path, PageSize)
 }
 
 // timelines returns the timelines that have WAL files, ascending.
-func (w walDir) timelines() (found []protocol.Epoch, err error) {
-	entries, err := os.ReadDir(w.path)
+func (w Dir) timelines() (found []protocol.Epoch, err error) {
+	entries, err := os.ReadDir(w.Path)
 	for _, e := range entries { // sorted by name, and the timeline comes first
 		if segmentName.MatchString(e.Name()) {
 			t, _ := strconv.ParseUint(e.Name()[:8], 16, 32) // it has matched
@@ -69,13 +70,13 @@ func (w walDir) timelines() (found []protocol.Epoch, err error) {
 	return slices.Compact(found), err
 }
 
-func (w walDir) historyFile(timeline protocol.Epoch) string {
-	return filepath.Join(w.path, fmt.Sprintf("%08X.history", uint32(timeline)))
+func (w Dir) HistoryFile(timeline protocol.Epoch) string {
+	return filepath.Join(w.Path, fmt.Sprintf("%08X.history", uint32(timeline)))
 }
 
-// reserve makes PostgreSQL choose epoch for its next timeline. It chooses the ID after the
+// Reserve makes PostgreSQL choose epoch for its next timeline. It chooses the ID after the
 // last one in an unbroken row of history files. It returns the epochs for which it has added one.
-func (w walDir) reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch, err error) {
+func (w Dir) Reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch, err error) {
 	if epoch > maxTimeline {
 		return nil, fmt.Errorf("epoch %d: PostgreSQL's timeline IDs end at %d", epoch, uint64(maxTimeline))
 	}
@@ -88,7 +89,7 @@ func (w walDir) reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch,
 	}
 	for t := current + 1; t < epoch; t++ {
 		// A file of a real timeline stays.
-		f, err := os.OpenFile(w.historyFile(t), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		f, err := os.OpenFile(w.HistoryFile(t), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 		if errors.Is(err, os.ErrExist) {
 			continue
 		}
@@ -96,7 +97,7 @@ func (w walDir) reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch,
 			return unused, err
 		}
 		_, err = f.WriteString(unusedEpoch)
-		if err = errors.Join(err, f.Close(), w.owner.own(f.Name())); err != nil {
+		if err = errors.Join(err, f.Close(), w.Owner.Own(f.Name())); err != nil {
 			return unused, err
 		}
 		unused = append(unused, t)
@@ -104,22 +105,22 @@ func (w walDir) reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch,
 	return unused, nil
 }
 
-// archive tells PostgreSQL to archive the files of unused epochs. It archives those of its own
+// Archive tells PostgreSQL to archive the files of unused epochs. It archives those of its own
 // timelines by itself. A server that reads the archive needs an unbroken row to find the latest one.
-func (w walDir) archive(unused []protocol.Epoch) error {
+func (w Dir) Archive(unused []protocol.Epoch) error {
 	for _, t := range unused {
-		name := filepath.Join(w.path, "archive_status", filepath.Base(w.historyFile(t))+".ready")
-		if err := w.owner.writeFile(name, nil); err != nil {
+		name := filepath.Join(w.Path, "archive_status", filepath.Base(w.HistoryFile(t))+".ready")
+		if err := w.Owner.WriteFile(name, nil); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// dropReserved removes the files of reserve that are above every real timeline. A replica
+// DropReserved removes the files of reserve that are above every real timeline. A replica
 // would try to follow them, and not start.
-func (w walDir) dropReserved() error {
-	names, err := list(w.path, "", ".history")
+func (w Dir) DropReserved() error {
+	names, err := files.List(w.Path, "", ".history")
 	if err != nil {
 		return err
 	}
@@ -139,16 +140,16 @@ func (w walDir) dropReserved() error {
 	return nil
 }
 
-// lineage returns the segments of a log on a timeline, from PostgreSQL's history file.
-func (w walDir) lineage(timeline protocol.Epoch) (protocol.Lineage, error) {
+// Lineage returns the segments of a log on a timeline, from PostgreSQL's history file.
+func (w Dir) Lineage(timeline protocol.Epoch) (protocol.Lineage, error) {
 	var l protocol.Lineage
 	if timeline > 1 {
-		text, err := os.ReadFile(w.historyFile(timeline))
+		text, err := os.ReadFile(w.HistoryFile(timeline))
 		if err != nil {
 			return nil, err
 		}
 		if l, err = parseHistory(string(text)); err != nil {
-			return nil, fmt.Errorf("%s: %w", w.historyFile(timeline), err)
+			return nil, fmt.Errorf("%s: %w", w.HistoryFile(timeline), err)
 		}
 	}
 	l = append(l, protocol.Segment{Epoch: timeline, End: protocol.MaxLSN})
@@ -172,7 +173,7 @@ func parseHistory(text string) (protocol.Lineage, error) {
 		if err != nil {
 			return nil, fmt.Errorf("unexpected timeline in %q", line)
 		}
-		end, err := parseLSN(fields[1])
+		end, err := ParseLSN(fields[1])
 		if err != nil {
 			return nil, err
 		}
@@ -183,8 +184,8 @@ func parseHistory(text string) (protocol.Lineage, error) {
 	return l, nil
 }
 
-// parseLSN parses PostgreSQL's notation, such as 0/1698D58.
-func parseLSN(text string) (protocol.LSN, error) {
+// ParseLSN parses PostgreSQL's notation, such as 0/1698D58.
+func ParseLSN(text string) (protocol.LSN, error) {
 	high, low, ok := strings.Cut(text, "/")
 	h, err := strconv.ParseUint(high, 16, 32)
 	l, err2 := strconv.ParseUint(low, 16, 32)
@@ -194,29 +195,29 @@ func parseLSN(text string) (protocol.LSN, error) {
 	return protocol.LSN(h<<32 | l), nil
 }
 
-func formatLSN(lsn protocol.LSN) string { return fmt.Sprintf("%X/%X", uint64(lsn)>>32, uint32(lsn)) }
+func FormatLSN(lsn protocol.LSN) string { return fmt.Sprintf("%X/%X", uint64(lsn)>>32, uint32(lsn)) }
 
 var segmentName = regexp.MustCompile(`^[0-9A-F]{24}$`)
 
 // segmentFile returns the name of the file with the byte at lsn, without the timeline.
-func (w walDir) segmentFile(lsn protocol.LSN) string {
-	n, perID := uint64(lsn)/w.segmentSize, (1<<32)/w.segmentSize
+func (w Dir) segmentFile(lsn protocol.LSN) string {
+	n, perID := uint64(lsn)/w.SegmentSize, (1<<32)/w.SegmentSize
 	return fmt.Sprintf("%08X%08X", n/perID, n%perID)
 }
 
-func (w walDir) segmentStart(lsn protocol.LSN) protocol.LSN {
-	return lsn - lsn%protocol.LSN(w.segmentSize)
+func (w Dir) segmentStart(lsn protocol.LSN) protocol.LSN {
+	return lsn - lsn%protocol.LSN(w.SegmentSize)
 }
 
-// file returns the path of the file of a timeline with the byte at lsn.
-func (w walDir) file(timeline protocol.Epoch, lsn protocol.LSN) string {
-	return filepath.Join(w.path, fmt.Sprintf("%08X", uint32(timeline))+w.segmentFile(lsn))
+// File returns the path of the file of a timeline with the byte at lsn.
+func (w Dir) File(timeline protocol.Epoch, lsn protocol.LSN) string {
+	return filepath.Join(w.Path, fmt.Sprintf("%08X", uint32(timeline))+w.segmentFile(lsn))
 }
 
-// timelinesAfter returns the timelines after t that have a history file with contents,
+// TimelinesAfter returns the timelines after t that have a history file with contents,
 // ascending.
-func (w walDir) timelinesAfter(t protocol.Epoch) ([]protocol.Epoch, error) {
-	names, err := list(w.path, "", ".history")
+func (w Dir) TimelinesAfter(t protocol.Epoch) ([]protocol.Epoch, error) {
+	names, err := files.List(w.Path, "", ".history")
 	if err != nil {
 		return nil, err
 	}
@@ -238,9 +239,9 @@ func (w walDir) timelinesAfter(t protocol.Epoch) ([]protocol.Epoch, error) {
 }
 
 // remove removes the files of timelines.
-func (w walDir) remove(timelines []protocol.Epoch) error {
+func (w Dir) remove(timelines []protocol.Epoch) error {
 	for _, t := range timelines {
-		names, err := list(w.path, fmt.Sprintf("%08X", uint32(t)), "")
+		names, err := files.List(w.Path, fmt.Sprintf("%08X", uint32(t)), "")
 		if err != nil {
 			return err
 		}
@@ -250,5 +251,21 @@ func (w walDir) remove(timelines []protocol.Epoch) error {
 			}
 		}
 	}
-	return durable.Sync(w.path)
+	return durable.Sync(w.Path)
+}
+
+// LSNOrZero parses a column of the type pg_lsn, which may be NULL.
+func LSNOrZero(text string) protocol.LSN {
+	lsn, _ := ParseLSN(text)
+	return lsn
+}
+
+// Has reports whether the file for a position is still in a data directory.
+func Has(data string, at protocol.LSN) bool {
+	w, err := Open(data)
+	if err != nil {
+		return false
+	}
+	names, _ := files.List(w.Path, "", w.segmentFile(at)) // after an error there are none
+	return len(names) > 0
 }

@@ -1,0 +1,313 @@
+package postgres
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// untilWay waits until the stream of a replica works on a way, for a reason that has a text.
+func (c *cluster) untilWay(id protocol.NodeID, way, reason string) {
+	c.t.Helper()
+	c.until(fmt.Sprintf("node %d to use the way %s", id, way), func() error {
+		db := c.nodes[id-1]
+		if got := db.Condition(); got.Stream != way || !strings.Contains(got.StreamReason, reason) ||
+			!db.relay.Progress().Working {
+			return fmt.Errorf("it uses %q: %s", got.Stream, got.StreamReason)
+		}
+		return nil
+	})
+}
+
+// stall stops the processes that a query lists, until the returned function or the end of the test.
+func (c *cluster) stall(id protocol.NodeID, query string) (resume func()) {
+	c.t.Helper()
+	var pids []int
+	for _, row := range c.must(id, query) {
+		pids = append(pids, number(row[0]))
+	}
+	if len(pids) == 0 {
+		c.t.Fatalf("node %d has no process for %s", id, query)
+	}
+	process.SignalAll(pids, syscall.SIGSTOP)
+	resume = sync.OnceFunc(func() { process.SignalAll(pids, syscall.SIGCONT) })
+	c.t.Cleanup(resume)
+	return resume
+}
+
+const (
+	receiverPID   = "SELECT pid FROM pg_stat_wal_receiver"
+	directSenders = `SELECT count(*) FROM pg_stat_replication JOIN pg_stat_ssl USING (pid)
+		WHERE ssl AND client_addr IS NOT NULL AND sync_state = 'quorum'`
+)
+
+func directCluster(t *testing.T, settings string) *cluster {
+	c := workingCluster(t, settings)
+	for _, id := range others(1) {
+		c.untilWay(id, directWay, "")
+	}
+	c.untilAnswer(1, directSenders, "2")
+	return c
+}
+
+// A new cluster streams directly, follows the setting in both directions, and does so again after a failover.
+func TestDirectStreams(t *testing.T) {
+	c := directCluster(t, "")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.configure(2, waySetting+" = relay")
+	c.untilWay(2, relayWay, waySetting)
+	c.untilAnswer(1, directSenders, "1")
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "2")
+	c.configure(2, waySetting+" = direct")
+	c.untilWay(2, directWay, "")
+
+	c.must(1, "INSERT INTO t VALUES (3)")
+	c.kill(1)
+	second := c.elect(3, 2, 3)
+	other := 5 - second
+	c.must(second, "INSERT INTO t VALUES (4)")
+	c.demote(other, 3, second)
+	c.untilWay(other, directWay, "")
+	c.must(second, "INSERT INTO t VALUES (5)")
+	c.untilRows(other, "5")
+}
+
+// A fence returns only when the receiver has exited, also while a query holds up the replay. The primary gets no
+// confirmation afterwards.
+func TestFenceOfADirectStream(t *testing.T) {
+	c := directCluster(t, "max_standby_streaming_delay = -1")
+	c.hold(3, "BEGIN; SELECT * FROM t")
+	c.must(1, "BEGIN; LOCK t; COMMIT; CREATE TABLE u ()")
+	c.untilAnswer(3, "SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'", "Lock")
+	resume := c.stall(2, receiverPID)
+	c.must(1, "INSERT INTO t VALUES (2)") // this waits in the socket of node 2
+
+	hurry, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
+	defer cancel()
+	if err := c.nodes[1].Fence(hurry, 3); err == nil {
+		t.Fatal("the fence has returned, although the receiver can still write WAL")
+	}
+	resume()
+	promised := map[protocol.NodeID]protocol.Position{}
+	for _, id := range others(1) {
+		check(t, c.nodes[id-1].Fence(c.within(), 3))
+		promised[id] = c.position(id)
+	}
+	patient, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+	defer cancel()
+	if _, err := c.hold(1, "SELECT").Query(patient, "INSERT INTO t VALUES (3)"); err == nil {
+		t.Error("a commit was confirmed after the fences")
+	}
+	for id, at := range promised {
+		if now := c.position(id); now != at {
+			t.Errorf("node %d has promised %v, and is at %v", id, at, now)
+		}
+	}
+}
+
+// The sender of a direct stream outlives its receiver, as if the network had lost the close. The replica gets its next
+// sender only when that one has ended.
+func TestDirectSenderEndsBeforeTheNext(t *testing.T) {
+	c := emptyCluster(t)
+	c.copies = 3
+	for id := protocol.NodeID(1); id <= 3; id++ {
+		c.nodes = append(c.nodes, c.open(id, nil))
+	}
+	c.work("")
+	c.untilWay(2, directWay, "")
+	const senders = " FROM pg_stat_replication WHERE application_name LIKE '%node2'"
+	resume := c.stall(1, "SELECT pid"+senders)
+	c.nodes[1].relay.Leave("a test")
+	c.until("the node to end the sender", func() error {
+		if n := c.must(1, "SELECT count(*)"+senders)[0][0]; n != "1" {
+			t.Fatalf("node 2 has %s senders", n)
+		}
+		if len(c.must(1, "SELECT FROM pg_stat_activity WHERE query LIKE 'SELECT pg_terminate%walsender%'")) == 0 {
+			return errors.New("it has not tried")
+		}
+		return nil
+	})
+	resume()
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.untilAnswer(1, "SELECT count(*)"+senders, "1")
+}
+
+// A receiver that arrives at a later start of the server, with the name that an earlier one has given, does not count.
+func TestLateDirectStreamDoesNotCount(t *testing.T) {
+	c := workingCluster(t, waySetting+" = relay")
+	db := c.nodes[0]
+	var name string
+	c.until("an offer", func() (err error) { name, err = db.offer(2, 2); return err })
+	if _, err := db.offer(2, 1); err == nil {
+		t.Error("the primary offers a stream for another epoch")
+	}
+	counts := func() bool { return strings.Contains(c.must(1, "SHOW synchronous_standby_names")[0][0], name) }
+	if !counts() {
+		t.Fatalf("the primary does not count %s", name)
+	}
+	check(t, db.restartServer(c.within()))
+	if counts() {
+		t.Errorf("the next server counts %s too", name)
+	}
+}
+
+// Each cause that keeps a replica on the relay is named, and none ends the stream that works.
+func TestReasonsForTheRelay(t *testing.T) {
+	c := workingCluster(t, "ssl = off")
+	c.untilWay(2, relayWay, "ssl = off")
+	receiver := c.must(2, receiverPID)[0][0]
+	probe := func(address, want string) {
+		t.Helper()
+		target := c.nodes[1].look().target
+		target.Address = address
+		c.until("the reason "+want, func() error {
+			if _, err := c.nodes[1].server.probeDirect(target); err == nil || !strings.Contains(err.Error(), want) {
+				return fmt.Errorf("it is %v", err)
+			}
+			return nil
+		})
+	}
+	rules := func(text string) {
+		c.edit(1, "pg_hba.conf", func(string) string { return text + "\n" + hostRules })
+	}
+	rules("host replication all all reject")
+	c.configure(1, "ssl = on")
+	probe(c.addrs[0], "needs the rule")
+	rules("host replication all all trust") // anybody could pose as the primary
+	probe(c.addrs[0], "needs the rule")
+	c.must(1, "ALTER ROLE "+replicationRole+" PASSWORD 'other'")
+	rules("")
+	probe(c.addrs[0], "refuses the password")
+	c.configure(3, "ssl = on")
+	c.must(1, "ALTER ROLE "+replicationRole+" PASSWORD 'it''s a secret'")
+	probe(c.addrs[2], "hot standby")
+	if now := c.must(2, receiverPID)[0][0]; now != receiver && !c.nodes[1].relay.Progress().Direct {
+		t.Errorf("the receiver %s has been replaced by %s", receiver, now)
+	}
+}
+
+// blackHole passes connections on to an address, until it is shut. Then it swallows all, as a firewall does.
+func blackHole(t *testing.T, to string) (address string, shut *atomic.Bool) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	t.Cleanup(func() { l.Close() })
+	shut = new(atomic.Bool)
+	pass := func(to, from net.Conn) {
+		defer to.Close()
+		for part := make([]byte, 64<<10); ; {
+			n, err := from.Read(part)
+			if err != nil {
+				return
+			}
+			if !shut.Load() {
+				to.Write(part[:n])
+			}
+		}
+	}
+	go func() {
+		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+			if server, err := net.Dial("tcp", to); err == nil {
+				go pass(client, server)
+				go pass(server, client)
+			}
+		}
+	}()
+	return l.Addr().String(), shut
+}
+
+// A firewall closes the primary's port while the nodes still reach each other. Commits go on through the relay, without
+// help from PostgreSQL's timeouts.
+func TestStandstillReturnsToTheRelay(t *testing.T) {
+	c := workingCluster(t, "")
+	address, shut := blackHole(t, c.addrs[0])
+	for _, id := range others(1) {
+		check(t, c.nodes[id-1].Demote(c.within(), failover.Demotion{Epoch: 2, Primary: 1, Address: address,
+			Lineage: c.lineage(2), Established: true}))
+	}
+	for _, id := range others(1) {
+		c.untilWay(id, directWay, "")
+	}
+	shut.Store(true)
+	c.must(1, "INSERT INTO t VALUES (2)")
+	for _, id := range others(1) {
+		c.untilRows(id, "2")
+		if why := c.nodes[id-1].relay.LastDirect().Why; !strings.Contains(why, "stood still") {
+			t.Errorf("the direct stream of node %d has ended because of %q", id, why)
+		}
+	}
+}
+
+// The services of the server's user stay available to dblink, postgres_fdw and subscriptions.
+func TestServicesOfTheUserAreKept(t *testing.T) {
+	service := stream.Service{Path: filepath.Join(t.TempDir(), "s"), Relay: []string{"host", "/r"}}
+	service.Owner.Home, service.Owner.UID = t.TempDir(), uint32(os.Geteuid())
+	check(t, os.WriteFile(service.Owner.Home+"/.pg_service.conf", []byte("port=1\n[other]\nhost=h\n"), 0o600))
+	check(t, service.Write())
+	_, ours, _ := strings.Cut(contentOf(service.Path), "["+stream.ServiceName+"]\n")
+	if ours, theirs, _ := strings.Cut(ours, "["); ours != "host=/r\n" || !strings.Contains(theirs, "[other]\nhost=h\n") {
+		t.Errorf("the file has:\n%s", contentOf(service.Path))
+	}
+}
+
+func TestChooseWay(t *testing.T) {
+	var o wayState
+	for _, c := range []struct {
+		event  string
+		change func()
+		want   step
+		reason string
+	}{
+		{"a new stream", func() {}, rest, "begins there"},
+		{"it works, but the replay lags", func() { o.Working, o.counted, o.settled = true, true, true }, rest, "catch up"},
+		{"the replay is delayed", func() { o.keepsUp, o.delayed = true, true }, rest, "delayed"},
+		{"it keeps up", func() { o.delayed = false }, goDirect, ""},
+		{"the move has failed", func() { o.failure = "no TLS" }, rest, "no TLS"},
+		{"another system", func() { o.failure, o.impossible = "", io.EOF }, rest, "EOF"},
+		{"a misspelled setting", func() { o.impossible, o.setting = nil, "relai" }, rest, `"relai"`},
+		{"it is direct, and another replica leaves first", func() { o.Direct = true }, rest, ""},
+		{"its turn, but the replay lags", func() { o.turn, o.keepsUp = true, false }, rest, ""},
+		{"it keeps up again", func() { o.keepsUp = true }, goBack, waySetting},
+		{"its disk is slow", func() { o.setting, o.Behind, o.onDisk = directWay, math.MaxInt64, true }, rest, ""},
+		{"the network is", func() { o.onDisk = false }, goBack, "stood still"},
+	} {
+		c.change()
+		if next, reason := chooseWay(o); next != c.want || !strings.Contains(reason, c.reason) {
+			t.Errorf("%s: %s because %q; want %s because %q", c.event, next, reason, c.want, c.reason)
+		}
+	}
+}
+
+// A replica that commits need moves only when its new stream has little to send again.
+func TestMayMove(t *testing.T) {
+	const file, late, early = 1 << 30, 5<<30 - 1, 4<<30 + 1
+	q := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3}, nil)
+	for name, c := range map[string]struct {
+		own, third protocol.LSN
+		idle, want bool
+	}{
+		"the other replica has all": {late, late, false, true}, "it is down": {late, 0, false, false},
+		"it lags": {late, early, false, false}, "nothing is written": {late, 0, true, true},
+		"the file is new": {early, 0, false, true},
+	} {
+		all := senders{{node: 1, flushed: c.own}, {node: 2, flushed: c.own}, {node: 3, flushed: c.third}}
+		if got := all.mayMove(2, q, file, c.idle); got != c.want {
+			t.Errorf("%s: %t", name, got)
+		}
+	}
+}

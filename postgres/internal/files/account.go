@@ -1,0 +1,200 @@
+package files
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"syscall"
+
+	"github.com/aiondb/aiondb-ha/internal/durable"
+)
+
+// Account is the operating system user that runs PostgreSQL.
+type Account struct {
+	Name     string
+	Home     string
+	UID, GID uint32
+	groups   []uint32 // supplementary ones, which may own the key for TLS
+	Other    bool     // not the user of this process, which is root
+}
+
+// FindAccount returns the account for name. "" means the user of this process, or forRoot if that is root.
+func FindAccount(name, forRoot string) (Account, error) {
+	self, err := user.Current()
+	if err != nil {
+		return Account{}, fmt.Errorf("find the user of this process: %w", err)
+	}
+	if os.Geteuid() != 0 {
+		if name != "" && name != self.Username {
+			return Account{}, fmt.Errorf("cannot run PostgreSQL as user %s: this process runs as %s, and only root can "+
+				"start programs as another user", name, self.Username)
+		}
+		return Account{Name: self.Username, Home: cmp.Or(os.Getenv("HOME"), self.HomeDir), UID: uint32(os.Geteuid()),
+			GID: uint32(os.Getegid())}, nil
+	}
+	if name == "" {
+		name = forRoot
+	}
+	found, err := user.Lookup(name)
+	if err != nil {
+		return Account{}, fmt.Errorf("PostgreSQL refuses to run as root, and there is no user %s to run it: "+
+			"create this user, or name another one", name)
+	}
+	uid, err := strconv.ParseUint(found.Uid, 10, 32)
+	if err != nil {
+		return Account{}, fmt.Errorf("user %s: %w", name, err)
+	}
+	gid, err := strconv.ParseUint(found.Gid, 10, 32)
+	if err != nil {
+		return Account{}, fmt.Errorf("user %s: %w", name, err)
+	}
+	if uid == 0 {
+		return Account{}, fmt.Errorf("PostgreSQL refuses to run as root: name another user than %s", name)
+	}
+	a := Account{Name: name, Home: found.HomeDir, UID: uint32(uid), GID: uint32(gid), Other: true}
+	groups, err := found.GroupIds()
+	if err != nil {
+		return Account{}, fmt.Errorf("find the groups of user %s: %w", name, err)
+	}
+	for _, group := range groups {
+		if id, err := strconv.ParseUint(group, 10, 32); err == nil {
+			a.groups = append(a.groups, uint32(id))
+		}
+	}
+	return a, nil
+}
+
+// OwnerOf returns the account that a file belongs to.
+func OwnerOf(path string) (Account, error) {
+	info, err := os.Stat(path)
+	if err != nil {
+		return Account{}, err
+	}
+	stat, ok := info.Sys().(*syscall.Stat_t)
+	if !ok {
+		return Account{}, fmt.Errorf("%s: this system does not show the owner", path)
+	}
+	return Account{UID: stat.Uid, GID: stat.Gid, Other: os.Geteuid() == 0 && stat.Uid != 0}, nil
+}
+
+// Credential makes a program run as the account.
+func (a Account) Credential() *syscall.Credential {
+	if !a.Other {
+		return nil
+	}
+	return &syscall.Credential{Uid: a.UID, Gid: a.GID, Groups: a.groups}
+}
+
+// Own makes the account the owner of a file.
+func (a Account) Own(path string) error {
+	if !a.Other {
+		return nil
+	}
+	return os.Chown(path, int(a.UID), int(a.GID))
+}
+
+// WriteFile replaces a file of the account, which alone can read it.
+func (a Account) WriteFile(path string, data []byte) error {
+	return a.writeFrom(path, bytes.NewReader(data))
+}
+
+// writeFrom is writeFile for contents of any size. Unlike durable.Replace it follows no link, because this
+// process may be root.
+func (a Account) writeFrom(path string, data io.Reader) error {
+	temp := path + durable.TempSuffix
+	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(f, data)
+	if err == nil {
+		err = f.Sync()
+	}
+	if closeErr := f.Close(); err == nil {
+		err = closeErr
+	}
+	if err == nil {
+		err = a.Own(temp)
+	}
+	if err == nil {
+		err = durable.Rename(temp, path)
+	}
+	return err
+}
+
+// MakeDir makes a directory of the account unless it exists.
+func (a Account) MakeDir(path string) error {
+	if err := os.Mkdir(path, 0o700); err != nil && !os.IsExist(err) {
+		return err
+	}
+	return a.Own(path)
+}
+
+// CheckParents returns an error if the account cannot reach dir.
+func (a Account) CheckParents(dir string) error {
+	if !a.Other {
+		return nil
+	}
+	for parent := filepath.Dir(dir); ; parent = filepath.Dir(parent) {
+		info, err := os.Stat(parent)
+		if err != nil {
+			return err
+		}
+		enter := fs.FileMode(0o001)
+		if s, ok := info.Sys().(*syscall.Stat_t); ok && s.Uid == a.UID {
+			enter = 0o100
+		} else if ok && (s.Gid == a.GID || slices.Contains(a.groups, s.Gid)) {
+			enter = 0o010
+		}
+		if info.Mode()&enter == 0 {
+			return fmt.Errorf("user %s, who runs PostgreSQL, cannot enter %s: allow it with chmod o+x %s", a.Name, parent,
+				parent)
+		}
+		if parent == filepath.Dir(parent) {
+			return nil
+		}
+	}
+}
+
+// CopyFile copies a file durably. It follows no link, because this process may be root.
+func (a Account) CopyFile(from, to string) error {
+	f, err := os.OpenFile(from, os.O_RDONLY|syscall.O_NOFOLLOW, 0)
+	if err != nil {
+		return err
+	}
+	return errors.Join(a.writeFrom(to, f), f.Close())
+}
+
+// Listen listens on a Unix socket that only the account and root can use, whatever the umask is.
+func (a Account) Listen(path string) (net.Listener, error) {
+	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
+		return nil, err
+	}
+	l, err := net.Listen("unix", path)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(os.Chmod(path, 0o600), a.Own(path)); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return l, nil
+}
+
+// WriteUnsynced writes a file of the account that need not survive a crash. It follows no link.
+func (a Account) WriteUnsynced(path string, data []byte) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	return errors.Join(err, f.Close(), a.Own(path))
+}

@@ -1,0 +1,77 @@
+package files
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/internal/durable"
+)
+
+// Exists reports whether there may be a file. Only a certain "no" is false.
+func Exists(path string) bool {
+	_, err := os.Lstat(path)
+	return !errors.Is(err, os.ErrNotExist)
+}
+
+// Remove removes a file durably, if it exists.
+func Remove(path string) error {
+	if err := os.Remove(path); errors.Is(err, os.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return durable.Sync(filepath.Dir(path))
+}
+
+// Rename moves a file or directory durably.
+func Rename(from, to string) error {
+	if err := durable.Rename(from, to); err != nil {
+		return err
+	}
+	return durable.Sync(filepath.Dir(from))
+}
+
+// List returns the paths in dir whose names have a prefix and a suffix, sorted. A missing directory is
+// empty. Unlike filepath.Glob, it works for any name of dir.
+func List(dir, prefix, suffix string) (paths []string, err error) {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, nil
+	}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), prefix) && strings.HasSuffix(e.Name(), suffix) {
+			paths = append(paths, filepath.Join(dir, e.Name()))
+		}
+	}
+	return paths, err
+}
+
+// Head returns the first size bytes of a file.
+func Head(path string, size int) ([]byte, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	head := make([]byte, size)
+	if _, err := io.ReadFull(f, head); err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	return head, nil
+}
+
+// IsLink reports whether a path is a symbolic link.
+func IsLink(path string) bool {
+	_, err := os.Readlink(path)
+	return err == nil
+}
+
+// ReadableByAll reports whether the mode of a file lets every user read it.
+func ReadableByAll(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&0o004 != 0
+}

@@ -1,0 +1,264 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// moveTimeout limits the answer of the primary's node, and then the start of the next receiver.
+const moveTimeout = 3 * time.Second
+
+// The errors that the relay gives a receiver. After the code 57P03, libpq tries its next host.
+var (
+	goOn     = fatal("57P03", "aiondb-ha sends this connection on to the primary")
+	tryAgain = fatal("08004", "aiondb-ha is moving this replica to another stream, which the next connection gets")
+)
+
+func fatal(code, message string) []byte {
+	return pgwire.Message('E', []byte("SFATAL\x00VFATAL\x00C"+code+"\x00M"+message+"\x00\x00"))
+}
+
+// move is a change from the relayed stream to a direct one. The mutex of the relay guards it.
+type move struct {
+	change <-chan struct{} // of the relay, when the move began
+	armed  chan struct{}   // closed when the service file leads to the primary, or the move is over
+	taken  chan struct{}   // closed when a stream has got the seat
+	name   string          // of that stream; "": no receiver may take the seat now
+	seat   net.Conn        // to the gate
+}
+
+// Move replaces the working stream of a node in an epoch by a direct one. route returns the keywords and values for
+// libpq that lead to the relay and then to the primary, for a stream with a name. Move returns when the receiver is on
+// its way. If that stream fails, the next one goes through the relay.
+func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.Epoch,
+	route func(name string) []string) (err error) {
+	m, primary, err := r.beginMove(epoch)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, r.endMove(m)) }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer r.onChange(m.change, cancel)()
+	if m.seat, err = r.connect(primary, m.change); err != nil {
+		return fmt.Errorf("connect to the primary's node: %w", err)
+	}
+	name, err := askSeat(ctx, m.seat, node, epoch)
+	if err != nil {
+		return err
+	}
+	if err := r.service.leadTo(route(name)); err != nil {
+		return fmt.Errorf("write %s: %w", r.service.Path, err)
+	}
+	r.mu.Lock()
+	m.name = name
+	close(m.armed)
+	r.end(func(s *stream) bool { return s.direct == nil })
+	r.mu.Unlock()
+	select {
+	case <-m.taken:
+		return nil
+	case <-ctx.Done():
+		return errors.New("there is another primary")
+	case <-time.After(moveTimeout):
+		return errors.New("PostgreSQL has started no WAL receiver in time, because its replay was held up")
+	}
+}
+
+func (r *Relay) beginMove(epoch protocol.Epoch) (*move, Peer, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for s := range r.streams {
+		switch {
+		case s.slotless:
+			return nil, Peer{}, errors.New("the primary has refused the slot of this replica")
+		case r.moving == nil && r.counted && r.epoch == epoch && s.epoch == epoch && s.direct == nil &&
+			r.primary != (Peer{}) && s.working(time.Now()):
+			r.moving = &move{change: r.change, armed: make(chan struct{}), taken: make(chan struct{})}
+			return r.moving, r.primary, nil
+		}
+	}
+	return nil, Peer{}, errors.New("the stream through the relay does not work yet")
+}
+
+// endMove gives up the seat unless a stream has it, and lets receivers use the relay again.
+func (r *Relay) endMove(m *move) error {
+	err := r.service.restore()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.moving = nil; !isClosed(m.armed) {
+		close(m.armed)
+	}
+	if m.seat != nil && !isClosed(m.taken) {
+		_ = m.seat.Close()
+	}
+	return err
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// wantsDirect reports whether a client has read the service file during a move.
+func wantsDirect(hello pgwire.Startup) bool {
+	return strings.HasPrefix(hello.Get("application_name"), MemberPrefix)
+}
+
+// directFlow is what only a direct stream has. The mutex of the relay guards it.
+type directFlow struct {
+	receiver receiverProcess
+	began    time.Time
+	last     Beat
+	behind   time.Time // since when the beats show WAL that does not arrive; zero: they do not
+	beaten   time.Time // the last beat
+	ended    time.Time // when the receiver was told to exit
+	why      string    // see Leave
+}
+
+// redirect sends a receiver on to the primary, and returns when it has exited. The end of the connection to the gate
+// ends the receiver, so a direct stream is fenced like a relayed one.
+func (r *Relay) redirect(down *net.UnixConn, hello pgwire.Startup) {
+	receiver, err := peerProcess(down)
+	if err != nil {
+		return
+	}
+	defer receiver.close()
+	var s *stream
+	if r.expects(hello) && r.service.restore() == nil {
+		s = r.admitDirect(down, hello, receiver)
+	}
+	if s == nil {
+		_, _ = down.Write(tryAgain) // the connection is closed next
+		return
+	}
+	if _, err := down.Write(goOn); err == nil { // otherwise it has gone, and its process ID may be another's
+		var listening sync.WaitGroup
+		listening.Go(func() {
+			_ = readBeats(s.up, func(b Beat) { r.beat(s, b) }) // the error is the end of the connection
+			r.mu.Lock()
+			s.direct.ended = time.Now()
+			r.mu.Unlock()
+			receiver.signal(syscall.SIGTERM)
+		})
+		receiver.awaitExit()
+		_ = s.up.Close()
+		listening.Wait()
+	}
+	_ = s.up.Close()
+	r.mu.Lock()
+	delete(r.streams, s)
+	if s.epoch == r.epoch && r.primary != (Peer{}) {
+		r.lastDirect = Ended{At: time.Now(), Lasted: time.Since(s.direct.began), Why: s.direct.why}
+	}
+	r.mu.Unlock()
+	close(s.done)
+}
+
+// expects reports whether a move waits for a receiver. One that is faster than the move waits for it.
+func (r *Relay) expects(hello pgwire.Startup) bool {
+	r.mu.Lock()
+	m := r.moving
+	r.mu.Unlock()
+	if m == nil || !Replicates(hello) {
+		return false
+	}
+	<-m.armed
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return m.name == hello.Get("application_name")
+}
+
+// admitDirect adds the stream of a receiver, unless the move is over or the relay has been fenced since it began.
+func (r *Relay) admitDirect(down net.Conn, hello pgwire.Startup, receiver receiverProcess) *stream {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	m := r.moving
+	if _, wanted := r.conns[down]; !wanted || m == nil || m.name != hello.Get("application_name") || isClosed(m.change) {
+		return nil
+	}
+	s := &stream{epoch: r.epoch, up: m.seat, done: make(chan struct{}),
+		direct: &directFlow{receiver: receiver, began: time.Now()}}
+	r.streams[s], r.conns[down], m.name = struct{}{}, true, ""
+	close(m.taken)
+	return s
+}
+
+// beat notes what the primary's node says about a direct stream.
+func (r *Relay) beat(s *stream, b Beat) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	now, d := time.Now(), s.direct
+	if now.Sub(d.beaten) > StandstillAfter { // a node was suspended, so nobody has watched the stream
+		d.behind = time.Time{}
+	}
+	if b.Written != 0 && (b.Flushed >= b.Primary || b.Written != d.last.Written || b.Flushed != d.last.Flushed) {
+		s.advanced, s.fed, s.flushed, d.behind = true, now, b.Flushed, time.Time{}
+	} else if d.behind.IsZero() {
+		d.behind = now
+	}
+	d.last, d.beaten = b, now
+}
+
+// Ended describes the end of a direct stream. The zero value means that there was none.
+type Ended struct {
+	At     time.Time
+	Lasted time.Duration
+	Why    string // "": this node has not chosen to end it
+}
+
+// LastDirect returns how the last direct stream from the present primary has ended.
+func (r *Relay) LastDirect() Ended {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.lastDirect
+}
+
+// Leave ends a direct stream, so that the next receiver uses the relay.
+func (r *Relay) Leave(why string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, s := range r.end(func(s *stream) bool { return s.direct != nil }) {
+		s.direct.why = cmp.Or(s.direct.why, why)
+	}
+}
+
+// NoteArrival tells the primary's node that WAL has arrived on a direct stream. During its shutdown, the primary
+// has no other sign of progress.
+func (r *Relay) NoteArrival() {
+	var seat net.Conn
+	r.mu.Lock()
+	for s := range r.streams {
+		if s.direct != nil {
+			seat = s.up
+		}
+	}
+	r.mu.Unlock()
+	if seat != nil {
+		_ = seat.SetWriteDeadline(time.Now().Add(moveTimeout))
+		_, _ = seat.Write([]byte{1}) // the reader sees an error too
+	}
+}
+
+// killDirect ends the direct receivers of a server that has ended. The caller holds mu.
+func (r *Relay) killDirect() {
+	for s := range r.streams {
+		if s.direct != nil {
+			s.direct.receiver.signal(syscall.SIGKILL)
+		}
+	}
+}

@@ -1,0 +1,9 @@
+// Package stream carries WAL from a primary to a replica, and fences it.
+//
+// The WAL receiver of a replica always connects to the Relay of its own node. The relay copies the stream from the
+// Gate of the primary's node, which gives each node one seat in the write quorum.
+//
+// Relay.Move replaces a stream that works by a direct one, with TLS from server to server. The receiver still begins
+// at the relay, which sends that one connection on to the primary. So the relay knows each receiver, and a fence waits
+// for its exit. A direct stream that ends is followed by a relayed one. model_test.go has the rules.
+package stream

@@ -1,0 +1,187 @@
+package stream
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// The model has one replica, which follows the primary of epoch 1, and every order of these events: its receiver
+// starts and exits, it moves to a direct stream and back, it is fenced, its node dies, and the primary's server starts
+// again in epoch 2. A sender outlives its receiver until the gate ends it, as if the network had lost the close.
+
+// rules has a switch for each rule of the design.
+type rules struct {
+	waitsForExit   bool // a fence waits for the exit of a direct receiver: Relay.redirect
+	checksFence    bool // no receiver is redirected after a fence: Relay.admitDirect
+	restoresFirst  bool // the service file leads to the relay again before a receiver is redirected: Relay.redirect
+	startsWorking  bool // a move begins from a stream that has had its seat: Relay.beginMove
+	holdsReceivers bool // no relayed stream begins during a move: Relay.register
+	seatsFirst     bool // the service file leads to the primary only after the gate has given the seat: Relay.Move
+	endsDirect     bool // the gate ends a node's direct sender before it seats that node again: Gate.seat
+	namesStart     bool // the name of a direct stream is valid for one start of the server: Names
+}
+
+type receiverState int8
+
+const (
+	noReceiver     receiverState = iota
+	withRelayFile                // it has read the service file, and connects to the relay
+	withDirectFile               // the same; it would go on to the primary
+	registered                   // the relay has passed its first message on
+	relayed                      // it streams through the relay
+	redirected                   // it connects to the primary
+	streamsDirect
+)
+
+type moveState int8
+
+const (
+	noMove moveState = iota
+	asked
+	seated
+	taken
+)
+
+type world struct {
+	receiver receiverState
+	move     moveState
+	armed    bool // the service file leads to the primary
+
+	fencing, fenced bool // Fence was called, and has returned
+	nodeDead        bool
+	lastReceiver    bool // the server of a dead node starts no other
+
+	restarted        bool // the primary's server is in epoch 2
+	relayedSenders   int8 // that count
+	directSenders    int8
+	countsUnadmitted bool
+}
+
+// sit is what the gate does for each connection of a node.
+func (w *world) sit(r rules) {
+	w.relayedSenders = 0
+	if r.endsDirect {
+		w.directSenders = 0
+	}
+}
+
+type event struct {
+	name    string
+	enabled func(world, rules) bool
+	apply   func(*world, rules)
+}
+
+var events = []event{
+	{"a receiver starts", func(w world, _ rules) bool { return w.receiver == noReceiver && !w.lastReceiver },
+		func(w *world, _ rules) {
+			w.receiver, w.lastReceiver = withRelayFile, w.nodeDead
+			if w.armed {
+				w.receiver = withDirectFile
+			}
+		}},
+	{"the receiver exits", func(w world, _ rules) bool { return w.receiver != noReceiver },
+		func(w *world, _ rules) { w.receiver = noReceiver }},
+	{"the relay passes the receiver on", func(w world, r rules) bool {
+		return w.receiver == withRelayFile && !w.nodeDead && !w.fencing && (w.move == noMove || !r.holdsReceivers)
+	}, func(w *world, _ rules) { w.receiver = registered }},
+	{"the gate seats the relayed stream", func(w world, _ rules) bool { return w.receiver == registered && !w.restarted },
+		func(w *world, r rules) {
+			w.sit(r)
+			w.receiver, w.relayedSenders = relayed, 1
+		}},
+	{"a move begins", func(w world, r rules) bool {
+		return w.move == noMove && !w.nodeDead && !w.fencing &&
+			(w.receiver == relayed || w.receiver == registered && !r.startsWorking)
+	}, func(w *world, _ rules) { w.move = asked }},
+	{"the gate gives the seat", func(w world, _ rules) bool { return w.move == asked && !w.restarted && !w.nodeDead },
+		func(w *world, r rules) {
+			w.sit(r)
+			w.move = seated
+		}},
+	{"the service file changes", func(w world, r rules) bool {
+		return !w.nodeDead && (w.move == seated || w.move == asked && !r.seatsFirst)
+	}, func(w *world, _ rules) { w.armed = true }},
+	{"the relay redirects the receiver", func(w world, r rules) bool {
+		return w.receiver == withDirectFile && !w.nodeDead && (!w.fencing || !r.checksFence) &&
+			w.move == seated
+	}, func(w *world, r rules) { w.receiver, w.move, w.armed = redirected, taken, !r.restoresFirst }},
+	{"the move ends", func(w world, _ rules) bool { return w.move != noMove && !w.nodeDead },
+		func(w *world, _ rules) { w.move, w.armed = noMove, false }},
+	{"the node dies", func(w world, _ rules) bool { return !w.nodeDead && !w.fencing }, func(w *world, _ rules) {
+		w.nodeDead, w.lastReceiver = true, w.receiver != noReceiver
+	}},
+	{"the receiver finds no relay", func(w world, _ rules) bool {
+		return w.receiver == withDirectFile && w.nodeDead
+	}, func(w *world, _ rules) { w.receiver = redirected }},
+	{"the receiver reaches the server", func(w world, _ rules) bool { return w.receiver == redirected },
+		func(w *world, r rules) {
+			w.receiver = streamsDirect
+			if !w.restarted || !r.namesStart {
+				w.directSenders, w.countsUnadmitted = w.directSenders+1, w.restarted
+			}
+		}},
+	{"the server starts again", func(w world, _ rules) bool { return !w.restarted },
+		func(w *world, _ rules) { w.restarted, w.relayedSenders, w.directSenders = true, 0, 0 }},
+	{"a fence begins", func(w world, _ rules) bool { return !w.fencing && !w.nodeDead },
+		func(w *world, _ rules) { w.fencing = true }},
+	{"the fence returns", func(w world, r rules) bool {
+		return w.fencing && (w.receiver < registered || w.receiver >= redirected && !r.waitsForExit)
+	}, func(w *world, _ rules) { w.fenced = true }},
+}
+
+func (w world) violation() string {
+	switch {
+	case w.relayedSenders+w.directSenders > 1:
+		return "the replica counts twice"
+	case w.fenced && w.receiver >= registered:
+		return "the replica can receive WAL after its fence"
+	case w.countsUnadmitted:
+		return "a later epoch counts the replica"
+	}
+	return ""
+}
+
+// search returns the first violation with the events that lead to it, and the states that it has reached.
+func search(r rules) (violation string, reached map[world][]string) {
+	reached = map[world][]string{{}: nil}
+	for queue := []world{{}}; len(queue) > 0; queue = queue[1:] {
+		from := queue[0]
+		if v := from.violation(); v != "" {
+			return v + ": " + strings.Join(reached[from], "; "), reached
+		}
+		for _, e := range events {
+			if to := from; e.enabled(from, r) {
+				if e.apply(&to, r); reached[to] == nil && to != (world{}) {
+					reached[to], queue = append(slices.Clone(reached[from]), e.name), append(queue, to)
+				}
+			}
+		}
+	}
+	return "", reached
+}
+
+func TestModelOfDirectStreams(t *testing.T) {
+	all := rules{true, true, true, true, true, true, true, true}
+	violation, reached := search(all)
+	if violation != "" {
+		t.Fatal(violation)
+	}
+	if reached[world{receiver: streamsDirect, directSenders: 1}] == nil {
+		t.Fatal("no replica streams directly")
+	}
+	for _, c := range []struct {
+		rule *bool
+		want string
+	}{
+		{&all.waitsForExit, "after its fence"}, {&all.checksFence, "after its fence"}, {&all.restoresFirst, "twice"},
+		{&all.startsWorking, "twice"}, {&all.holdsReceivers, "twice"}, {&all.seatsFirst, "twice"},
+		{&all.endsDirect, "twice"}, {&all.namesStart, "later epoch"},
+	} {
+		*c.rule = false
+		if violation, _ := search(all); !strings.Contains(violation, c.want) {
+			t.Errorf("with %+v the model finds %q, want %q", all, violation, c.want)
+		}
+		*c.rule = true
+	}
+}

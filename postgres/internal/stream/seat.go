@@ -1,0 +1,163 @@
+package stream
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// A node asks the gate for the seat of a direct stream with an order. The gate answers with a message of the type
+// seatMessage that has the stream's name, or with an error. Then it sends beats for as long as the node has the seat.
+const (
+	seatOrder      = "stream"
+	epochParameter = "aiondb_ha.epoch"
+	seatMessage    = 'd'
+	// maxSeatAnswer limits the answer, and maxName the name in it, as PostgreSQL does.
+	maxSeatAnswer, maxName = 4096, 63
+
+	// moveTurn is the time from one move to the next, so that one replica at a time has no stream.
+	moveTurn = time.Second
+	// StandstillAfter is how long WAL may fail to arrive on a direct stream before the relay is the better way.
+	StandstillAfter = time.Second
+)
+
+var errOldPrimary = errors.New("the primary's node is of a release without direct streams")
+
+// Beat is what the primary's server says about a direct stream.
+type Beat struct {
+	Primary          protocol.LSN // flushed by the primary
+	Written, Flushed protocol.LSN // by the replica; 0: there is no sender
+}
+
+// askSeat asks a gate for the seat of a node, and returns the name of the stream.
+func askSeat(ctx context.Context, gate net.Conn, node protocol.NodeID, epoch protocol.Epoch) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { _ = gate.Close() })()
+	hello := pgwire.NewStartup(OrderParameter, seatOrder, "application_name", NodeName(node), epochParameter,
+		strconv.FormatUint(uint64(epoch), 10))
+	if _, err := gate.Write(hello.Bytes()); err != nil {
+		return "", fmt.Errorf("ask the primary's node: %w", err)
+	}
+	return readSeat(gate)
+}
+
+// directName matches the names that may go into the service file.
+var directName = regexp.MustCompile(`^` + MemberPrefix + `\w+$`)
+
+// readSeat reads the answer of a gate.
+func readSeat(gate io.Reader) (string, error) {
+	head := make([]byte, messageHead)
+	if _, err := io.ReadFull(gate, head); err != nil {
+		return "", fmt.Errorf("the primary's node has not answered: %w", err)
+	}
+	size := binary.BigEndian.Uint32(head[1:])
+	if size < 4 || size > maxSeatAnswer {
+		return "", errOldPrimary
+	}
+	body := make([]byte, size-4)
+	if _, err := io.ReadFull(gate, body); err != nil {
+		return "", fmt.Errorf("the primary's node has not answered: %w", err)
+	}
+	if head[0] == seatMessage && len(body) <= maxName && directName.Match(body) {
+		return string(body), nil
+	}
+	if refusal := pgwire.ParseError(body); head[0] == 'E' && refusal.Code == seatRefused {
+		return "", errors.New(refusal.Message)
+	}
+	return "", errOldPrimary
+}
+
+// seatRefused is the SQLSTATE with which a gate refuses a seat. Earlier releases use none for an unknown order.
+const seatRefused = "55000"
+
+// readBeats calls note for each beat, until the connection ends.
+func readBeats(gate io.Reader, note func(Beat)) error {
+	for {
+		var b Beat
+		if err := binary.Read(gate, binary.BigEndian, &b); err != nil {
+			return err
+		}
+		note(b)
+	}
+}
+
+// serveSeat gives a node the seat for a direct stream, and sends beats until the connection ends. seated is called
+// when the node has got its answer in time.
+func (g *Gate) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Startup, seated func() bool) error {
+	receiver := hello.Get("application_name")
+	name, err := g.offer(receiver, hello.Get(epochParameter))
+	if err != nil {
+		_, _ = node.Write(fatal(seatRefused, err.Error())) // the node may have gone
+		return nil
+	}
+	own := &seat{node: node, direct: name, beats: make(chan Beat, 1)}
+	leave, err := g.seat(ctx, receiver, own)
+	if err != nil {
+		return err
+	}
+	defer leave()
+	if _, err := node.Write(pgwire.Message(seatMessage, []byte(name))); err != nil || !seated() {
+		return err
+	}
+	gone := make(chan struct{})
+	go func() {
+		_, _ = io.Copy(countingWriter{io.Discard, &g.sent}, onlyReader{node})
+		close(gone)
+	}()
+	for {
+		select {
+		case <-gone:
+			return nil
+		case b := <-own.beats:
+			if binary.Write(node, binary.BigEndian, b) != nil {
+				_ = node.Close()
+			}
+		}
+	}
+}
+
+// offer returns the name for the direct stream of a receiver, if it may move now.
+func (g *Gate) offer(receiver, epochText string) (string, error) {
+	id, err := protocol.ParseNodeID(strings.TrimPrefix(receiver, "node"))
+	epoch, badEpoch := strconv.ParseUint(epochText, 10, 64)
+	if err != nil || badEpoch != nil || receiver != NodeName(id) {
+		return "", fmt.Errorf("%.40q in the epoch %.40q is no replica", receiver, epochText)
+	}
+	name, err := g.host.Offer(id, protocol.Epoch(epoch))
+	if err != nil {
+		return "", err
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if time.Since(g.moved) < moveTurn {
+		return "", errors.New("another replica is moving, and they take turns")
+	}
+	g.moved = time.Now()
+	return name, nil
+}
+
+// Tell sends each direct stream the beat for its name. It does not wait for the network.
+func (g *Gate) Tell(beat func(name string) Beat) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for _, s := range g.senders {
+		if s.direct == "" {
+			continue
+		}
+		select {
+		case s.beats <- beat(s.direct):
+		default:
+		}
+	}
+}
