@@ -3,6 +3,7 @@ package ha
 import (
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -22,6 +23,10 @@ type (
 	Condition = failover.Condition
 	// CopyProgress is how far the copy of a database has got.
 	CopyProgress = failover.CopyProgress
+	// Configurable is implemented by a Database whose own settings are the same on all nodes.
+	Configurable = failover.Configurable
+	// SettingsState is what such a database has done with them.
+	SettingsState = failover.SettingsState
 )
 
 // maxReportAge is how long the condition that another node has reported counts.
@@ -40,7 +45,11 @@ func apiCondition(c *Condition) *api.Condition {
 	if c == nil {
 		return nil
 	}
-	return &api.Condition{Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
+	var settings *api.SettingsState
+	if s := c.Settings; s != nil {
+		settings = &api.SettingsState{Digest: api.SettingsDigest(s.Values), Unused: maps.Clone(s.Unused)}
+	}
+	return &api.Condition{Settings: settings, Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
 		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy), Stream: c.Stream,
 		StreamReason: c.StreamReason}
 }
@@ -61,6 +70,8 @@ func encodeCondition(c *api.Condition) []byte {
 			kept--
 			short.Warnings = append(c.Warnings[:kept:kept],
 				fmt.Sprintf("see the status of that node for %d more", len(c.Warnings)-kept))
+		case short.Settings != nil && len(short.Settings.Unused) > 0 && short.Settings.Unused["*"] == "":
+			short.Settings = &api.SettingsState{Digest: c.Settings.Digest, Unused: map[string]string{"*": "see its status"}}
 		case len(short.StreamReason) > len(short.Fault):
 			short.StreamReason = strings.ToValidUTF8(short.StreamReason[:len(short.StreamReason)*3/4], "") + "…"
 		default:

@@ -17,7 +17,7 @@ const DefaultRequestTimeout = core.DefaultRequestTimeout
 
 // Propose commits a command to the replicated state and returns what it changed. It may be
 // called on any node, which forwards the command to the leader if necessary. The removal of
-// a voter with data is refused and not committed.
+// a voter with data is refused and not committed. So is a setting that a Configurable database rejects.
 //
 // The error is a *fsm.RefusedError if the command was committed and refused. Keys under
 // fsm.ReservedPrefix are refused, except in command.DeleteSetting.
@@ -29,6 +29,9 @@ func (n *Node) Propose(ctx context.Context, c command.Command) (fsm.Result, erro
 		if err := n.removable(remove.NodeID); err != nil {
 			return fsm.Result{}, err
 		}
+	}
+	if err := n.dbSettings.Check(ctx, c); err != nil {
+		return fsm.Result{}, err
 	}
 	return n.core.Propose(ctx, c)
 }

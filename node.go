@@ -267,8 +267,9 @@ type Node struct {
 	describer Describer              // nil if the database is none
 	warning   atomic.Pointer[string] // see SetWarning
 
-	addresses *addressBook
-	recorder  *overview.Recorder
+	dbSettings core.DatabaseSettings
+	addresses  *addressBook
+	recorder   *overview.Recorder
 
 	credentials *credentials.Keeper
 	access      *httpapi.Access
@@ -318,6 +319,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		addresses: p.nodes, timed: p.timed,
 	}
 	n.describer, _ = db.(Describer)
+	configurable, _ := db.(Configurable)
 	n.life, n.end = context.WithCancel(context.Background())
 	log := n.config.Logger
 	var err error
@@ -391,7 +393,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 	if p.config.LeaseMirror != nil {
 		n.core.Guard.ShowTo(p.config.LeaseMirror)
 	}
-	n.recorder = n.newRecorder()
+	n.recorder, n.dbSettings = n.newRecorder(), core.NewDatabaseSettings(n.core, configurable)
 	n.credentials.UseGossip(n.gossip)
 	n.auth = httpapi.NewAuth(n.access, log.Named("api"))
 	n.handler = httpapi.New(backend{n}, n.auth, log.Named("api"))
@@ -413,6 +415,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.tasks.Go(func() { n.recorder.Run(n.life) })
 	n.tasks.Go(func() { n.credentials.Run(n.life) })
+	n.tasks.Go(func() { n.dbSettings.Run(n.life) })
 	return nil
 }
 

@@ -1,6 +1,14 @@
 package api
 
-import "github.com/aiondb/aiondb-ha/protocol"
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
 
 // Condition describes how well the database of a node works.
 type Condition struct {
@@ -15,6 +23,8 @@ type Condition struct {
 	Stream string `json:"stream,omitempty"`
 	// StreamReason is why that is not the best way.
 	StreamReason string `json:"stream_reason,omitempty"`
+	// Settings is absent if the database takes no settings from the cluster, or has not got them yet.
+	Settings *SettingsState `json:"settings,omitempty"`
 }
 
 // CopyProgress is how far the copy of a database has got.
@@ -28,4 +38,24 @@ type Stream struct {
 	NodeID protocol.NodeID `json:"node_id"`
 	Way    string          `json:"way"`
 	Reason string          `json:"reason,omitempty"`
+}
+
+// DatabaseSettings begins the names of the replicated settings that configure the database on all nodes.
+const DatabaseSettings = "ha.database/"
+
+// SettingsState is what a database has done with the settings whose names begin with DatabaseSettings.
+type SettingsState struct {
+	Digest string `json:"digest"` // see SettingsDigest
+	// Unused has the names whose value or removal is not in effect, each with a short reason. If there are too many for
+	// the report of another node, the name "*" stands for all.
+	Unused map[string]string `json:"unused,omitempty"`
+}
+
+// SettingsDigest identifies the settings of a database. Their names are without DatabaseSettings.
+func SettingsDigest(values map[string]string) string {
+	sum := sha256.New()
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		fmt.Fprintf(sum, "%q=%q\n", name, values[name])
+	}
+	return hex.EncodeToString(sum.Sum(nil)[:8])
 }

@@ -34,6 +34,8 @@ type Condition struct {
 	// Stream names the way by which a replica gets its log, if the database has several: "direct" or "relay" for
 	// PostgreSQL. StreamReason is why that is not the best way.
 	Stream, StreamReason string
+	// Settings is set by a Configurable database that has got its settings. It must not change afterwards.
+	Settings *SettingsState
 }
 
 // CopyProgress is how far the copy of a database has got.

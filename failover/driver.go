@@ -173,8 +173,7 @@ func (d *Driver) spawn(f func()) {
 
 // run owns the state machine.
 func (d *Driver) run() {
-	interval := d.pollInterval()
-	poll := time.NewTicker(interval)
+	poll := time.NewTimer(d.nextPoll())
 	defer poll.Stop()
 	due := time.NewTimer(time.Hour)
 	defer due.Stop()
@@ -196,10 +195,7 @@ func (d *Driver) run() {
 		case <-due.C:
 			d.step(machine.Tick{}, due)
 		case <-poll.C:
-			if now := d.pollInterval(); now != interval {
-				interval = now
-				poll.Reset(interval)
-			}
+			poll.Reset(d.nextPoll())
 			d.poll(due)
 		}
 	}

@@ -135,9 +135,6 @@ func (d *Driver) Heartbeat() protocol.Heartbeat {
 
 // pollPosition reads the position of the database at every poll interval.
 func (d *Driver) pollPosition() {
-	interval := d.pollInterval()
-	ticker := time.NewTicker(interval)
-	defer ticker.Stop()
 	for {
 		ctx, cancel := context.WithTimeout(d.ctx, d.cfg.Timeouts.Database)
 		_, err := d.readPosition(ctx)
@@ -148,12 +145,8 @@ func (d *Driver) pollPosition() {
 			d.cfg.Logger.Debug("cannot read the position of the database", "error", err)
 		}
 		cancel()
-		if now := d.pollInterval(); now != interval {
-			interval = now
-			ticker.Reset(interval)
-		}
 		select {
-		case <-ticker.C:
+		case <-time.After(d.nextPoll()):
 		case <-d.ctx.Done():
 			return
 		}

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // times are the times of a driver that can change while it runs.
@@ -18,6 +19,9 @@ type times struct {
 const maxPollInterval = 250 * time.Millisecond
 
 func (d *Driver) pollInterval() time.Duration { return min(d.times.Load().poll, maxPollInterval) }
+
+// nextPoll returns the time until the next poll.
+func (d *Driver) nextPoll() time.Duration { return pace.Next(d.cfg.Local, d.pollInterval()) }
 
 // SetTiming changes the times of a driver. None of the arguments may be zero, except Lease and
 // the fields of timing that have defaults. The lease of the current primary keeps its length,

@@ -276,7 +276,7 @@ func (g *Gossip) memberlistConfig(endpoint netip.AddrPort) *memberlist.Config {
 
 	c.ProbeInterval = g.config.Interval
 	c.ProbeTimeout = g.config.Interval / 2
-	c.GossipInterval = max(g.config.Interval/4, MinInterval)
+	c.GossipInterval = g.config.Interval // probes and their answers carry the news too
 	c.PushPullInterval = exchangeInterval
 	c.TCPTimeout = streamTimeout
 	c.GossipToTheDeadTime = forgetAfter

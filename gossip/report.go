@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -24,13 +25,11 @@ const (
 // spreadReports sends the report of this node to all that are alive, at every second probe. The next
 // report replaces one that was lost.
 func (g *Gossip) spreadReports() {
-	ticker := time.NewTicker(2 * g.config.Interval)
-	defer ticker.Stop()
 	for {
 		select {
 		case <-g.ctx.Done():
 			return
-		case <-ticker.C:
+		case <-time.After(pace.Next(g.config.Local, 2*g.config.Interval)):
 			g.sendReport()
 		}
 	}

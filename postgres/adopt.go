@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -101,7 +102,7 @@ func findConfig(from string) string {
 
 // adoptedFiles returns the configuration files for a directory, with what the node needs.
 func (s *server) adoptedFiles(main string) (map[string]string, error) {
-	text, err := readConfig(main, 0, func(string) {})
+	text, err := conf.ReadFile(main, 0, func(string) {})
 	if err != nil {
 		return nil, fmt.Errorf("the configuration of the server: %w", err)
 	}
@@ -116,7 +117,7 @@ func (s *server) adoptedFiles(main string) (map[string]string, error) {
 			"host   postgres     " + replicationRole + "  all  scram-sha-256\n",
 		"pg_ident.conf": s.identities(),
 	} {
-		path := setting(text, strings.TrimSuffix(strings.TrimPrefix(name, "pg_"), ".conf")+"_file")
+		path := conf.Setting(text, strings.TrimSuffix(strings.TrimPrefix(name, "pg_"), ".conf")+"_file")
 		if path == "" || !files.Exists(path) { // Patroni writes full paths, which a restore outdates
 			path = filepath.Join(filepath.Dir(main), name)
 		}

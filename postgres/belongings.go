@@ -10,6 +10,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
@@ -116,10 +117,10 @@ func ownNames(dir string) (names []string) {
 		found, _ := files.List(dir, "", suffix) // the caller has opened dir
 		paths = append(paths, found...)
 	}
-	text, _ := readSettings(dir, func(path string) { paths = append(paths, path) }) // as far as it can be read
+	text, _ := conf.ReadSettings(dir, func(path string) { paths = append(paths, path) }) // as far as it can be read
 	for _, name := range []string{"ssl_key_file", "ssl_cert_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file",
 		"krb_server_keyfile"} {
-		paths = append(paths, setting(text, name))
+		paths = append(paths, conf.Setting(text, name))
 	}
 	for _, path := range paths {
 		if name := strings.TrimPrefix(path, dir+"/"); filepath.IsLocal(name) {

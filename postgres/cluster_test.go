@@ -19,7 +19,6 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
-	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -510,11 +509,9 @@ func TestArchive(t *testing.T) {
 // rows in the table t. The server runs.
 func (c *cluster) oldServer() (dir string, s *server) {
 	c.t.Helper()
-	owner, err := files.FindAccount("", DefaultUser)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	s = &server{cfg: Config{Dir: c.dir, Bin: c.bin}, account: owner}
+	s, err := newServer(Config{Dir: c.dir, Bin: c.bin})
+	check(c.t, err)
+	owner := s.account
 	dir = filepath.Join(c.dir, "old")
 	run := func(name string, args ...string) {
 		c.t.Helper()

@@ -12,8 +12,9 @@ import (
 //   - the limits in effect, which a node may have raised, and checksums, which are no setting;
 //   - the rules of pg_hba.conf and pg_ident.conf, without those that the nodes add for themselves.
 const ownConfiguration = `SELECT DISTINCT ON (lower(name)) lower(name), setting FROM pg_file_settings
-	WHERE lower(name) NOT IN (SELECT lower(name) FROM pg_settings WHERE source IN ('command line', 'override'))
-		OR lower(name) = 'shared_preload_libraries' ORDER BY lower(name), seqno DESC;
+	WHERE (lower(name) NOT IN (SELECT lower(name) FROM pg_settings WHERE source IN ('command line', 'override'))
+		OR lower(name) = 'shared_preload_libraries') AND lower(name) NOT IN ('wal_retrieve_retry_interval',
+		'wal_receiver_timeout') ORDER BY lower(name), seqno DESC;
 SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', 'max_worker_processes', 'max_wal_senders',
 	'max_prepared_transactions', 'max_locks_per_transaction', 'data_checksums');
 SELECT 'pg_hba.conf', ROW(type, database, user_name, address, netmask, auth_method, options)::text

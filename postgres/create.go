@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -37,8 +38,8 @@ const usualSegmentSize = 16 << 20
 
 // hintAtWALSize tells of the max_wal_size that earlier releases have given a new database.
 func (s *server) hintAtWALSize() {
-	text, _ := readSettings(s.path(dataDir), func(string) {}) // the start of the server reports an error
-	if w, _ := wal.Open(s.path(dataDir)); w.SegmentSize == 4<<20 && setting(text, "max_wal_size") == "256MB" {
+	text, _ := conf.ReadSettings(s.path(dataDir), func(string) {}) // the start of the server reports an error
+	if w, _ := wal.Open(s.path(dataDir)); w.SegmentSize == 4<<20 && conf.Setting(text, "max_wal_size") == "256MB" {
 		s.cfg.Logger.Info("max_wal_size is 256MB, a quarter of PostgreSQL's default, which makes checkpoints frequent: " +
 			"set 1GB in postgresql.conf on every node")
 	}
@@ -121,8 +122,8 @@ func (st *store) create(ctx context.Context) error {
 			return err
 		}
 	}
-	conf := filepath.Join(fresh, "postgresql.conf")
-	text, err := os.ReadFile(conf)
+	path := filepath.Join(fresh, "postgresql.conf")
+	text, err := os.ReadFile(path)
 	if err != nil {
 		return err
 	}
@@ -136,7 +137,7 @@ func (st *store) create(ctx context.Context) error {
 	} else if w.SegmentSize < usualSegmentSize {
 		text = append(text, usualWALSizes...)
 	}
-	if err := s.account.WriteFile(conf, text); err != nil {
+	if err := s.account.WriteFile(path, text); err != nil {
 		return err
 	}
 	password, err := s.password()

@@ -64,7 +64,7 @@ func TestLateReplica(t *testing.T) {
 	check(t, c.nodes[2].Close())
 	disk := filepath.Join(c.makeDir("other disk"), "w=al")
 	check(t, errors.Join(os.Rename(s.dataPath(walLink), disk), os.Symlink(disk, s.dataPath(walLink))))
-	for _, path := range []string{s.dataPath("server.key"), s.dataPath("witness"), filepath.Join(disk, "notes")} {
+	for _, path := range []string{s.dataPath("own.key"), s.dataPath("witness"), filepath.Join(disk, "notes")} {
 		check(t, s.account.WriteFile(path, []byte("mine")))
 	}
 	c.configure(3, "work_mem = 7MB")
@@ -84,7 +84,7 @@ func TestLateReplica(t *testing.T) {
 		c.untilAnswer(3, "SHOW work_mem", "7MB")
 		check(t, c.nodes[2].Close())
 	}
-	if link, _ := os.Readlink(s.dataPath(walLink)); link != disk || contentOf(s.dataPath("server.key")) != "mine" ||
+	if link, _ := os.Readlink(s.dataPath(walLink)); link != disk || contentOf(s.dataPath("own.key")) != "mine" ||
 		contentOf(filepath.Join(disk, "notes")) != "mine" {
 		t.Errorf("pg_wal leads to %q, or files of the machine are gone", link)
 	}
@@ -140,7 +140,7 @@ func TestFormerPrimary(t *testing.T) {
 	t.Setenv("ARCHIVE", "../../archive")
 	c := workingCluster(t, "archive_mode = on\narchive_command = 'cp %p $ARCHIVE/%f'\naiondb_ha.slot_limit = '1MB'")
 	for i, db := range c.nodes {
-		check(t, db.server.account.WriteFile(db.server.dataPath("server.key"), []byte{'1' + byte(i)}))
+		check(t, db.server.account.WriteFile(db.server.dataPath("own.key"), []byte{'1' + byte(i)}))
 	}
 	check(t, os.Chmod(c.nodes[0].server.dataPath("postgresql.conf"), 0o400))
 	c.must(1, "CHECKPOINT")
@@ -151,7 +151,7 @@ func TestFormerPrimary(t *testing.T) {
 	c.demote(1, 3, next)
 	c.must(next, "INSERT INTO t VALUES (3)")
 	c.untilRows(1, "3")
-	if key := contentOf(c.nodes[0].server.dataPath("server.key")); key != "1" {
+	if key := contentOf(c.nodes[0].server.dataPath("own.key")); key != "1" {
 		t.Errorf("node 1 has the key %q", key)
 	}
 	if !files.Exists(c.nodes[0].server.path(originFile)) {

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
@@ -24,6 +25,7 @@ const closeTimeout = 5 * time.Second
 
 var (
 	_ failover.Database          = (*DB)(nil)
+	_ failover.Configurable      = (*DB)(nil)
 	_ failover.Drainer           = (*DB)(nil)
 	_ failover.QuorumPreparer    = (*DB)(nil)
 	_ failover.Identifier        = (*DB)(nil)
@@ -40,6 +42,7 @@ type DB struct {
 	gate     *stream.Gate
 	follower *follower
 	monitor  *monitor
+	applier  *applier
 	mover    *mover
 	quick    *session // for queries that take no time
 	chores   *session // for checkpoints and slots
@@ -105,7 +108,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.ctx, db.cancel = context.WithCancel(context.Background())
 	db.quick, db.chores = newSession(db.ctx, s), newSession(db.ctx, s)
 	db.follower, db.monitor = &follower{DB: db, wake: make(chan struct{}, 1)}, &monitor{db: db}
-	db.mover = &mover{db: db}
+	db.mover, db.applier = &mover{db: db}, &applier{db: db, wake: make(chan struct{}, 1)}
 	db.target = db.target.replace(db.ctx, failover.Demotion{})
 	host := stream.Host{Ready: s.postmaster.Ready, Login: s.login, Offer: db.offer, EndSenders: db.endSenders,
 		Logger: db.log}
@@ -115,13 +118,14 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.gate = stream.OpenGate(cfg.Listener, host)
 	db.running.Go(func() { db.serveOrders(orders) })
 	db.running.Go(db.follower.run)
-	db.running.Go(func() { every(db.ctx, sampleEvery, db.monitor.sample) })
-	db.running.Go(func() { every(db.ctx, moveEvery, db.mover.tend) })
-	db.running.Go(func() { every(db.ctx, pingEvery, db.monitor.ping) })
-	db.running.Go(func() { every(db.ctx, reviewEvery, db.monitor.review) })
-	db.running.Go(func() { every(db.ctx, reviewEvery, db.monitor.checkRoom) })
-	db.running.Go(func() { every(db.ctx, portEvery, db.monitor.watchPort) })
-	db.running.Go(func() { every(db.ctx, archiveEvery, db.monitor.archive) })
+	db.running.Go(db.applier.run)
+	db.every(sampleEvery, db.monitor.sample)
+	db.every(moveEvery, db.mover.tend)
+	db.every(pingEvery, db.monitor.ping)
+	db.every(reviewEvery, db.monitor.review)
+	db.every(reviewEvery, db.monitor.checkRoom)
+	db.every(portEvery, db.monitor.watchPort)
+	db.every(archiveEvery, db.monitor.archive)
 	return db, nil
 }
 
@@ -245,6 +249,9 @@ func (db *DB) exited(err error) {
 	if err == nil || db.ctx.Err() != nil {
 		return
 	}
+	if p := db.server.postmaster.Current(); p != nil {
+		db.server.configurer.noteExit(p.Launch, err)
+	}
 	var before standing
 	db.update(func() {
 		before, db.crash, db.led = db.standing, err, 0
@@ -288,11 +295,18 @@ func (db *DB) update(change func()) {
 	change()
 }
 
-// every calls f, with pauses in between, until ctx ends.
-func every(ctx context.Context, pause time.Duration, f func(context.Context)) {
-	for f(ctx); sleep(ctx, pause) == nil; {
-		f(ctx)
-	}
+// every starts a task that calls f at an interval until the database is closed.
+func (db *DB) every(interval time.Duration, f func(context.Context)) {
+	db.running.Go(func() {
+		for f(db.ctx); sleep(db.ctx, db.next(interval)) == nil; {
+			f(db.ctx)
+		}
+	})
+}
+
+// next returns the time until a periodic task is due.
+func (db *DB) next(interval time.Duration) time.Duration {
+	return pace.Next(db.server.cfg.NodeID, interval)
 }
 
 func sleep(ctx context.Context, d time.Duration) error {

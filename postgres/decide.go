@@ -18,6 +18,8 @@ const (
 	maxRewinds = 8
 	// maxCrashes is how often the server may end on data that was just rewound before the data is copied.
 	maxCrashes = 3
+	// maxStuck is how many restarts may leave the replay at one place before the data is copied.
+	maxStuck = 2
 )
 
 // step is one thing that a follower can do.
@@ -53,6 +55,7 @@ type observation struct {
 	// The server:
 	running  bool
 	hangs    bool
+	stuck    bool // its replay has long stood still, without a known cause
 	limited  bool // its limits are lower than a primary's, so it has stopped its replay
 	delayed  bool // it replays late on purpose
 	renewDue bool // its settings do not allow a promotion, and it is this node's turn
@@ -70,6 +73,8 @@ type observation struct {
 	// Since the replica last worked, or since there is this primary:
 	stalled time.Duration // or since the last remedy
 	tried   attempts
+
+	stuckBefore int // restarts after which the replay has stuck at the same place
 }
 
 // attempts counts what has not helped.
@@ -88,6 +93,10 @@ func decide(o observation) step {
 		return start
 	case o.hangs || o.Silent > receiverPatience:
 		return restart
+	case o.stuck && o.named && (o.stuckBefore < maxStuck || !o.mayReplace):
+		return restart
+	case o.stuck && o.named:
+		return copyAgain
 	case o.rejoining && o.complete:
 		return admit
 	case o.rejoining && !o.rewound && !o.restored:

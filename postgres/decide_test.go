@@ -35,6 +35,10 @@ func TestEscalation(t *testing.T) {
 		{"the restart has not helped", func() { o.tried.restarts = 1 }, copyAgain},
 		{"the WAL is gone", func() { o.tried, o.Refusal = attempts{}, &pgwire.Error{Code: stream.UndefinedFile} }, copyAgain},
 		{"a stream works", func() { o.Working = true }, rest},
+		{"the replay stands still", func() { o.stuck = true }, restart},
+		{"restarts do not help, but the data is needed", func() { o.stuckBefore = maxStuck }, restart},
+		{"a quorum does without it", func() { o.mayReplace = true }, copyAgain},
+		{"the copy works", func() { o.stuck, o.mayReplace = false, false }, rest},
 		{"the quorum has changed", func() { o.renewDue = true }, renew},
 		{"the next primary has less", func() { o.diverged = true }, await},
 		{"a quorum has its timeline", func() { o.mayReplace = true }, rewind},
@@ -53,11 +57,12 @@ func TestEscalation(t *testing.T) {
 func TestDecisionsKeepData(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 0))
 	for range 100_000 {
-		o := observation{stalled: time.Duration(random.IntN(10)) * time.Second,
+		o := observation{stuckBefore: random.IntN(4), stalled: time.Duration(random.IntN(10)) * time.Second,
 			tried: attempts{random.IntN(5), random.IntN(2), random.IntN(10)}, Progress: stream.Progress{Fruitless: random.IntN(5)}}
 		for _, fact := range []*bool{&o.usable, &o.foreign, &o.rejoining, &o.complete, &o.rewound, &o.orphaned, &o.running,
 			&o.hangs, &o.limited, &o.delayed, &o.renewDue, &o.Asking, &o.Open, &o.Working, &o.named, &o.established,
-			&o.mayReplace, &o.diverged, &o.misled, &o.connected, &o.onTimeline, &o.shared, &o.restored} {
+			&o.mayReplace, &o.diverged, &o.misled, &o.connected, &o.onTimeline, &o.shared, &o.restored,
+			&o.stuck} {
 			*fact = random.IntN(2) == 0
 		}
 		next := decide(o)

@@ -35,6 +35,8 @@ type follower struct {
 	limitedSince time.Time
 	unblocker    unblocker
 	following    bool
+	stuckAt      protocol.LSN
+	stuckBefore  int
 	reported     error // the last crash that was counted
 }
 
@@ -70,7 +72,7 @@ func (f *follower) run() {
 			pause, backoff = backoff, min(2*backoff, retryMax)
 		case next == rest || next == keep:
 			f.update(func() { f.trouble = nil })
-			pause, backoff, logged = lookEvery, retryMin, ""
+			pause, backoff, logged = f.next(lookEvery), retryMin, ""
 		case next == await || next == unblock:
 			pause = unblockEvery
 		}
@@ -188,6 +190,12 @@ func (f *follower) observeServer(r *round) {
 		return
 	}
 	r.hangs, r.delayed = hangs(p), f.monitor.delayed.Load() && !p.Launch.undelayed
+	if v := f.monitor.look(); v.server == p && v.replayStill > replayPatience {
+		if v.replayed != f.stuckAt {
+			f.stuckAt, f.stuckBefore = v.replayed, 0
+		}
+		r.stuck, r.stuckBefore = true, f.stuckBefore
+	}
 	if c := p.Launch.catchUp; c != nil {
 		r.misled = r.named && c.epoch != r.standing.target.epoch()
 		r.complete = s.postmaster.Ready() && r.Working && r.Epoch == c.epoch && r.Flushed >= c.until

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
@@ -41,6 +42,7 @@ type launch struct {
 
 	// Filled in by start:
 	names      stream.Names // of the senders that it counts
+	values     conf.Values  // of the cluster, in its files
 	configured map[string]string
 	limits     map[string]int // in effect
 	lowerable  bool           // some are higher than the operator wants
@@ -52,6 +54,11 @@ func (s *server) start(ctx context.Context, l launch) (err error) {
 		return err
 	}
 	l.names = stream.NewNames(s.cfg.Listener != nil)
+	s.configurer.choose(ctx, len(l.quorum.Nodes))
+	l.values, _ = s.configurer.usable()
+	if _, err := s.configurer.write(l.values, !l.primary); err != nil {
+		s.cfg.Logger.Warn("cannot write the cluster's settings", "error", err)
+	}
 	if l.configured, err = s.configured(ctx); err != nil {
 		return err
 	}
@@ -137,7 +144,7 @@ func number(text string) int {
 
 // configured returns the settings in the configuration files that the command line depends on.
 func (s *server) configured(ctx context.Context) (map[string]string, error) {
-	text, err := readSettings(s.path(dataDir), func(string) {})
+	text, err := conf.ReadSettings(s.path(dataDir), func(string) {})
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration of PostgreSQL: %w", err)
 	}
@@ -147,11 +154,17 @@ func (s *server) configured(ctx context.Context) (map[string]string, error) {
 			names = append(names, limit.name)
 		}
 		for _, name := range []string{"shared_preload_libraries", "sync_replication_slots", "archive_mode"} {
-			if setting(text, name) != "" {
+			if conf.Setting(text, name) != "" {
 				names = append(names, name)
 			}
 		}
-		return s.show(ctx, names...)
+		values, err := s.show(ctx, names...)
+		for name := range replicaTimers {
+			if err == nil {
+				values[name] = conf.Setting(text, name)
+			}
+		}
+		return values, err
 	})
 }
 

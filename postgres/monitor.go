@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,8 +24,10 @@ const (
 	sampleEvery = 250 * time.Millisecond
 	// faultAfter is how long commits, queries or the stream of WAL may stand still before that is a fault.
 	faultAfter = 1500 * time.Millisecond
-	// pingEvery is the pause between two connection attempts, and pingTimeout limits each.
+	// pingEvery is the time between two connection attempts, and pingTimeout limits each.
 	pingEvery, pingTimeout = 500 * time.Millisecond, 1500 * time.Millisecond
+	// pingsAtRest is how many of them are due from one to the next while nothing points to a fault.
+	pingsAtRest = 6
 	// maxMissedPings is how many of them in a row a postmaster may leave unanswered: about ten seconds. They
 	// are counted, not timed, because a node that was suspended has not asked.
 	maxMissedPings = 5
@@ -56,11 +59,14 @@ type monitor struct {
 	way       string
 	lockedOut int // see maxLockedOut
 	flush     flushWatch
+	replay    replayWatch
 
-	port portWatch // owned by watchPort
+	pings int       // owned by ping
+	port  portWatch // owned by watchPort
 
 	// Owned by review:
 	reviews     int
+	reviewed    protocol.LSN // the end of the WAL when the slots were last tended
 	differences []string
 	anchor      anchor
 
@@ -76,17 +82,20 @@ type monitor struct {
 
 // vitals is an observation of a running server.
 type vitals struct {
-	ready     bool
-	deaf      bool          // the postmaster has not answered the last connection attempt
-	mute      time.Duration // since a new session would last have got an answer, be it a refusal
-	still     time.Duration // since commits or WAL last got through
-	walHangs  bool          // see flushWatch
-	refusal   *pgwire.Error // of the primary
-	replayLag uint64
-	keepsUp   bool    // the replica has replayed all that it had at the sample before
-	way       string  // the value of waySetting
-	senders   senders // of a primary
-	idle      bool    // the primary has flushed nothing since the sample before
+	server      *process.Postmaster[launch]
+	ready       bool
+	deaf        bool          // the postmaster has not answered the last connection attempt
+	mute        time.Duration // since a new session would last have got an answer, be it a refusal
+	still       time.Duration // since commits or WAL last got through
+	walHangs    bool          // see flushWatch
+	refusal     *pgwire.Error // of the primary
+	replayLag   uint64
+	replayed    protocol.LSN
+	replayStill time.Duration // see replayWatch
+	keepsUp     bool          // the replica has replayed all that it had at the sample before
+	way         string        // the value of waySetting
+	senders     senders       // of a primary
+	idle        bool          // the primary has flushed nothing since the sample before
 }
 
 // Condition implements failover.ConditionReporter.
@@ -107,6 +116,8 @@ func (db *DB) Condition() failover.Condition {
 	v.ready = v.ready && db.server.postmaster.Running()
 	c := failover.Condition{Fault: diagnose(now, data, v), ReplayLag: v.replayLag, Warnings: m.warnings, Copy: data.copy}
 	c.Stream, c.StreamReason = db.mover.way()
+	settings, aboutSettings := db.applier.look()
+	c.Settings, c.Warnings = settings, slices.Concat(c.Warnings, aboutSettings)
 	c.Disconnected = strings.HasPrefix(c.Fault, faultNoWAL)
 	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
 	if m.full != "" {
@@ -152,6 +163,8 @@ func diagnose(now standing, data holding, v vitals) string {
 		return "PostgreSQL does not answer connection attempts"
 	case v.mute > faultAfter:
 		return "PostgreSQL does not answer queries: look for a lock on a system catalog"
+	case v.replayStill > replayPatience/4:
+		return "the replay of WAL stands still at " + wal.FormatLSN(v.replayed) + ": the node restarts PostgreSQL if that lasts"
 	case v.still > faultAfter && now.primacy != nil:
 		return faultNoQuorum
 	case v.still > faultAfter:
@@ -164,7 +177,8 @@ func diagnose(now standing, data holding, v vitals) string {
 func (m *monitor) sample(ctx context.Context) {
 	db, now := m.db, m.db.look()
 	p := db.server.postmaster.Current()
-	v := vitals{ready: db.server.postmaster.Status(p) == "ready", deaf: p != nil && p.Missed.Load() > 0}
+	v := vitals{server: p, ready: db.server.postmaster.Status(p) == "ready",
+		deaf: p != nil && p.Missed.Load() > 0}
 	elected := now.primacy != nil
 	if now.phase == promoting {
 		now.primacy = nil
@@ -180,7 +194,9 @@ func (m *monitor) sample(ctx context.Context) {
 		flows = !now.target.named() && !elected
 		fed, err = m.sampleReplay(ctx, &v)
 	}
-	if err == nil {
+	// After an answer, the next sample leaves this out. The fault is timed from that answer, so it comes no later.
+	rests := err == nil && time.Since(m.answered) < sampleEvery*3/2
+	if err == nil && !rests {
 		_, err = db.quick.query(ctx, sampleEvery, tryLoginLocks)
 	}
 	m.breakLockout(now.primacy, flows, err)
@@ -190,7 +206,7 @@ func (m *monitor) sample(ctx context.Context) {
 	} else if fed.After(m.flowed) {
 		m.flowed = fed
 	}
-	if !errors.Is(err, context.DeadlineExceeded) && pgwire.Code(err) != lockNotAvailable || m.answered.IsZero() {
+	if !rests && !errors.Is(err, context.DeadlineExceeded) && pgwire.Code(err) != lockNotAvailable || m.answered.IsZero() {
 		m.answered = at
 	}
 	v.still, v.mute = at.Sub(m.flowed), at.Sub(m.answered)
@@ -247,6 +263,12 @@ func (m *monitor) sampleReplay(ctx context.Context, v *vitals) (time.Time, error
 	if v.refusal, v.way = p.Refusal, m.way; p.Replayed != 0 {
 		v.replayLag, v.keepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
 	}
+	m.replay.observe(time.Now(), p.Replayed, err == nil && v.replayLag > 0,
+		func() string { return process.ReplayWork(m.db.server.path(dataDir)) }, func() bool {
+			rows, err := m.db.quick.query(ctx, sampleEvery, replayCause)
+			return err != nil || len(rows) > 0
+		})
+	v.replayStill, v.replayed = m.replay.still, p.Replayed
 	if heard := time.Now().Add(-p.Silent); heard.Before(p.Fed) {
 		return heard, err
 	}
@@ -264,6 +286,10 @@ func (m *monitor) look() vitals {
 func (m *monitor) ping(ctx context.Context) {
 	s, p := m.db.server, m.db.server.postmaster.Current()
 	if s.postmaster.Status(p) != "ready" {
+		return
+	}
+	// Each attempt makes the postmaster start a process, so one that sleeps as usual is asked less often.
+	if m.pings++; m.pings%pingsAtRest != 0 && p.Missed.Load() == 0 && process.Sleeps(p.Cmd.Process.Pid) {
 		return
 	}
 	attempt, cancel := context.WithTimeout(ctx, pingTimeout)

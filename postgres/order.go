@@ -153,13 +153,15 @@ func (db *DB) obey(order string) error {
 		db.server.postmaster.Signal(syscall.SIGHUP)
 		return nil
 	}
+	db.server.configurer.trustAgain()
 	if err := db.restartServer(ctx); err != nil {
 		return err
 	}
 	for {
 		now := db.look()
 		if db.server.postmaster.Ready() && (now.primacy != nil || db.relay.Progress().Working) && db.Condition().Fault == "" {
-			return nil
+			db.applier.poke()
+			return db.server.configurer.fellBack()
 		}
 		if err := cmp.Or(now.crash, sleep(ctx, retryMin)); err != nil {
 			return fmt.Errorf("PostgreSQL does not work after its restart: %w", err)

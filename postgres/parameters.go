@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -43,14 +44,17 @@ func (s *server) parameters(l launch) []parameter {
 		{"recovery_target_timeline", timeline},
 		{"hot_standby", strconv.FormatBool(!l.lowering)},
 		{"wal_log_hints", "on"},
-		{"wal_retrieve_retry_interval", "10ms"},
 		{"wal_receiver_status_interval", "1s"},
-		{"wal_receiver_timeout", "5s"},
 		{"restart_after_crash", "off"},
 		{"recovery_init_sync_method", process.SyncMethod},
 	}
 	if s.programs.Major < 16 {
 		all = append(all, parameter{"promote_trigger_file", ""})
+	}
+	for _, name := range slices.Sorted(maps.Keys(replicaTimers)) {
+		if value := replicaTimers[name]; !l.primary && l.configured[name] != value { // a later line overrides the node's
+			all = append(all, parameter{name, value})
+		}
 	}
 	if l.undelayed {
 		all = append(all, parameter{"recovery_min_apply_delay", "0"})

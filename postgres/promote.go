@@ -185,6 +185,7 @@ func (db *DB) confirm(p *primacy, first protocol.LSN, unused []protocol.Epoch) {
 	}
 	if sleep(p.current, retryMin) == nil { // the first commits have the disk to themselves
 		db.running.Go(func() { db.keepMarking(p) })
+		db.applier.poke()
 		db.holdWAL(p.current)
 		_, _ = db.chores.query(p.current, forever, "CHECKPOINT") // after an error, that node orders one itself
 	}

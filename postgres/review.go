@@ -26,7 +26,7 @@ const (
 
 // checks has a query for each warning. Its first column fills the warning, unless there is no row.
 var checks = []struct{ query, warning string }{
-	{`SELECT name FROM pg_settings WHERE name IN ('fsync', 'full_page_writes') AND setting = 'off'`,
+	{`SELECT name FROM unnest('{fsync,full_page_writes}'::text[]) name WHERE current_setting(name) = 'off'`,
 		"a crash of this machine can lose or damage data: turn on %s"},
 	{`SELECT subname FROM pg_subscription WHERE NOT pg_is_in_recovery() AND subenabled
 		AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')`,
@@ -46,8 +46,6 @@ var checks = []struct{ query, warning string }{
 		AND current_setting('archive_mode') <> 'off' AND name LIKE '%.ready'
 		AND greatest(modification, last_archived_time, last_failed_time) < now() - interval '70 s' ORDER BY 1 LIMIT 1`,
 		"the WAL file %s has waited for the archive for over a minute: see whether archive_command hangs"},
-	{`SELECT name FROM pg_settings WHERE pending_restart AND source NOT IN ('command line', 'override')`,
-		"the new value of %s awaits a restart of PostgreSQL"},
 	{`SELECT current_setting('max_connections') FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'
 		HAVING count(*) >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int`,
 		"PostgreSQL refuses new clients: they use all of max_connections = %s"},
@@ -69,8 +67,13 @@ func (m *monitor) review(ctx context.Context) {
 		if now.primacy != nil && now.phase != serving {
 			return
 		}
+		m.reviews++
+		checking, end := m.reviews%checkEvery == 1, m.db.store.wal.Known()
+		if !checking && end == m.reviewed { // the slots follow the WAL
+			return
+		}
 		aboutSlots, slotErr := m.tendSlots(ctx, now, p.Launch)
-		if m.reviews++; m.reviews%checkEvery != 1 {
+		if m.reviewed = end; !checking {
 			return
 		}
 		found, err := m.check(ctx, now, p.Launch)

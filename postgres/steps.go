@@ -44,9 +44,15 @@ func (f *follower) act(next step, r round) error {
 		fallthrough
 	case restart:
 		f.log.Info("restarting PostgreSQL", "in_advance", next == renew, "limits_too_low", r.limited, "hangs", r.hangs,
-			"timelines_without_records", r.unwanted, "fruitless_connections", r.Fruitless)
-		f.tried.restarts++
-		f.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
+			"timelines_without_records", r.unwanted, "fruitless_connections", r.Fruitless, "replay_stuck", r.stuck)
+		if f.tried.restarts++; r.stuck {
+			f.stuckBefore++
+		}
+		how := process.FastShutdown
+		if r.stuck { // a clean shutdown would wait for the replay
+			how = process.ImmediateShutdown
+		}
+		f.server.postmaster.Stop(how, shutdownLimit)
 		return f.start(r, r.delayed && next == restart)
 	case rewind, copyAgain:
 		return f.replace(next, r)

@@ -28,14 +28,16 @@ type options struct {
 	length                time.Duration
 	switchovers           int
 	examples              io.Writer // gets an error of each switchover in which a write has failed
-	onlyErrors            bool
+	onlyErrors, onlyRates bool
+	release               string
+	rateRounds            int
 }
 
 var (
 	names    = [2]string{"aiondb-ha", "Patroni"}
-	starters = [2]func(options) (*cluster, error){newOurs, newPatroni}
-	// pgbenchClients has the numbers of clients with which pgbench runs.
-	pgbenchClients = []int{1, 16}
+	starters = [2]func(options) (*cluster, error){newOurs, func(o options) (*cluster, error) {
+		return newPatroni(o, false)
+	}}
 )
 
 func main() { turns.Main("bench/patroni", execute) }
@@ -51,14 +53,17 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	flags.IntVar(&o.startTimeoutS, "primary-start-timeout", 0,
 		"Patroni's setting, in `seconds`; with 0 it fails over at once, which is faster than a restart")
 	flags.IntVar(&o.scale, "scale", 10, "pgbench's scale factor; 10 makes 150 MB of data")
-	flags.IntVar(&o.rounds, "rounds", 3, "make each measurement this many times, and print the medians")
-	flags.DurationVar(&o.length, "length", 10*time.Second, "the length of a run of pgbench, in whole seconds")
+	flags.IntVar(&o.rounds, "rounds", 3, "inject each fault this many times, and print the medians")
+	flags.DurationVar(&o.length, "length", 3*time.Second, "the length of a run of pgbench, in whole seconds")
 	flags.IntVar(&o.switchovers, "switchovers", 3, "count the clients' errors in this many switchovers of each round")
 	flags.BoolVar(&o.onlyErrors, "only-errors", false, "count those errors, and leave out the other faults and pgbench")
+	flags.IntVar(&o.rateRounds, "rate-rounds", 9, "measure pgbench and the idle cluster in this many new clusters of each")
+	flags.BoolVar(&o.onlyRates, "only-rates", false, "measure pgbench and the idle clusters, and leave out the faults")
+	flags.StringVar(&o.release, "release", "", "an earlier `program` aiondb-ha, as one more contestant for those")
 	if err := flags.Parse(args); err != nil {
 		return err
 	}
-	if o.rounds < 1 || o.length < time.Second || o.scale < 1 {
+	if min(o.rounds, o.rateRounds) < 1 || o.length < time.Second || o.scale < 1 {
 		return fmt.Errorf("%d rounds of %v with scale %d: want at least 1 round of 1s with scale 1", o.rounds, o.length,
 			o.scale)
 	}
@@ -68,23 +73,41 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	if err := o.findPrograms(ctx, out); err != nil {
 		return err
 	}
-	var results table
-	err := turns.Take(o.rounds, names, progress, func(who int) error {
-		c, err := starters[who](o)
-		if err != nil {
+	if !o.onlyRates {
+		if err := compareFaults(ctx, o, out, progress); err != nil || o.onlyErrors {
 			return err
 		}
-		err = round(ctx, o, c, func(r row, value float64) { results.add(r, who, value) })
-		keep := err != nil && ctx.Err() == nil
-		if c.close(keep); keep {
-			return fmt.Errorf("%w; the logs are in %s", err, c.Dir())
-		}
-		return err
+	}
+	return compareRates(ctx, o, out, progress)
+}
+
+func compareFaults(ctx context.Context, o options, out, progress io.Writer) error {
+	var results table
+	err := turns.Take(o.rounds, names, progress, func(who int) error {
+		return with(ctx, o, starters[who], func(c *cluster) error {
+			return injectAll(ctx, o, c, func(r row, value float64) { results.add(r, who, value) })
+		})
 	})
 	if err != nil {
 		return err
 	}
 	return results.print(out)
+}
+
+// with starts a new cluster for measure, and ends it.
+func with(ctx context.Context, o options, prepare func(options) (*cluster, error), measure func(*cluster) error) error {
+	c, err := prepare(o)
+	if err != nil {
+		return err
+	}
+	if err = c.StartAll(); err == nil {
+		err = measure(c)
+	}
+	keep := err != nil && ctx.Err() == nil
+	if c.close(keep); keep {
+		return fmt.Errorf("%w; the logs are in %s", err, c.Dir())
+	}
+	return err
 }
 
 // findPrograms completes the paths of the programs, and prints their versions.
@@ -125,33 +148,5 @@ func (o *options) findPrograms(ctx context.Context, out io.Writer) (err error) {
 	}
 	guard, err := postgres.FindGuard(o.bin)
 	fmt.Fprintf(out, "aiondb_guard is installed: %t\n\n", guard != "")
-	return err
-}
-
-// round starts a new cluster, and makes each measurement once.
-func round(ctx context.Context, o options, c *cluster, record func(row, float64)) error {
-	if err := c.StartAll(); err != nil {
-		return err
-	}
-	if err := injectAll(ctx, o, c, record); err != nil || o.onlyErrors {
-		return err
-	}
-	// HAProxy has ended, so pgbench does not compete with answers to its probes.
-	primary, err := c.settle(ctx)
-	if err != nil {
-		return err
-	}
-	server := pgbench.Server{Bin: o.bin, Socket: primary.PostgresDir(), Port: primary.PostgresPort()}
-	if err := server.Fill(ctx, o.scale); err != nil {
-		return err
-	}
-	if primary, err = c.settle(ctx); err != nil {
-		return err
-	}
-	server.Socket, server.Port = primary.PostgresDir(), primary.PostgresPort()
-	rates, err := server.Rates(ctx, pgbenchClients, o.length)
-	for i, rate := range rates {
-		record(row{fmt.Sprintf("pgbench -c %d, transactions/s", pgbenchClients[i]), 0}, rate)
-	}
 	return err
 }

@@ -49,19 +49,22 @@ postgresql:
   pg_hba: [local all all trust, host all all all scram-sha-256, host replication all all scram-sha-256]
   authentication:
     superuser: {username: postgres, password: "$password"}
-    replication: {username: replicator, password: "$password"}
+    replication: {username: replicator, password: "$password", sslmode: $sslmode}
   parameters:
     unix_socket_directories: "$dir"
     wal_retrieve_retry_interval: 10ms
     wal_receiver_status_interval: 1s
     wal_receiver_timeout: 5s
     wal_sender_timeout: 5s
+    ssl: "$ssl"
+    ssl_cert_file: "$dir/server.crt"
+    ssl_key_file: "$dir/server.key"
 `
 
 func memberName(id protocol.NodeID) string { return "node" + id.String() }
 
-// newPatroni starts etcd and prepares a cluster of Patroni. No fault affects etcd.
-func newPatroni(o options) (_ *cluster, err error) {
+// newPatroni starts etcd and prepares a cluster of Patroni. No fault affects etcd. tls encrypts the WAL.
+func newPatroni(o options, tls bool) (_ *cluster, err error) {
 	c := &cluster{}
 	c.primary, c.switchover = c.patroniPrimary, c.patroniSwitchover
 	if c.etcd, err = startEtcd(o.etcd); err != nil {
@@ -82,7 +85,10 @@ func newPatroni(o options) (_ *cluster, err error) {
 		NodeEnv: func(n localcluster.Node) []string {
 			values := map[string]string{"name": memberName(n.ID), "api": n.APIAddr, "data": n.WALAddr, "bin": o.bin,
 				"etcd": strings.Join(hosts, ","), "dir": n.PostgresDir(), "password": password,
-				"start_timeout": fmt.Sprint(o.startTimeoutS)}
+				"start_timeout": fmt.Sprint(o.startTimeoutS), "ssl": "off", "sslmode": "disable"}
+			if tls {
+				values["ssl"], values["sslmode"] = "on", "require"
+			}
 			return []string{"HOME=" + n.PostgresDir(),
 				"PATRONI_CONFIGURATION=" + os.Expand(patroniConfig, func(name string) string { return values[name] })}
 		}})
@@ -96,6 +102,15 @@ func newPatroni(o options) (_ *cluster, err error) {
 	if text, err := exec.Command("install", mkdir...).CombinedOutput(); err != nil { //nolint:gosec // G204: our paths
 		c.close(false)
 		return nil, fmt.Errorf("create the directories of the servers: %w: %s", err, text)
+	}
+	for _, n := range c.Nodes() {
+		certify := exec.Command("sh", "-c", `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes `+
+			`-subj /CN=bench -keyout server.key -out server.crt && chown --reference=. server.*`)
+		certify.Dir = n.PostgresDir()
+		if text, err := certify.CombinedOutput(); err != nil {
+			c.close(false)
+			return nil, fmt.Errorf("create a certificate with openssl: %w: %s", err, text)
+		}
 	}
 	return c, nil
 }

@@ -29,7 +29,8 @@ const (
 func (a *app) postgresCommand() *cobra.Command {
 	const where = "Run it as root or as the user of PostgreSQL, on the machine of a node whose data directory is DIR.\n" +
 		"It stops at the first server whose configuration has an error, and leaves that one as it is."
-	return a.group("postgres", "reload, restart, copy or adopt PostgreSQL servers",
+	return a.group("postgres", "configure, restart, copy or adopt PostgreSQL servers",
+		a.postgresSetCommand(), a.postgresUnsetCommand(), a.postgresShowCommand(),
 		a.remote(&cobra.Command{Use: "reload DIR", Short: "make all servers read their configuration", Long: where,
 			Example: "aiondb-ha postgres reload /var/lib/aiondb"}, simple(func(a *app, in *input) error {
 			return a.orderServers(in, "reloaded", postgres.Reload, false)

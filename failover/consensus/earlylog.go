@@ -26,7 +26,8 @@ type earlyLog struct {
 	mu      sync.Mutex
 	waiting []*raft.Log // accepted and not stored yet, in order
 	stored  chan struct{}
-	failure error // why the last attempt to store them failed
+	grown   chan struct{} // see growth; nil: nobody waits
+	failure error         // why the last attempt to store them failed
 	closed  bool
 	tasks   sync.WaitGroup
 }
@@ -45,6 +46,7 @@ func (e *earlyLog) StoreLog(log *raft.Log) error { return e.StoreLogs([]*raft.Lo
 
 // StoreLogs implements raft.LogStore.
 func (e *earlyLog) StoreLogs(logs []*raft.Log) error {
+	defer e.announceGrowth()
 	if !e.early(logs) {
 		if err := e.settle(nil); err != nil {
 			return err
@@ -66,6 +68,25 @@ func (e *earlyLog) StoreLogs(logs []*raft.Log) error {
 		e.tasks.Go(e.store)
 	}
 	return nil
+}
+
+// growth returns a channel that is closed after the next call of StoreLogs.
+func (e *earlyLog) growth() <-chan struct{} {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.grown == nil {
+		e.grown = make(chan struct{})
+	}
+	return e.grown
+}
+
+func (e *earlyLog) announceGrowth() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.grown != nil {
+		close(e.grown)
+		e.grown = nil
+	}
 }
 
 // store stores what is waiting, until nothing is.

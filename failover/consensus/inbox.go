@@ -3,8 +3,9 @@ package consensus
 import (
 	"errors"
 
-	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // inbox passes incoming messages, one at a time, to the part that decides about them.
@@ -110,7 +111,7 @@ func (in *inbox) handAndWait(message, origin raft.RPC, epoch protocol.Epoch) boo
 		}
 		select {
 		case reply := <-answer:
-			return in.reply(origin, in.lease.release(epoch, in.replication.stamped(reply)))
+			return in.reply(origin, in.lease.release(epoch, in.replication.stamped(markSettled(origin, message, reply))))
 		case rpc := <-incoming:
 			heartbeat, is := rpc.Command.(*raft.AppendEntriesRequest)
 			if !is || !in.replication.steady(heartbeat, epoch) {

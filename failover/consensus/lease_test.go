@@ -10,10 +10,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/protocol"
-	"github.com/hashicorp/raft"
 )
 
 // valve is a transport that can hold back AppendEntries. While it is closed, nothing is
@@ -26,6 +27,7 @@ type valve struct {
 	hole      atomic.Pointer[blackHole]
 	unpiped   bool
 	fastPaths atomic.Int64
+	piped     atomic.Int64 // requests in pipelines
 	cut       atomic.Value // the raft.ServerID that receives no more entries
 	handing   func()       // called before leadership is offered; set before it is
 }
@@ -49,7 +51,8 @@ func (v *valve) AppendEntriesPipeline(id raft.ServerID, target raft.ServerAddres
 	if v.swallows(id, target) || v.unpiped {
 		return nil, raft.ErrPipelineReplicationNotSupported
 	}
-	return v.InmemTransport.AppendEntriesPipeline(id, target)
+	p, err := v.InmemTransport.AppendEntriesPipeline(id, target)
+	return countingPipeline{p, &v.piped}, err
 }
 
 func (v *valve) TimeoutNow(id raft.ServerID, target raft.ServerAddress, args *raft.TimeoutNowRequest,

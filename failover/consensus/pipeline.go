@@ -35,6 +35,7 @@ type pipeline struct {
 	ended   chan struct{}
 	drained chan struct{} // has a value if sent has become empty since the last request; filled under mu
 	forget  func() bool   // see outbox.pipeline
+	lull    lull
 	once    sync.Once
 	err     error
 
@@ -46,6 +47,7 @@ type pipeline struct {
 // time and returns it in the future.
 func (p *pipeline) AppendEntries(args *raft.AppendEntriesRequest,
 	resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.lull.await(p.r, p.id, args)
 	if err := p.r.maySend(); err != nil {
 		return nil, err
 	}
@@ -105,6 +107,7 @@ func (p *pipeline) relay() {
 			sent, there := p.take(future.Request())
 			failed := future.Error() != nil
 			if there && !failed {
+				p.lull.answered(future.Request(), future.Response())
 				p.r.answered(p.id, future.Request(), future.Response(), sent)
 				if p.r.confirmed(future.Request(), future.Response(), p.done) != nil {
 					future.Response().Success = false // Raft ends the pipeline, and sends the entries again

@@ -5,8 +5,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // replication sends and admits entries and heartbeats. It reports every confirmation to the lease.
@@ -74,10 +75,10 @@ func (r *replication) pass(rpc raft.RPC, command *raft.AppendEntriesRequest, del
 	if refused != nil {
 		return r.refuse(rpc, refused)
 	}
-	var more bool
+	origin, more := rpc, false
 	rpc.Command, more = r.replay.limit(r.withoutCompacted(withMatchedCommit(command)), r.current().AppliedIndex())
 	began := time.Now()
-	open := deliver(rpc, rpc, epoch)
+	open := deliver(rpc, origin, epoch)
 	if more {
 		r.replay.took(time.Since(began))
 	}

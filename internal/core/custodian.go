@@ -259,7 +259,7 @@ func (c *Custodian) Troubles() (all []string) {
 // keep does what is due after each round of introductions.
 func (c *Custodian) keep() {
 	for c.life.Err() == nil {
-		if pause(c.life, dismissalInterval) && c.dir.waits() == "" {
+		if c.tick(dismissalInterval) && c.dir.waits() == "" {
 			c.judge()
 			c.delayed("the upkeep of identities", cmp.Or(c.settleCluster(), c.commitDatabase(), c.discard()))
 		}

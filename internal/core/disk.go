@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
@@ -180,7 +181,7 @@ func (d *Disk) watch(ctx context.Context) {
 			log.Info("the disk is fast enough again", "p99", d.P99())
 		}
 		slow = warning != ""
-		if !pause(ctx, d.times.Load().Stall/probesPerStall) {
+		if !pause(ctx, pace.Next(d.cfg.Local, d.times.Load().Stall/probesPerStall)) {
 			return
 		}
 		if leader, _ := d.raft.Leader(); leader == d.cfg.Local {

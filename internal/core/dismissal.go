@@ -68,7 +68,7 @@ func (t *tenure) rememberDismissal() {
 // of several old nodes that still have a majority among themselves, after an operator has given
 // them up.
 func (t *tenure) watchDismissal() {
-	for pause(t.life, dismissalInterval) {
+	for t.tick(dismissalInterval) {
 		if t.dir.waits() != "" {
 			continue
 		}

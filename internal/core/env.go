@@ -12,6 +12,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -62,8 +63,7 @@ func (e *env) mark(reason string) fsm.Mark {
 // because the next one tries again.
 func (e *env) every(interval time.Duration, what string, round func() error) func() {
 	return func() {
-		for began := time.Now(); pause(e.life, interval-time.Since(began)); {
-			began = time.Now()
+		for e.tick(interval) {
 			e.delayed(what, round())
 		}
 	}
@@ -75,6 +75,11 @@ func (e *env) delayed(what string, err error) bool {
 		e.cfg.Logger.Debug(what+" has to wait", "error", err)
 	}
 	return err != nil
+}
+
+// tick waits until a periodic task is due, and returns false if the node ends.
+func (e *env) tick(interval time.Duration) bool {
+	return pause(e.life, pace.Next(e.cfg.Local, interval))
 }
 
 // pause waits for d, and returns false if ctx ends.

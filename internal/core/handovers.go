@@ -52,7 +52,7 @@ func (h *Handovers) Switchover(ctx context.Context, to protocol.NodeID) error {
 
 // followPriorities hands over when plan.Preference says so.
 func (h *Handovers) followPriorities() {
-	for preference := new(plan.Preference); pause(h.life, priorityInterval); {
+	for preference := new(plan.Preference); h.tick(priorityInterval); {
 		priorities := map[protocol.NodeID]int{h.cfg.Local: h.cfg.Priority}
 		for _, id := range h.health.Reachable() {
 			if h.reports.Obstacle(id) == "" {
@@ -71,7 +71,7 @@ func (h *Handovers) followPriorities() {
 
 // watchCommits gives up the primacy or the promotion when plan.Resignation says so.
 func (h *Handovers) watchCommits() {
-	for resignation := new(plan.Resignation); pause(h.life, commitCheckInterval); {
+	for resignation := new(plan.Resignation); h.tick(commitCheckInterval); {
 		stall, replaying := h.stall()
 		if stall == "" {
 			*resignation = plan.Resignation{}

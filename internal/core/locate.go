@@ -12,7 +12,7 @@ import (
 // vote that was down when the new node joined, and that voter would not know the new node either.
 func (e *env) locateMembers() {
 	var told map[protocol.NodeID]string
-	for ok := e.cfg.Locate != nil; ok; ok = pause(e.life, memberInterval) {
+	for ok := e.cfg.Locate != nil; ok; ok = e.tick(memberInterval) {
 		if members := e.raft.Addresses(); !maps.Equal(members, told) {
 			told = members
 			e.cfg.Locate(members)

@@ -20,7 +20,7 @@ const (
 
 // watchQuorum logs when too few voters are there to decide anything, and when enough do again.
 func (r *Roster) watchQuorum() {
-	for w := new(quorumWatch); pause(r.life, quorumInterval); {
+	for w := new(quorumWatch); r.tick(quorumInterval); {
 		if text := w.observe(time.Now(), r.raft.Voters(), r.health.Reachable(), r.LostVoters()); text != "" {
 			r.cfg.Logger.Warn(text)
 		}

@@ -370,7 +370,7 @@ func (r *Reports) Refresh(ctx context.Context, id protocol.NodeID) error {
 // standInForGossip fetches the heartbeats that gossip has not delivered for half of the time that a node counts as
 // reachable. Without UDP, gossip finds nodes alive but carries no heartbeats.
 func (r *Reports) standInForGossip() {
-	for pause(r.life, r.times.Load().Alive/standInsPerAlive) {
+	for r.tick(r.times.Load().Alive / standInsPerAlive) {
 		alive, observed := r.times.Load().Alive, r.health.nodes()
 		unheard := slices.DeleteFunc(slices.Clone(r.cfg.Others()), func(id protocol.NodeID) bool {
 			_, reports := r.Of(id)

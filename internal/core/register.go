@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -31,7 +32,7 @@ type registrar struct {
 // quorum.
 func (r *registrar) register() {
 	for wait := time.Duration(0); pause(r.life, wait); {
-		wait = registerInterval
+		wait = pace.Next(r.cfg.Local, registerInterval)
 		address, listed, witness := r.entries(r.state())
 		right := listed == witness && (address == "") == witness && (witness || address == r.cfg.DatabaseAddr)
 		if !right && r.delayed("the registration of this node's database", r.registerOnce(r.life)) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -220,7 +221,7 @@ func (k *Timekeeper) spread() {
 		rollout.Begin(v, plan.Timings{Own: own.basis(), Revision: revision, HasLeader: leader != protocol.NoNode,
 			Same:    k.uses(own),
 			Shorter: committed.CheckTimeout < own.settings.CheckTimeout})
-		wait = timingInterval
+		wait = pace.Next(k.cfg.Local, timingInterval)
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
 			if !k.delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
 				rollout.Done(step)

@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -72,8 +73,8 @@ func New(cfg Config) *Recorder {
 func (r *Recorder) Run(ctx context.Context) {
 	var observing sync.WaitGroup
 	defer observing.Wait()
-	observing.Go(func() { every(ctx, observeEvery, func() { r.observe() }) }) // it must not wait for disk or peers
-	every(ctx, exchangeEvery, func() {
+	observing.Go(func() { r.every(ctx, observeEvery, func() { r.observe() }) }) // it must not wait for disk or peers
+	r.every(ctx, exchangeEvery, func() {
 		r.mu.Lock()
 		due := r.due > 0
 		r.due = max(r.due-1, 0)
@@ -86,12 +87,10 @@ func (r *Recorder) Run(ctx context.Context) {
 	r.save()
 }
 
-func every(ctx context.Context, interval time.Duration, do func()) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
+func (r *Recorder) every(ctx context.Context, interval time.Duration, do func()) {
 	for {
 		select {
-		case <-tick.C:
+		case <-time.After(pace.Next(r.cfg.Local, interval)):
 			do()
 		case <-ctx.Done():
 			return

@@ -45,10 +45,11 @@ func (n Node) PostgresPort() int {
 }
 
 // ConnectPostgres opens a session of the superuser on that server, whatever defaults a torture has given it.
+// Its name is not that of the nodes' sessions, which a handover spares.
 func (n Node) ConnectPostgres(ctx context.Context) (*pgwire.Conn, error) {
 	return pgwire.Connect(ctx, n.PostgresDir(), n.PostgresPort(), sqlUser, "postgres", "statement_timeout", "0",
 		"lock_timeout", "0", "idle_session_timeout", "0", "default_transaction_isolation", "read committed",
-		"default_transaction_read_only", "off")
+		"default_transaction_read_only", "off", "application_name", "client")
 }
 
 // ServiceName is the name of the service in the file of WriteService.

@@ -27,7 +27,7 @@ const (
 	// repeatPause is the time between two rounds of a workload.
 	repeatPause = 100 * time.Millisecond
 
-	twoPhase = "two-phase"
+	twoPhase, replayConflict = "two-phase", "replay-conflict"
 
 	tooManyConnections, undefinedObject = "53300", "42704" // SQLSTATEs
 )
@@ -43,7 +43,7 @@ var pgWorkloads = []struct {
 	}},
 	{"catalog-lock", func(w *workload) error { return w.keep(w.primary, lockFor, "BEGIN; LOCK pg_authid") }},
 	{"full-connections", (*workload).fillConnections},
-	{"replay-conflict", (*workload).holdUpReplay},
+	{replayConflict, (*workload).holdUpReplay},
 	{twoPhase, func(w *workload) error {
 		return execute(w.setup, w.primary, "BEGIN; INSERT INTO side VALUES (1); PREPARE TRANSACTION 'torture'")
 	}},

@@ -122,6 +122,10 @@ func (r *run) printVerdict() {
 		table.Row(fmt.Sprintf("longest time with a wrong probe (%s answers)", term.Count(v.CheckedProbes)),
 			term.Millis(time.Duration(v.LongestWrongProbeMS*1e6)))
 	}
+	if len(v.Workloads) > 0 {
+		table.Row("faults on direct streams, in moves, and in recovery conflicts",
+			fmt.Sprintf("%d, %d, %d", v.FaultsOnDirectStreams, v.FaultsInMoves, v.Workloads[replayConflict]))
+	}
 	table.Row("failovers, and those without a fault", fmt.Sprintf("%d, %d", len(v.Failovers), v.UnprovokedFailovers))
 	r.Table(table)
 	r.Line("")

@@ -394,6 +394,8 @@ func (r *run) doStep(ctx context.Context, s Step) error {
 	if err := r.redraw(ctx, s); err != nil {
 		return err
 	}
+	r.prepareStreams(ctx, s)
+	r.countDirect(ctx)
 	workload, stopWorkload := r.startWorkload(ctx, s)
 	defer stopWorkload()
 	node, other, err := r.choose(ctx, s)

@@ -50,10 +50,12 @@ type Verdict struct {
 	Report              string   `json:"report,omitempty"`
 
 	// With PostgreSQL:
-	Settings            []string       `json:"settings,omitempty"`  // each draw
-	Workloads           map[string]int `json:"workloads,omitempty"` // how often each ran
-	CheckedProbes       int            `json:"checked_probes,omitempty"`
-	LongestWrongProbeMS float64        `json:"longest_wrong_probe_ms,omitempty"`
+	Settings              []string       `json:"settings,omitempty"`  // each draw
+	Workloads             map[string]int `json:"workloads,omitempty"` // how often each ran
+	FaultsOnDirectStreams int            `json:"faults_on_direct_streams,omitempty"`
+	FaultsInMoves         int            `json:"faults_in_moves,omitempty"` // between the relay and direct streams
+	CheckedProbes         int            `json:"checked_probes,omitempty"`
+	LongestWrongProbeMS   float64        `json:"longest_wrong_probe_ms,omitempty"`
 }
 
 // Spread summarises how long the failovers of one fault took.

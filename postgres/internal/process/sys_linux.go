@@ -84,3 +84,36 @@ func OfClients(dir string) []int {
 		return !clientTitle.Match(title) || bytes.Contains(title, []byte(": walsender "))
 	})
 }
+
+// ReplayWork returns a text that changes while the process that replays WAL on the data in dir computes, reads or
+// writes. It is "" if there is no such process, or if that waits for a disk.
+func ReplayWork(dir string) string {
+	const stateAt, userTimeAt, systemTimeAt = 0, 11, 12 // in /proc/PID/stat, after the name
+	for _, pid := range OfServer(dir) {
+		proc := "/proc/" + strconv.Itoa(pid)
+		if title, _ := os.ReadFile(proc + "/cmdline"); !replayTitle.Match(title) {
+			continue
+		}
+		fields := stat(pid)
+		if len(fields) <= systemTimeAt || fields[stateAt] == "D" {
+			return ""
+		}
+		counts, _ := os.ReadFile(proc + "/io") // not every kernel has them
+		return fields[userTimeAt] + " " + fields[systemTimeAt] + " " + string(counts)
+	}
+	return ""
+}
+
+var replayTitle = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
+
+// Sleeps reports whether a process waits for an event, and is neither stopped nor waiting for a disk.
+func Sleeps(pid int) bool {
+	fields := stat(pid)
+	return len(fields) > 0 && fields[0] == "S"
+}
+
+// stat returns the fields of /proc/PID/stat after the name, or none if the process has ended.
+func stat(pid int) []string {
+	text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
+	return strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
+}

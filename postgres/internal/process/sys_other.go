@@ -40,3 +40,9 @@ func OfServer(dir string) []int {
 
 // OfClients returns nothing, see OfServer.
 func OfClients(string) []int { return nil }
+
+// ReplayWork returns nothing, see OfServer.
+func ReplayWork(string) string { return "" }
+
+// Sleeps returns false, because this system does not say.
+func Sleeps(int) bool { return false }

@@ -1,4 +1,4 @@
-package postgres
+package conf
 
 import (
 	"errors"
@@ -18,15 +18,15 @@ const maxIncludes = 10
 var includes = regexp.MustCompile(
 	`(?mi)^[ \t]*(include_if_exists|include_dir|include)\b[ \t]*=?[ \t]*(?:'([^'\n]*)'|([^\s#']+)).*$`)
 
-// readSettings returns the whole configuration in a data directory. visit receives the path of each file.
-func readSettings(dir string, visit func(string)) (string, error) {
-	text, err := readConfig(filepath.Join(dir, "postgresql.conf"), 0, visit)
-	altered, _ := readConfig(filepath.Join(dir, "postgresql.auto.conf"), 0, visit) // it need not exist
+// ReadSettings returns the whole configuration in a data directory. visit receives the path of each file.
+func ReadSettings(dir string, visit func(string)) (string, error) {
+	text, err := ReadFile(filepath.Join(dir, "postgresql.conf"), 0, visit)
+	altered, _ := ReadFile(filepath.Join(dir, "postgresql.auto.conf"), 0, visit) // it need not exist
 	return text + "\n" + altered, err
 }
 
-// setting finds the value of a setting in a configuration file. The last one counts.
-func setting(text, name string) string {
+// Setting finds the value of a setting in a configuration file. The last one counts.
+func Setting(text, name string) string {
 	line := regexp.MustCompile(`(?mi)^[ \t]*` + name + `\b[ \t]*=?[ \t]*(?:'([^'\n]*)'|([^\s#']+))`)
 	found := line.FindAllStringSubmatch(text, -1)
 	if len(found) == 0 {
@@ -36,8 +36,8 @@ func setting(text, name string) string {
 	return last[1] + last[2]
 }
 
-// readConfig returns a configuration file with the files that it includes in their places.
-func readConfig(path string, depth int, visit func(string)) (string, error) {
+// ReadFile returns a configuration file with the files that it includes in their places.
+func ReadFile(path string, depth int, visit func(string)) (string, error) {
 	if depth > maxIncludes {
 		return "", fmt.Errorf("%s: too many files include each other", path)
 	}
@@ -60,7 +60,7 @@ func readConfig(path string, depth int, visit func(string)) (string, error) {
 		}
 		all := "# " + strings.TrimSpace(line)
 		for _, name := range names {
-			included, err := readConfig(name, depth+1, visit)
+			included, err := ReadFile(name, depth+1, visit)
 			if kind == "include_if_exists" && errors.Is(err, os.ErrNotExist) {
 				continue
 			}

@@ -1,0 +1,189 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/term"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// settingsPatience is how long a change of a setting waits for the servers to say what they have done with it.
+const settingsPatience = 5 * time.Second
+
+func (a *app) postgresSetCommand() *cobra.Command {
+	return a.remote(&cobra.Command{Use: "set NAME=VALUE", Short: "give all servers a setting, or a rule for pg_hba.conf",
+		Long: "A node tries the value before it is committed. It reaches every server, also those that are added later.\n" +
+			"A rule has a name that begins with pg_hba. and rules apply in the order of their names, before a server's own.",
+		Example: "aiondb-ha postgres set work_mem=64MB\n" +
+			"aiondb-ha postgres set pg_hba.10-app='host app app 10.0.0.0/8 scram-sha-256'"},
+		simple(func(a *app, in *input) error {
+			name, value, ok := strings.Cut(in.args[0], "=")
+			if name = settingName(name); !ok || name == "" {
+				return misused("%.80q: want NAME=VALUE, such as work_mem=64MB", in.args[0])
+			}
+			return a.changeServerSetting(in, name, func(c *api.Client) (api.Result, error) {
+				return c.SetSetting(a.ctx, api.DatabaseSettings+name, value)
+			})
+		}))
+}
+
+func (a *app) postgresUnsetCommand() *cobra.Command {
+	return a.remote(&cobra.Command{Use: "unset NAME", Short: "remove a setting or a rule from all servers",
+		Long:    "Each server then uses the value in its own files, or PostgreSQL's default.",
+		Example: "aiondb-ha postgres unset work_mem"}, simple(func(a *app, in *input) error {
+		name := settingName(in.args[0])
+		return a.changeServerSetting(in, name, func(c *api.Client) (api.Result, error) {
+			result, err := c.DeleteSetting(a.ctx, api.DatabaseSettings+name)
+			if err == nil && !result.Changed && !in.json {
+				fmt.Fprintf(a.stderr, "the cluster had no value for %s\n", term.Safe(name))
+			}
+			return result, err
+		})
+	}))
+}
+
+func (a *app) postgresShowCommand() *cobra.Command {
+	return a.remote(&cobra.Command{Use: "show [NAME]", Short: "show the cluster's settings and rules, and their state",
+		Example: "aiondb-ha postgres show"}, simple(func(a *app, in *input) error {
+		c, err := a.client(in)
+		if err != nil {
+			return err
+		}
+		all, _, err := readServerSettings(a.ctx, c)
+		if name := settingName(in.optional()); err == nil && name != "" {
+			if all = only(all, name); len(all) == 0 {
+				return fmt.Errorf("the cluster has no value for %s: SHOW in psql has that of a server", term.Safe(name))
+			}
+		}
+		if err != nil {
+			return err
+		}
+		return a.showServerSettings(in, all)
+	}))
+}
+
+// settingName returns a name as the cluster stores it. PostgreSQL ignores the case.
+func settingName(typed string) string { return strings.ToLower(strings.TrimSpace(typed)) }
+
+// serverSetting is a setting or a rule with its state on the servers.
+type serverSetting struct {
+	Name  string  `json:"name"`
+	Value *string `json:"value"` // null: it has been removed
+	// Unused has the nodes on which that is not in effect, by the reason.
+	Unused map[string][]protocol.NodeID `json:"unused"`
+}
+
+func only(all []serverSetting, name string) []serverSetting {
+	return slices.DeleteFunc(all, func(s serverSetting) bool { return s.Name != name })
+}
+
+// changeServerSetting makes a change, and shows what the servers have done with it.
+func (a *app) changeServerSetting(in *input, name string, change func(*api.Client) (api.Result, error)) error {
+	c, err := a.client(in)
+	if err != nil {
+		return err
+	}
+	if _, err := change(c); err != nil {
+		return err
+	}
+	for began := time.Now(); ; time.Sleep(restartPoll) {
+		all, reported, err := readServerSettings(a.ctx, c)
+		if err != nil {
+			return fmt.Errorf("the change is committed, but its state is unknown: %w", err)
+		}
+		if reported || time.Since(began) > settingsPatience {
+			if all = only(all, name); len(all) == 0 {
+				all = []serverSetting{{Name: name, Unused: map[string][]protocol.NodeID{}}}
+			}
+			return a.showServerSettings(in, all)
+		}
+	}
+}
+
+// readServerSettings returns the cluster's values, and the removals that are not in effect. reported is true if all
+// servers that run have said what they have done with them.
+func readServerSettings(ctx context.Context, c *api.Client) (_ []serverSetting, reported bool, _ error) {
+	list, err := c.AllSettings(ctx, api.DatabaseSettings)
+	if err != nil {
+		return nil, false, err
+	}
+	nodes, err := c.Nodes(ctx)
+	values := map[string]string{}
+	for _, s := range list.Settings {
+		values[strings.TrimPrefix(s.Key, api.DatabaseSettings)] = s.Value
+	}
+	all, reported := describeServerSettings(values, nodes)
+	return all, reported, err
+}
+
+func describeServerSettings(values map[string]string, nodes []api.NodeInfo) (all []serverSetting, reported bool) {
+	digest, names := api.SettingsDigest(values), slices.Collect(maps.Keys(values))
+	unused := map[protocol.NodeID]map[string]string{}
+	reported = true
+	for _, n := range nodes {
+		switch c := n.Condition; {
+		case n.Witness:
+		case !n.Alive:
+			unused[n.NodeID] = map[string]string{"*": "unknown while down"}
+		case c == nil || c.Settings == nil || c.Settings.Digest != digest:
+			unused[n.NodeID], reported = map[string]string{"*": "not applied yet"}, false
+		default:
+			unused[n.NodeID], names = c.Settings.Unused, slices.AppendSeq(names, maps.Keys(c.Settings.Unused))
+		}
+	}
+	slices.Sort(names)
+	all = []serverSetting{}
+	for _, name := range slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "*" }) {
+		s := serverSetting{Name: name, Unused: map[string][]protocol.NodeID{}}
+		if value, has := values[name]; has {
+			s.Value = &value
+		}
+		for _, n := range nodes {
+			if why := cmp.Or(unused[n.NodeID][name], unused[n.NodeID]["*"]); why != "" {
+				s.Unused[why] = append(s.Unused[why], n.NodeID)
+			}
+		}
+		all = append(all, s)
+	}
+	return all, reported
+}
+
+func (a *app) showServerSettings(in *input, all []serverSetting) error {
+	if in.json {
+		return a.object(map[string]any{"settings": all})
+	}
+	if len(all) == 0 {
+		fmt.Fprintln(a.stdout, "the cluster has no settings for PostgreSQL: see aiondb-ha postgres set --help")
+		return nil
+	}
+	tab, next := term.NewTable("NAME", "VALUE", "STATE"), ""
+	for _, s := range all {
+		var states []string
+		for _, why := range slices.Sorted(maps.Keys(s.Unused)) {
+			states = append(states, term.Safe(why)+" on node "+strings.ReplaceAll(strings.Trim(fmt.Sprint(s.Unused[why]), "[]"),
+				" ", ", "))
+			if next = cmp.Or(next, "aiondb-ha status has the causes"); why == "pending restart" {
+				next = "restart the servers with: aiondb-ha postgres restart DIR"
+			}
+		}
+		value := "(not set)"
+		if s.Value != nil {
+			value = term.Safe(*s.Value)
+		}
+		tab.Row(term.Safe(s.Name), value, cmp.Or(strings.Join(states, "; "), "in effect"))
+	}
+	if err := tab.Write(a.stdout, a.style()); err != nil || next == "" {
+		return err
+	}
+	_, err := fmt.Fprintln(a.stdout, next)
+	return err
+}

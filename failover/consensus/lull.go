@@ -1,0 +1,71 @@
+package consensus
+
+import (
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+const (
+	// lullBeats is for how many heartbeats a request without news is held back: about a second.
+	lullBeats = 25
+	// beatParts is the share of the heartbeat timeout after which a heartbeat counts as late. Raft sends one after a
+	// tenth to a fifth.
+	beatParts = 4
+)
+
+// lull keeps an idle pipeline quiet. Beside its heartbeats, Raft repeats the commit index about 25 times a second,
+// which doubles the messages of an idle cluster.
+//
+// A request is only delayed, never answered in the node's place. It goes at once when a heartbeat is late, so a
+// connection that has lost a packet does not cost the lease.
+type lull struct {
+	settled atomic.Uint64 // the follower has said that it has applied the log up to this index
+}
+
+// markSettled makes the success of a request say that the follower has taken its whole commit index; see replay. Raft
+// reads that field only after a refusal.
+func markSettled(sent, passed raft.RPC, reply raft.RPCResponse) raft.RPCResponse {
+	whole, _ := sent.Command.(*raft.AppendEntriesRequest)
+	limited, _ := passed.Command.(*raft.AppendEntriesRequest)
+	if answer, is := reply.Response.(*raft.AppendEntriesResponse); is && answer.Success && whole != nil && limited != nil {
+		marked := *answer
+		marked.NoRetryBackoff = limited.LeaderCommitIndex == whole.LeaderCommitIndex
+		reply.Response = &marked
+	}
+	return reply
+}
+
+// answered notes the answer to a request.
+func (l *lull) answered(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+	if resp.Success && resp.NoRetryBackoff {
+		l.settled.Store(args.LeaderCommitIndex)
+	}
+}
+
+// await delays a request that tells a node nothing new, until the log grows or a heartbeat is late.
+func (l *lull) await(r *replication, id raft.ServerID, args *raft.AppendEntriesRequest) {
+	settled := l.settled.Load()
+	if settled == 0 || len(args.Entries) > 0 || args.PrevLogEntry != settled || args.LeaderCommitIndex != settled {
+		return
+	}
+	grown := r.log.growth()
+	if last, err := r.log.LastIndex(); err != nil || last != settled {
+		return
+	}
+	patience := r.current().ReloadableConfig().HeartbeatTimeout / beatParts
+	late := time.NewTimer(patience)
+	defer late.Stop()
+	for range lullBeats {
+		select {
+		case <-r.absences.next(id):
+			late.Reset(patience)
+			continue
+		case <-grown:
+		case <-late.C:
+		case <-r.done:
+		}
+		return
+	}
+}

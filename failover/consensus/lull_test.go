@@ -1,0 +1,68 @@
+package consensus
+
+import (
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/hashicorp/raft"
+)
+
+// countingPipeline counts the requests that it sends.
+type countingPipeline struct {
+	raft.AppendPipeline
+	sent *atomic.Int64
+}
+
+func (p countingPipeline) AppendEntries(args *raft.AppendEntriesRequest,
+	resp *raft.AppendEntriesResponse) (raft.AppendFuture, error) {
+	p.sent.Add(1)
+	return p.AppendPipeline.AppendEntries(args, resp)
+}
+
+// An idle leader sends little besides heartbeats. That delays no entry, and no lease depends on heartbeats alone.
+func TestIdlePipelineIsQuiet(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, all []*member) {
+		leader := all[0]
+		epoch := lead(t, leader)
+		<-time.After(time.Second)
+		before := leader.valve.piped.Load()
+		<-time.After(10 * time.Second)
+		if sent := leader.valve.piped.Load() - before; sent > 40 {
+			t.Errorf("two idle pipelines have sent %d requests in 10 s", sent)
+		}
+
+		began := time.Now()
+		if _, err := leader.cons.CommitNoop(bounded(t, time.Second)); err != nil || time.Since(began) > maxGather {
+			t.Errorf("a commit after the lull has taken %v: %v", time.Since(began), err)
+		}
+
+		<-time.After(time.Second)
+		hole := leader.valve.swallow(func(_ raft.ServerID, request any) bool {
+			_, is := request.(*raft.AppendEntriesRequest)
+			return is
+		})
+		defer close(hole.over)
+		for range 100 {
+			if <-time.After(10 * time.Millisecond); leader.guard.Check(epoch) != nil {
+				t.Fatal("the lease ends when only the connections for heartbeats hang")
+			}
+		}
+	})
+}
+
+// A follower that applies a long log in steps needs every request.
+func TestLimitedRequestIsNotSettled(t *testing.T) {
+	request := func(commit uint64) raft.RPC {
+		return raft.RPC{Command: &raft.AppendEntriesRequest{LeaderCommitIndex: commit}}
+	}
+	for passed, want := range map[uint64]uint64{16: 0, 100: 100} {
+		var l lull
+		reply := markSettled(request(100), request(passed),
+			raft.RPCResponse{Response: &raft.AppendEntriesResponse{Success: true}})
+		l.answered(&raft.AppendEntriesRequest{LeaderCommitIndex: 100}, reply.Response.(*raft.AppendEntriesResponse))
+		if got := l.settled.Load(); got != want {
+			t.Errorf("after a commit index of %d, the follower counts as settled at %d", passed, got)
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package core
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/fsm/command"
+)
+
+// settingsRetry is the pause between two attempts to read the settings of the database without a quorum.
+const settingsRetry = 250 * time.Millisecond
+
+// DatabaseSettings connects a failover.Configurable database to its part of the replicated settings.
+type DatabaseSettings struct {
+	node *Node
+	db   failover.Configurable // nil: the database takes no settings
+}
+
+// NewDatabaseSettings returns the settings of a node's database, which may be nil.
+func NewDatabaseSettings(n *Node, db failover.Configurable) DatabaseSettings {
+	return DatabaseSettings{n, db}
+}
+
+// read returns the current settings, and the index that they are from.
+func (d DatabaseSettings) read(ctx context.Context) (all map[string]string, index uint64, err error) {
+	all = map[string]string{}
+	_, err = d.node.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
+		index = s.Revision()
+		for _, setting := range s.Settings() {
+			if name, is := strings.CutPrefix(setting.Key, failover.DatabaseSettings); is {
+				all[name] = setting.Value
+			}
+		}
+	})
+	return all, index, err
+}
+
+// Check returns a *fsm.RefusedError for a command that changes a setting in a way that the database rejects.
+func (d DatabaseSettings) Check(ctx context.Context, c command.Command) error {
+	var key string
+	var value *string
+	if update, is := c.(command.UpdateConfig); is {
+		key, value = update.Key, &update.Value
+	} else if write, is := c.(command.KvWrite); is && write.DeletesSetting() {
+		key = string(write.Value)
+	}
+	name, is := strings.CutPrefix(key, failover.DatabaseSettings)
+	switch {
+	case !is || d.db == nil && value == nil:
+		return nil
+	case d.db == nil:
+		return &fsm.RefusedError{Reason: "this node has no database that takes settings from the cluster: " +
+			"ask a node that runs PostgreSQL"}
+	}
+	all, _, err := d.read(ctx)
+	if err != nil {
+		return err
+	}
+	if err := d.db.CheckSetting(ctx, all, name, value); err != nil {
+		return &fsm.RefusedError{Reason: err.Error()}
+	}
+	return nil
+}
+
+// Run gives the database its settings until ctx ends. It reads them with a quorum, because a node that has just started
+// would otherwise pass through older ones.
+func (d DatabaseSettings) Run(ctx context.Context) {
+	for d.db != nil && ctx.Err() == nil {
+		all, index, err := d.read(ctx)
+		var watcher *fsm.Watcher
+		if err == nil {
+			d.db.UseSettings(all)
+			watcher, err = d.node.FSM.Updates().Watch(fsm.Filter{Kind: fsm.KindSetting, Prefix: failover.DatabaseSettings},
+				fsm.From(index+1))
+		}
+		if err == nil {
+			_, err = watcher.Next(ctx)
+		}
+		if err != nil {
+			select {
+			case <-time.After(settingsRetry):
+			case <-ctx.Done():
+			}
+		}
+	}
+}
