@@ -101,7 +101,7 @@ picture: build ## record the demo as docs/demo.svg for the README
 
 # Packages whose tests start clusters of real processes. They run alone, because other tests would
 # delay heartbeats.
-PROCESSES := /internal/lab/e2e$$|/postgres$$|/aiondb$$|/aiontest$$
+PROCESSES := /internal/lab/e2e$$|/aiondb$$|/aiontest$$
 TEST_TIMEOUT := 30m
 # Packages whose tests use the clock of testing/synctest. The race detector may crash when two
 # goroutines of such a test read timers at once (golang/go issue 78156), so they get one processor.
@@ -123,12 +123,13 @@ test: bin/testreport ## run the tests, those with concurrency under the race det
 	@rm -f $(RESULTS)
 	@command -v $(CARGO) >/dev/null || $(REPORT) skip "the Rust crates" "cargo is not installed"
 	@[ -n "$$AIONDB_BIN" ] || $(REPORT) skip "the engine aiondb" "AIONDB_BIN is not set: a stand-in replaced AionDB"
-	@failed=; for part in $(GO_PARTS) test-c test-rust test-rust-demo; do \
+	@failed=; for part in test-go test-processes test-nested test-c test-rust test-rust-demo; do \
 		began=$$(date +%s); $(MAKE) -s $$part || failed="$$failed $$part"; \
 		echo "make $$part took $$(($$(date +%s) - began)) s"; \
-	done; $(REPORT) list; [ -z "$$failed" ] || { echo "FAILED: make$$failed"; exit 1; }
+	done; $(REPORT) list; echo "CI also runs: make test-searches test-releases slow-tests upgrade-test"; \
+	[ -z "$$failed" ] || { echo "FAILED: make$$failed"; exit 1; }
 
-GO_PARTS := test-clock test-race test-processes test-oldest test-models test-nested test-releases
+GO_PARTS := test-clock test-race test-postgres test-processes test-oldest test-models test-nested test-releases
 GOTEST    = $(REPORT) test -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
 
 .PHONY: $(GO_PARTS)
@@ -140,7 +141,20 @@ test-clock:
 	$(GOTEST) -race -cpu 1 $$($(SYNCTEST))
 
 test-race:
-	$(GOTEST) -race $$({ $(GO) list work; $(SYNCTEST); } | sort | uniq -u | grep -vE '$(PROCESSES)|/lab/releases$$')
+	$(GOTEST) -race $$({ $(GO) list work; $(SYNCTEST); } | sort | uniq -u | grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$')
+
+test-postgres:
+	$(GOTEST) -race ./postgres
+
+# The tests of PostgreSQL's engine mostly wait for servers, and no heartbeat depends on them. So others run beside.
+.PHONY: test-go
+test-go: bin/testreport
+	@$(MAKE) -s test-postgres & $(MAKE) -s test-clock; clock=$$?; \
+		$(MAKE) -s test-race; race=$$?; wait $$! && exit $$((clock + race))
+
+.PHONY: test-searches
+test-searches: ## run the model checker, the simulator with replayed seeds, and the crash images of the store
+	@$(MAKE) -s -k test-models test-oldest
 
 test-processes:
 	$(GOTEST) -race -p 1 $$($(GO) list work | grep -E '$(PROCESSES)')
@@ -170,8 +184,12 @@ check-results: bin/testreport ## fail if the runs since make test left out more 
 	@$(REPORT) check .ci/skips $$(git ls-files '*.md')
 
 .PHONY: mutants
-mutants: ## remove each safety condition of failover/consensus and internal/core, and see its test fail
-	$(GO) test -count=1 -timeout 2h -v ./internal/lab/mutants $(TESTFLAGS) -mutate
+mutants: ## remove each safety condition, and see its test fail; SAMPLE=text chooses a few
+	$(GO) test -count=1 -timeout 2h -v ./internal/lab/mutants $(TESTFLAGS) -mutate $(SAMPLE:%=-mutate.sample=%)
+
+.PHONY: prove
+prove: ## run the long searches for a release, in stages that can be resumed (STAGES="fuzz seeds"); takes four hours
+	@GO="$(GO)" tools/prove $(STAGES)
 
 .PHONY: sim-day
 sim-day: ## simulate 24 hours of five nodes with mixed faults; takes about ten minutes
@@ -199,7 +217,7 @@ crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the 
 	CRASH_IMAGES=$(IMAGES) $(GO) test -count=1 -timeout 60m -v -run '^TestCrash' ./jsonlstore/...
 
 .PHONY: check
-check: format vet lint tidy test ## run format, vet, lint, tidy and test, which every change must pass
+check: format vet lint tidy test test-searches ## run format, vet, lint, tidy and the tests that every change must pass
 
 .PHONY: format
 format: ## fail if a file is not formatted

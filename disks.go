@@ -7,7 +7,7 @@ import (
 
 // permitWarning describes a permit to lose data that no promotion has used yet, "" if there is none.
 func (n *Node) permitWarning() string {
-	p := n.core.Custodian.PendingPermit()
+	p := n.core.Orders.PendingPermit()
 	if p == nil || p.Lossless {
 		return ""
 	}

@@ -30,7 +30,7 @@ func (n *Node) Propose(ctx context.Context, c command.Command) (fsm.Result, erro
 			return fsm.Result{}, err
 		}
 	}
-	if err := n.dbSettings.Check(ctx, c); err != nil {
+	if err := n.core.Settings.Check(ctx, c); err != nil {
 		return fsm.Result{}, err
 	}
 	return n.core.Propose(ctx, c)

@@ -267,9 +267,8 @@ type Node struct {
 	describer Describer              // nil if the database is none
 	warning   atomic.Pointer[string] // see SetWarning
 
-	dbSettings core.DatabaseSettings
-	addresses  *addressBook
-	recorder   *overview.Recorder
+	addresses *addressBook
+	recorder  *overview.Recorder
 
 	credentials *credentials.Keeper
 	access      *httpapi.Access
@@ -319,7 +318,6 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		addresses: p.nodes, timed: p.timed,
 	}
 	n.describer, _ = db.(Describer)
-	configurable, _ := db.(Configurable)
 	n.life, n.end = context.WithCancel(context.Background())
 	log := n.config.Logger
 	var err error
@@ -393,7 +391,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 	if p.config.LeaseMirror != nil {
 		n.core.Guard.ShowTo(p.config.LeaseMirror)
 	}
-	n.recorder, n.dbSettings = n.newRecorder(), core.NewDatabaseSettings(n.core, configurable)
+	n.recorder = n.newRecorder()
 	n.credentials.UseGossip(n.gossip)
 	n.auth = httpapi.NewAuth(n.access, log.Named("api"))
 	n.handler = httpapi.New(backend{n}, n.auth, log.Named("api"))
@@ -415,7 +413,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.tasks.Go(func() { n.recorder.Run(n.life) })
 	n.tasks.Go(func() { n.credentials.Run(n.life) })
-	n.tasks.Go(func() { n.dbSettings.Run(n.life) })
+	n.tasks.Go(func() { n.core.Settings.Run(n.life) })
 	return nil
 }
 

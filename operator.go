@@ -73,7 +73,7 @@ func (n *Node) EndMaintenance(ctx context.Context, id protocol.NodeID) error {
 // quorum. The error is a *fsm.RefusedError while there is a primary, or if the node does not answer or has another
 // database.
 func (n *Node) PermitFailover(ctx context.Context, id protocol.NodeID, reason string) error {
-	return n.core.Custodian.Permit(ctx, id, n.mark(ctx, reason))
+	return n.core.Orders.Permit(ctx, id, n.mark(ctx, reason))
 }
 
 // DiscardData orders a node to give up data that is not the cluster's, so that it can copy the primary's: another
@@ -81,7 +81,7 @@ func (n *Node) PermitFailover(ctx context.Context, id protocol.NodeID, reason st
 // for the data that the node has now. The error is a *fsm.RefusedError if the node has no such data, if it may have
 // the last copy of confirmed writes and no permit accepts their loss, or if its database is no failover.Discarder.
 func (n *Node) DiscardData(ctx context.Context, id protocol.NodeID, reason string) error {
-	return n.core.Custodian.Discard(ctx, id, n.mark(ctx, reason))
+	return n.core.Orders.Discard(ctx, id, n.mark(ctx, reason))
 }
 
 // mark returns the origin of a rule that is set with ctx.

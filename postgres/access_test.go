@@ -61,7 +61,8 @@ func TestOnlyNodesNeedNoPassword(t *testing.T) {
 		if port == s.port {
 			dir = s.cfg.Dir
 		}
-		_, err := stranger.programs.Run(c.within(), "psql", "-Xw", "-h", dir, "-p", strconv.Itoa(port), "-U", AdminRole, "-c", "")
+		_, err := stranger.programs.Run(c.within(), "psql", "-Xw", "-h", dir, "-p", strconv.Itoa(port), "-U", AdminRole,
+			"-c", "")
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("another user at the socket %d: %v; want %q", port, err, want)
 		}

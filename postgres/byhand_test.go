@@ -59,7 +59,8 @@ func TestResetPrimaryHasNoVote(t *testing.T) {
 func TestRestoredPrimaryHasNoVote(t *testing.T) {
 	c := workingCluster(t, "")
 	s := c.nodes[0].server
-	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", c.must(1, "SHOW port")[0][0], "-U", AdminRole,
+	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", c.must(1, "SHOW port")[0][0], "-U",
+		AdminRole,
 		"-D", s.path("backup"), "-c", "fast", "-N")
 	check(t, err)
 	c.must(1, "INSERT INTO t VALUES (-1)")

@@ -375,7 +375,8 @@ func TestFailover(t *testing.T) {
 	c.untilRows(first, "1001")
 	c.until("the former primary counts again", func() error {
 		rows, err := c.query(first, "SELECT status FROM pg_stat_wal_receiver")
-		if err == nil && (len(rows) == 0 || !c.nodes[first-1].relay.Follows(7, stream.Peer{second, c.addrs[second-1]}, true)) {
+		if err == nil && (len(rows) == 0 || !c.nodes[first-1].relay.Follows(7, stream.Peer{Node: second,
+			Address: c.addrs[second-1]}, true)) {
 			err = errors.New("not yet")
 		}
 		return err
@@ -447,7 +448,7 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	c.established = epoch
 	c.demote(former, epoch, next)
 	c.until("the rewind", func() error {
-		if !db.store.look().spare() && !db.relay.Follows(epoch, stream.Peer{next, c.addrs[next-1]}, true) {
+		if !db.store.look().spare() && !db.relay.Follows(epoch, stream.Peer{Node: next, Address: c.addrs[next-1]}, true) {
 			return errors.New("it has not begun")
 		}
 		return nil

@@ -71,7 +71,8 @@ type Config struct {
 	DialNode func(context.Context, protocol.NodeID) (net.Conn, error)
 	// TrustListener declares that Listener accepts only authenticated nodes of this cluster, as that of
 	// ha.Prepared does. They then get the rights of the superuser without a password, so that no change of
-	// roles, grants or rules for TCP stops the replication.
+	// roles, grants or rules for TCP stops the replication. Replicas then stream directly from the primary's Addr
+	// where that works with TLS.
 	TrustListener bool
 	// InitOptions are more arguments for initdb, in case this node creates the database.
 	InitOptions []string

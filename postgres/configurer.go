@@ -28,7 +28,8 @@ const (
 var replicaTimers = conf.Values{"wal_retrieve_retry_interval": "10ms", "wal_receiver_timeout": "5s"}
 
 // configurer decides which of the cluster's values this server gets, and writes them into its files. It leaves out
-// values that fail a trial on this machine, or with which the server has failed to start. It is safe for concurrent use.
+// values that fail a trial on this machine, or with which the server has failed to start. It is safe for concurrent
+// use.
 type configurer struct {
 	server *server
 	trying sync.Mutex // held during trials
@@ -169,7 +170,8 @@ func (c *configurer) noteExit(l launch, err error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.suspect = nil; slices.ContainsFunc(l.values.Differing(c.started()), func(n string) bool { return !conf.IsRule(n) }) {
+	if c.suspect = nil; slices.ContainsFunc(l.values.Differing(c.started()),
+		func(n string) bool { return !conf.IsRule(n) }) {
 		c.suspect, c.failure = l.values, errors.New(process.LastComplaint(c.server.path(logFile)))
 	}
 }

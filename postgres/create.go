@@ -24,8 +24,8 @@ const segmentMB = "4"
 
 // defaults are the settings in a new database that operators may change.
 const defaults = `
-# Written by aiondb-ha for a new database. docs/postgresql.md has the settings that it gives
-# on the command line; those have precedence.
+# Written by aiondb-ha for a new database. docs/postgresql-settings.md has the settings that it
+# gives on the command line; those have precedence.
 wal_keep_size = 512MB           # how far behind a replica may be without a new copy
 log_line_prefix = '%m [%p] '
 `
@@ -41,7 +41,7 @@ func (s *server) hintAtWALSize() {
 	text, _ := conf.ReadSettings(s.path(dataDir), func(string) {}) // the start of the server reports an error
 	if w, _ := wal.Open(s.path(dataDir)); w.SegmentSize == 4<<20 && conf.Setting(text, "max_wal_size") == "256MB" {
 		s.cfg.Logger.Info("max_wal_size is 256MB, a quarter of PostgreSQL's default, which makes checkpoints frequent: " +
-			"set 1GB in postgresql.conf on every node")
+			"run `aiondb-ha postgres set max_wal_size=1GB`")
 	}
 }
 

@@ -114,7 +114,11 @@ func TestTablespaceThroughCopy(t *testing.T) {
 		check(t, db.lock(c.within()))
 		source, err := openSource(db.server, db.look().target)
 		if err == nil {
-			err = db.store.copy(source, func() error { db.server.postmaster.Stop(process.FastShutdown, stepTimeout); return refusal })
+			err = db.store.copy(source, func() error {
+				db.server.postmaster.Stop(process.FastShutdown,
+					stepTimeout)
+				return refusal
+			})
 			source.close()
 		}
 		db.unlock()
@@ -269,7 +273,8 @@ func TestAdoptionChecksFirst(t *testing.T) {
 		"SELECT pg_create_physical_replication_slot('theirs')",
 		"ALTER SYSTEM SET recovery_target_time = '2001-01-01'", "ALTER SYSTEM SET recovery_target_action = promote",
 		"ALTER SYSTEM SET synchronous_standby_names = 'gone'", "ALTER SYSTEM SET primary_slot_name = 'gone'"} {
-		_, err := s.programs.Run(c.within(), "psql", "-h", filepath.Join(c.dir, "etc"), "-p", "1", "-U", AdminRole, "-c", statement)
+		_, err := s.programs.Run(c.within(), "psql", "-h", filepath.Join(c.dir, "etc"), "-p", "1", "-U", AdminRole, "-c",
+			statement)
 		check(t, err)
 	}
 	cfg := Config{NodeID: 1, Dir: filepath.Join(c.dir, "1"), Bin: c.bin, Addr: c.addrs[0], Adopt: old,

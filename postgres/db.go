@@ -39,7 +39,7 @@ type DB struct {
 	server   *server
 	store    *store
 	relay    *stream.Relay
-	gate     *stream.Gate
+	usher    *stream.Usher
 	follower *follower
 	monitor  *monitor
 	applier  *applier
@@ -115,7 +115,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	if cfg.TrustListener {
 		host.Obey = db.obey
 	}
-	db.gate = stream.OpenGate(cfg.Listener, host)
+	db.usher = stream.OpenUsher(cfg.Listener, host)
 	db.running.Go(func() { db.serveOrders(orders) })
 	db.running.Go(db.follower.run)
 	db.running.Go(db.applier.run)
@@ -166,7 +166,7 @@ func (db *DB) Close() (err error) {
 		} else if !db.server.postmaster.Stop(process.FastShutdown, closeTimeout) {
 			db.log.Warn("PostgreSQL did not shut down in time, and was stopped at once", "limit", closeTimeout)
 		}
-		db.gate.Close() // the server has sent all WAL
+		db.usher.Close() // the server has sent all WAL
 		db.relay.Close()
 		db.running.Wait()
 		db.quick.close()

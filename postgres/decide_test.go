@@ -58,7 +58,8 @@ func TestDecisionsKeepData(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 0))
 	for range 100_000 {
 		o := observation{stuckBefore: random.IntN(4), stalled: time.Duration(random.IntN(10)) * time.Second,
-			tried: attempts{random.IntN(5), random.IntN(2), random.IntN(10)}, Progress: stream.Progress{Fruitless: random.IntN(5)}}
+			tried:    attempts{random.IntN(5), random.IntN(2), random.IntN(10)},
+			Progress: stream.Progress{Fruitless: random.IntN(5)}}
 		for _, fact := range []*bool{&o.usable, &o.foreign, &o.rejoining, &o.complete, &o.rewound, &o.orphaned, &o.running,
 			&o.hangs, &o.limited, &o.delayed, &o.renewDue, &o.Asking, &o.Open, &o.Working, &o.named, &o.established,
 			&o.mayReplace, &o.diverged, &o.misled, &o.connected, &o.onTimeline, &o.shared, &o.restored,
@@ -139,7 +140,8 @@ func TestExchangeSurvivesCrashes(t *testing.T) {
 		s := &server{cfg: Config{Dir: t.TempDir()}, programs: process.Programs{Major: 15}}
 		space := t.TempDir()
 		for dir, place := range map[string]string{dataDir: space, newDataDir: filepath.Join(space, stagingDir)} {
-			for _, file := range []string{wal.ControlPath(s.path(dir)), s.path(dir + "/PG_VERSION"), s.path(dir + "/pg_tblspc/x"),
+			for _, file := range []string{wal.ControlPath(s.path(dir)), s.path(dir + "/PG_VERSION"),
+				s.path(dir + "/pg_tblspc/x"),
 				place + "/PG_15_1/table", space + "/PG_14_1/table"} {
 				check(t, os.MkdirAll(filepath.Dir(file), 0o700))
 				check(t, os.WriteFile(file, []byte(strings.Repeat(dir, 10)), 0o600))

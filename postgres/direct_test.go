@@ -189,7 +189,9 @@ func TestReasonsForTheRelay(t *testing.T) {
 	rules("host replication all all reject")
 	c.configure(1, "ssl = on")
 	probe(c.addrs[0], "needs the rule")
+	loaded := c.must(1, "SELECT pg_conf_load_time()")[0][0]
 	rules("host replication all all trust") // anybody could pose as the primary
+	c.untilAnswer(1, "SELECT pg_conf_load_time() > '"+loaded+"'", "t")
 	probe(c.addrs[0], "needs the rule")
 	c.must(1, "ALTER ROLE "+replicationRole+" PASSWORD 'other'")
 	rules("")

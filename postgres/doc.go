@@ -6,16 +6,22 @@
 // after the last one in an unbroken row of history files, so Promote first writes files that
 // contain only a comment for the epochs without a primary.
 //
-// A replica never connects to a primary itself. It connects to a relay in this package,
-// which copies the stream of the primary that the cluster has named. Fence closes the relay
-// for older epochs, and waits until the replica has flushed what it received. That takes
-// milliseconds, and no setting of PostgreSQL has to change.
+// A replica connects to the relay of its node, which copies the stream of the primary that the cluster has named, or
+// sends the connection on to that primary. Fence closes the relay for older epochs, and waits until the replica's
+// receiver has ended. That takes milliseconds, and no setting of PostgreSQL has to change.
 //
-// A failover needs no SQL. Positions come from the WAL files (walTracker), and a promotion is a
-// file and a signal. A follower observes the files, the process and the relay, and the pure
-// function decide chooses its next step. Only follower.replace destroys data. On the primary, a
-// gate admits the other nodes. A monitor uses SQL for health, warnings and slots.
+// A failover needs no SQL. Positions come from the WAL files, and a promotion is a file and a signal. Each owner
+// observes, lets a pure function decide, and takes one step:
+//
+//	follower    decide           how a replica comes to follow; only follower.replace destroys data
+//	promoter    decidePromotion  how it becomes primary
+//	mover       chooseWay        whether its WAL goes directly or through the relay
+//	configurer  sortOut          which of the cluster's settings it gets
+//	monitor     diagnose         whether it works; planSlots keeps its slots in order
+//
+// The inner packages know nothing of these owners: wal reads the WAL files, process runs the programs, stream has the
+// relay and its counterpart on the primary, conf reads and writes the configuration, and files is below them all.
 //
 // A write is acknowledged when a quorum has flushed it, because synchronous_standby_names
-// has the write quorum of the cluster. docs/postgresql.md has all settings and the limits.
+// has the write quorum of the cluster. docs/postgresql.md has the limits.
 package postgres

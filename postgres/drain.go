@@ -198,7 +198,8 @@ func (db *DB) endCertain(ctx context.Context, q protocol.WriteQuorum, due []back
 }
 
 // awaitQuorum waits until a quorum has reached the end of the WAL that is flushed now.
-func (db *DB) awaitQuorum(ctx context.Context, q protocol.WriteQuorum, reached func(senders, protocol.NodeID) protocol.LSN,
+func (db *DB) awaitQuorum(ctx context.Context, q protocol.WriteQuorum, reached func(senders,
+	protocol.NodeID) protocol.LSN,
 	limit time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, limit)
 	defer cancel()

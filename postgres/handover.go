@@ -104,13 +104,13 @@ func (db *DB) hurryShutdown(ctx context.Context, now standing, senders []backend
 			consumers = append(consumers, p)
 		}
 	}
-	for sent, flowed := db.gate.Taken(), began; sleep(ctx, shutdownPoll) == nil; {
+	for sent, flowed := db.usher.Taken(), began; sleep(ctx, shutdownPoll) == nil; {
 		if time.Since(began) >= consumerGrace {
 			for _, p := range consumers { // again and again, because its farewell can block on the same full socket
 				_, _ = p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT) // an error means that it has ended
 			}
 		}
-		if more := db.gate.Taken(); more != sent {
+		if more := db.usher.Taken(); more != sent {
 			sent, flowed = more, time.Now()
 		}
 		// A server that starts again as primary waits for its checkpoint, because a recovery would take longer.

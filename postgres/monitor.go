@@ -233,7 +233,7 @@ func (m *monitor) breakLockout(p *primacy, flows bool, login error) {
 func (m *monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum, v *vitals) (bool, error) {
 	all, err := listSenders(ctx, m.db.quick, q)
 	if err == nil {
-		m.db.gate.Tell(all.beat)
+		m.db.usher.Tell(all.beat)
 		v.senders, v.idle = all, all.own() == m.flush.flushed
 		m.flush.observe(all.own(), func() bool {
 			rows, err := m.db.quick.query(ctx, sampleEvery, walWriters)

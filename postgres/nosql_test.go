@@ -139,7 +139,7 @@ func TestReplicationWithPassword(t *testing.T) {
 			c.nodes = append(c.nodes, c.open(1, change), c.open(2, change))
 			c.must(c.elect(2, 1, 2), "CREATE TABLE t AS SELECT 1")
 			c.untilRows(2, "1")
-			conn, err := c.nodes[1].server.dialPeer(c.within(), stream.Peer{1, c.addrs[0]})
+			conn, err := c.nodes[1].server.dialPeer(c.within(), stream.Peer{Node: 1, Address: c.addrs[0]})
 			check(t, err)
 			if _, err := pgwire.Start(c.within(), conn, replicationRole, "postgres"); !errors.Is(err, pgwire.ErrPassword) {
 				t.Errorf("a connection without the password: %v", err)

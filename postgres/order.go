@@ -18,7 +18,7 @@ import (
 )
 
 // An order looks like the start of a session. It goes to a socket of the local node, which passes it to
-// the gate of the node that it is for. The answer is "ready", or an error.
+// the usher of the node that it is for. The answer is "ready", or an error.
 const (
 	// orderPort is part of the name of that socket.
 	orderPort = 3

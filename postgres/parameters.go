@@ -17,7 +17,7 @@ import (
 // that belongs to one node may be in them.
 type parameter struct{ name, value string }
 
-// parameters returns the settings that the node needs. docs/postgresql.md explains them.
+// parameters returns the settings that the node needs. docs/postgresql-settings.md explains them.
 func (s *server) parameters(l launch) []parameter {
 	host := s.host
 	if host == "" {

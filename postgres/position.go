@@ -58,7 +58,8 @@ func (db *DB) recovering() bool {
 	if crash == nil {
 		return false
 	}
-	if p := db.server.postmaster.Current(); p == nil || p.Ended.Load() || !db.server.postmaster.Ready() && !db.relay.Progress().Asking {
+	if p := db.server.postmaster.Current(); p == nil || p.Ended.Load() || !db.server.postmaster.Ready() &&
+		!db.relay.Progress().Asking {
 		return true
 	}
 	db.update(func() {

@@ -73,7 +73,8 @@ func (p *promoter) observe() promotionState {
 	if p.server == nil {
 		return promotionState{failures: p.failures, standby: files.Exists(s.dataPath(standbyFile))}
 	}
-	o := promotionState{running: true, unfit: p.unfit, told: p.server.Promoted.Load(), asking: p.db.relay.Progress().Asking}
+	o := promotionState{running: true, unfit: p.unfit, told: p.server.Promoted.Load(),
+		asking: p.db.relay.Progress().Asking}
 	o.primary = o.told && s.inProduction()
 	o.ready = s.postmaster.Status(p.server) == "ready"
 	return o

@@ -25,7 +25,8 @@ type replayWatch struct {
 
 // observe takes how far the server has replayed, and whether it has more WAL. It calls work and excused only while the
 // replay lags and does not move.
-func (w *replayWatch) observe(now time.Time, replayed protocol.LSN, lags bool, work func() string, excused func() bool) {
+func (w *replayWatch) observe(now time.Time, replayed protocol.LSN, lags bool, work func() string,
+	excused func() bool) {
 	if !lags || replayed != w.replayed {
 		*w = replayWatch{replayed: replayed, looked: now}
 		return

@@ -21,7 +21,8 @@ import (
 func (c *cluster) backUp(id protocol.NodeID, name string) string {
 	c.t.Helper()
 	s, dir := c.nodes[id-1].server, c.makeDir(name)+"/data"
-	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole, "-D", dir,
+	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole,
+		"-D", dir,
 		"-X", "none", "-c", "fast", "--no-sync")
 	check(c.t, err)
 	return dir

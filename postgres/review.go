@@ -118,7 +118,7 @@ func (m *monitor) check(ctx context.Context, now standing, l launch) (warnings [
 	}
 	if len(m.differences) > 0 {
 		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(m.differences, ", ")+
-			"; a failover would change them, so configure the same on all nodes")
+			"; a failover would change them, so configure the same on all nodes, or use `aiondb-ha postgres set`")
 	}
 	return warnings, nil
 }

@@ -82,7 +82,8 @@ func newServer(cfg Config) (s *server, err error) {
 	s.account, err = files.FindAccount(cfg.User, DefaultUser)
 	s.programs.Bin, s.programs.Account = cfg.Bin, s.account
 	s.configurer = &configurer{server: s}
-	s.service = &stream.Service{Path: filepath.Join(s.path(relayDir), serviceFile), Owner: s.account, Relay: s.relayRoute()}
+	s.service = &stream.Service{Path: filepath.Join(s.path(relayDir), serviceFile), Owner: s.account,
+		Relay: s.relayRoute()}
 	s.postmaster = &process.Supervisor[launch]{Data: s.path(dataDir), Log: s.path(logFile)}
 	return s, err
 }

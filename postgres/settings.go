@@ -172,7 +172,8 @@ func (a *applier) describe(ctx context.Context, l launch, state *failover.Settin
 			"or remove the line after the last include in %s", strings.Join(list, ", "), conf.MainFile))
 	}
 	if list := names[awaitsRestart]; list != nil {
-		warnings = append(warnings, fmt.Sprintf("the new value of %s awaits a restart of PostgreSQL", strings.Join(list, ", ")))
+		warnings = append(warnings, fmt.Sprintf("the new value of %s awaits a restart of PostgreSQL", strings.Join(list,
+			", ")))
 	}
 	return warnings, nil
 }

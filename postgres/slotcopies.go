@@ -57,7 +57,10 @@ func (m *monitor) tendCopies(t target, l launch) (lacking []string) {
 	if m.db.server.cfg.TrustListener {
 		theirs, _ = m.db.server.askPeer(ctx, t.peer(), originals) // a primary that does not answer is another fault
 	}
-	lacking, needed := planAnchor(own, theirs, func(at protocol.LSN) bool { return wal.Has(m.db.server.path(dataDir), at) })
+	lacking, needed := planAnchor(own, theirs, func(at protocol.LSN) bool {
+		return wal.Has(m.db.server.path(dataDir),
+			at)
+	})
 	switch held := m.anchor.held != nil && m.anchor.held.Err() == nil; {
 	case held && needed == horizon{}:
 		m.anchor.release()

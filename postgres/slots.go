@@ -57,7 +57,8 @@ func planSlots(v slotView) (statements, warnings []string) {
 	drop := func(s slot) { statements = append(statements, "SELECT pg_drop_replication_slot('"+s.name+"')") }
 	advance := func(s slot, to protocol.LSN) {
 		if s.restart != 0 && to > s.restart {
-			statements = append(statements, fmt.Sprintf("SELECT pg_replication_slot_advance('%s', '%s')", s.name, wal.FormatLSN(to)))
+			statements = append(statements, fmt.Sprintf("SELECT pg_replication_slot_advance('%s', '%s')", s.name,
+				wal.FormatLSN(to)))
 		}
 	}
 	missing := maps.Clone(v.members)

@@ -6,10 +6,10 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
+
+	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/fsm/command"
-	"github.com/hashicorp/raft"
 )
 
 // ProposeIf commits data, a KvWrite, if holds returns nil for the key at the moment of
@@ -68,22 +68,12 @@ func (c *Consensus) ProposeIf(ctx context.Context, data []byte, holds func() err
 }
 
 // writtenKeys returns the keys that a command writes, ascending.
-func writtenKeys(data []byte) (keys []string, err error) {
-	c, err := command.Decode(data)
+func writtenKeys(data []byte) ([]string, error) {
+	keys, err := command.WrittenKeys(data)
 	if err != nil {
 		return nil, fmt.Errorf("not a command: %w", err) // it would halt every state machine
 	}
-	switch c := c.(type) {
-	case command.KvWrite:
-		return []string{string(c.Key)}, nil
-	case command.KvBatch:
-		for _, w := range c.Writes {
-			keys = append(keys, string(w.Key))
-		}
-		slices.Sort(keys)
-		return slices.Compact(keys), nil
-	}
-	return nil, nil
+	return keys, nil
 }
 
 // termMark starts the extensions of an entry that must get a certain term. The term

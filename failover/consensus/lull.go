@@ -37,8 +37,8 @@ func markSettled(sent, passed raft.RPC, reply raft.RPCResponse) raft.RPCResponse
 	return reply
 }
 
-// answered notes the answer to a request.
-func (l *lull) answered(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
+// note takes the answer to a request.
+func (l *lull) note(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) {
 	if resp.Success && resp.NoRetryBackoff {
 		l.settled.Store(args.LeaderCommitIndex)
 	}

@@ -60,7 +60,7 @@ func TestLimitedRequestIsNotSettled(t *testing.T) {
 		var l lull
 		reply := markSettled(request(100), request(passed),
 			raft.RPCResponse{Response: &raft.AppendEntriesResponse{Success: true}})
-		l.answered(&raft.AppendEntriesRequest{LeaderCommitIndex: 100}, reply.Response.(*raft.AppendEntriesResponse))
+		l.note(&raft.AppendEntriesRequest{LeaderCommitIndex: 100}, reply.Response.(*raft.AppendEntriesResponse))
 		if got := l.settled.Load(); got != want {
 			t.Errorf("after a commit index of %d, the follower counts as settled at %d", passed, got)
 		}

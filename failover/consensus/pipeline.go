@@ -107,7 +107,7 @@ func (p *pipeline) relay() {
 			sent, there := p.take(future.Request())
 			failed := future.Error() != nil
 			if there && !failed {
-				p.lull.answered(future.Request(), future.Response())
+				p.lull.note(future.Request(), future.Response())
 				p.r.answered(p.id, future.Request(), future.Response(), sent)
 				if p.r.confirmed(future.Request(), future.Response(), p.done) != nil {
 					future.Response().Success = false // Raft ends the pipeline, and sends the entries again

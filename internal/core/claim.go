@@ -1,12 +1,16 @@
 package core
 
-import "fmt"
+import (
+	"context"
+	"fmt"
+	"time"
+)
 
 // watchClaims ends the part that this node takes in a cluster that it has founded by mistake.
 //
 // The first node of a cluster that has grown may lose its disk, and start with its first settings while the others
 // are down. It then founds a second cluster, and acknowledges writes that its real cluster never gets.
-func (t *tenure) watchClaims() {
+func (t *membership) watchClaims() {
 	for len(t.dir.own().Founders) == 1 && pause(t.life, joinInterval) {
 		if err := t.checkClaim(); err != nil && t.dir.waits() == "" {
 			t.leave(err)
@@ -17,7 +21,7 @@ func (t *tenure) watchClaims() {
 
 // checkClaim returns an error if another cluster counts this node as a member, while its own has never had a second
 // one. A cluster that an operator has added nodes to is no mistake.
-func (t *tenure) checkClaim() error {
+func (t *membership) checkClaim() error {
 	other := t.cfg.Port.Claimant()
 	if other == "" || len(t.raft.Addresses()) > 1 || len(t.state().MemberChanges()) > 0 {
 		return nil
@@ -26,4 +30,18 @@ func (t *tenure) checkClaim() error {
 		"its disk, save the writes that it has acknowledged since, start it with empty directories, and run `aiondb-ha "+
 		"node replace %s` on another node. If the other cluster is obsolete, stop its nodes and restart this one",
 		t.cfg.Local, other, t.cfg.Local)
+}
+
+// alone reports whether no cluster calls this node, which has no state and lists no other. It may be the first
+// node of a cluster that has grown, and have lost its disk.
+func (t *membership) alone(ctx context.Context) (bool, error) {
+	for end := time.Now().Add(foundingWait); !t.cfg.Port.Expected(); {
+		if time.Now().After(end) {
+			return true, nil
+		}
+		if !pause(ctx, joinInterval) {
+			return false, context.Cause(ctx)
+		}
+	}
+	return false, nil
 }

@@ -15,27 +15,23 @@ const settingsRetry = 250 * time.Millisecond
 
 // DatabaseSettings connects a failover.Configurable database to its part of the replicated settings.
 type DatabaseSettings struct {
-	node *Node
-	db   failover.Configurable // nil: the database takes no settings
-}
-
-// NewDatabaseSettings returns the settings of a node's database, which may be nil.
-func NewDatabaseSettings(n *Node, db failover.Configurable) DatabaseSettings {
-	return DatabaseSettings{n, db}
+	*env
+	db failover.Configurable // nil: the database takes no settings
 }
 
 // read returns the current settings, and the index that they are from.
-func (d DatabaseSettings) read(ctx context.Context) (all map[string]string, index uint64, err error) {
+func (d DatabaseSettings) read(ctx context.Context) (all map[string]string, index uint64, _ error) {
+	s, err := d.leader.latest(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
 	all = map[string]string{}
-	_, err = d.node.Read(ctx, fsm.Linearizable, func(s *fsm.State) {
-		index = s.Revision()
-		for _, setting := range s.Settings() {
-			if name, is := strings.CutPrefix(setting.Key, failover.DatabaseSettings); is {
-				all[name] = setting.Value
-			}
+	for _, setting := range s.Settings() {
+		if name, is := strings.CutPrefix(setting.Key, failover.DatabaseSettings); is {
+			all[name] = setting.Value
 		}
-	})
-	return all, index, err
+	}
+	return all, s.Revision(), nil
 }
 
 // Check returns a *fsm.RefusedError for a command that changes a setting in a way that the database rejects.
@@ -73,7 +69,7 @@ func (d DatabaseSettings) Run(ctx context.Context) {
 		var watcher *fsm.Watcher
 		if err == nil {
 			d.db.UseSettings(all)
-			watcher, err = d.node.FSM.Updates().Watch(fsm.Filter{Kind: fsm.KindSetting, Prefix: failover.DatabaseSettings},
+			watcher, err = d.fsm.Updates().Watch(fsm.Filter{Kind: fsm.KindSetting, Prefix: failover.DatabaseSettings},
 				fsm.From(index+1))
 		}
 		if err == nil {

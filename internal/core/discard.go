@@ -20,18 +20,18 @@ type discardOrder struct {
 }
 
 // Discard orders a node to give up data that is not the cluster's. ha.Node.DiscardData has the whole contract.
-func (c *Custodian) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
+func (o *Orders) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	s, err := c.leader.latest(ctx)
+	s, err := o.leader.latest(ctx)
 	if err != nil {
 		return err
 	}
 	f := committedFacts(s, allEpochs, time.Now())
-	if _, member := c.raft.Suffrage(id); !member {
+	if _, member := o.raft.Suffrage(id); !member {
 		return refuse("there is no node %s: `aiondb-ha nodes` lists them", id)
 	}
-	held, err := c.ask(ctx, id)
+	held, err := o.ask(ctx, id)
 	if held.Unread != nil {
 		held.Copy, err = held.Unread, nil
 	}
@@ -40,46 +40,46 @@ func (c *Custodian) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Ma
 		return err
 	case len(mark.Reason) > fsm.MaxReasonLen:
 		return refuse("the reason has %d bytes, at most %d are possible: shorten it", len(mark.Reason), fsm.MaxReasonLen)
-	case !c.dispensable(ctx, f, id, *held.Copy):
+	case !o.dispensable(ctx, f, id, *held.Copy):
 		return refuse("node %s has no data that conflicts with the cluster's, so nothing is discarded", id)
 	case !held.Discards:
 		return refuse("the database of node %s cannot discard its data: stop the node, move the files of the database "+
 			"away, and start it again", id)
 	}
-	if err := c.lastCopy(ctx, f, id, *held.Copy); err != nil {
+	if err := o.lastCopy(ctx, f, id, *held.Copy); err != nil {
 		return refuse("%s", err)
 	}
 	write, err := factCommand(numberedKey(discardPrefix, id),
 		discardOrder{held.Copy.Database, held.Copy.Position, time.Now().UTC().Add(PermitLifetime), mark})
-	return c.proposer.commitRule(ctx, write, err)
+	return o.proposer.commitRule(ctx, write, err)
 }
 
 // dispensable reports whether an order may discard the copy of a node.
-func (c *Custodian) dispensable(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) bool {
-	return f.Dispensable(id, held, c.copies(ctx))
+func (o *Orders) dispensable(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) bool {
+	return f.Dispensable(id, held, o.copies(ctx))
 }
 
 // lastCopy returns an error if the copy of a node may be the last one of confirmed writes.
-func (c *Custodian) lastCopy(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) error {
-	known, _, _ := c.facts(allEpochs)
+func (o *Orders) lastCopy(ctx context.Context, f custody.Facts, id protocol.NodeID, held custody.Copy) error {
+	known, _, _ := o.ledger.facts(allEpochs)
 	f.Confirmed = known.Confirmed
-	return f.LastCopy(id, held, c.copies(ctx))
+	return f.LastCopy(id, held, o.copies(ctx))
 }
 
 // copies returns what this node and the voters that answer hold.
-func (c *Custodian) copies(ctx context.Context) map[protocol.NodeID]custody.Copy {
-	_, copies := c.census(ctx)
-	_, copies[c.cfg.Local], _ = c.facts(allEpochs)
+func (o *Orders) copies(ctx context.Context) map[protocol.NodeID]custody.Copy {
+	_, copies := o.roster.census(ctx)
+	_, copies[o.cfg.Local], _ = o.ledger.facts(allEpochs)
 	return copies
 }
 
 // discard carries out an order for this node, and removes it.
-func (c *Custodian) discard() error {
-	key := numberedKey(discardPrefix, c.cfg.Local)
-	if _, there := readFact[discardOrder](c.state(), key); !there {
+func (o *Orders) discard() error {
+	key := numberedKey(discardPrefix, o.cfg.Local)
+	if _, there := readFact[discardOrder](o.state(), key); !there {
 		return nil
 	}
-	s, err := c.leader.latest(c.life) // the log may be replayed
+	s, err := o.leader.latest(o.life) // the log may be replayed
 	if err != nil {
 		return err
 	}
@@ -87,15 +87,15 @@ func (c *Custodian) discard() error {
 	if !there {
 		return nil
 	}
-	f, own, _ := c.facts(allEpochs)
-	if db, can := c.cfg.Database.(failover.Discarder); can && own.Database == order.Database &&
-		own.Position == order.Position && time.Now().Before(order.Expires) && c.dispensable(c.life, f, c.cfg.Local, own) {
-		c.cfg.Logger.Warn("discarding the data of this node on an operator's order", "database", own.Database,
+	f, own, _ := o.ledger.facts(allEpochs)
+	if db, can := o.cfg.Database.(failover.Discarder); can && own.Database == order.Database &&
+		own.Position == order.Position && time.Now().Before(order.Expires) && o.dispensable(o.life, f, o.cfg.Local, own) {
+		o.cfg.Logger.Warn("discarding the data of this node on an operator's order", "database", own.Database,
 			"position", own.Position, "by", order.By, "reason", order.Reason)
-		if err := db.Discard(c.life); err != nil {
-			c.cfg.Logger.Error("cannot discard the data of this node; trying again", "error", err)
+		if err := db.Discard(o.life); err != nil {
+			o.cfg.Logger.Error("cannot discard the data of this node; trying again", "error", err)
 			return err
 		}
 	}
-	return c.proposer.commitRule(c.life, command.KvWrite{Key: []byte(key), Delete: true}, nil)
+	return o.proposer.commitRule(o.life, command.KvWrite{Key: []byte(key), Delete: true}, nil)
 }

@@ -22,21 +22,21 @@ const dismissalInterval = 500 * time.Millisecond
 // checkDirectory returns an error if this directory must not be used any more: its node was
 // removed (ErrRemoved), another one has taken its place (ErrReplaced), or it is an old copy
 // (ErrOldCopy). Other running nodes know that, and the first two are also stored in the identity.
-func (t *tenure) checkDirectory(stores consensus.Stores) error {
+func (t *membership) checkDirectory(stores consensus.Stores) error {
 	others := t.roster.introduce(t.life, replacedTimeout)
 	dismissed := t.dismissed(others)
 	if dismissed != nil {
 		t.rememberDismissal()
 	}
-	if err := t.custodian.checkCluster(); err != nil {
+	if err := t.roster.checkCluster(); err != nil {
 		return err
 	}
-	return errors.Join(dismissed, cmp.Or(t.custodian.checkStart(others), t.checkTraces(stores, others)))
+	return errors.Join(dismissed, cmp.Or(t.checkStart(others), t.checkTraces(stores, others)))
 }
 
 // dismissed returns an error if another node knows that this directory is no longer a member. Its
 // vote does not count, although its node ID may be that of a voter.
-func (t *tenure) dismissed(others map[protocol.NodeID]introduction) error {
+func (t *membership) dismissed(others map[protocol.NodeID]introduction) error {
 	own, now := t.roster.hear(others)
 	if now.Revision <= own.Since || now.Identity == own.ID {
 		return nil
@@ -53,7 +53,7 @@ func (t *tenure) dismissed(others map[protocol.NodeID]introduction) error {
 
 // rememberDismissal stores that this directory is no longer a member. The node has stopped taking part before, because
 // the disk may hang.
-func (t *tenure) rememberDismissal() {
+func (t *membership) rememberDismissal() {
 	own, now := t.roster.hear(nil)
 	if own.Dismissed != nil && *own.Dismissed == now {
 		return
@@ -67,7 +67,7 @@ func (t *tenure) rememberDismissal() {
 // may not hear of that from Raft, because the others send it nothing any more. It may also be one
 // of several old nodes that still have a majority among themselves, after an operator has given
 // them up.
-func (t *tenure) watchDismissal() {
+func (t *membership) watchDismissal() {
 	for t.tick(dismissalInterval) {
 		if t.dir.waits() != "" {
 			continue
@@ -78,7 +78,7 @@ func (t *tenure) watchDismissal() {
 			t.rememberDismissal()
 			return
 		}
-		if err := t.custodian.checkClone(others); err != nil {
+		if err := t.checkClone(others); err != nil {
 			t.leave(err)
 			return
 		}

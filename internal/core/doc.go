@@ -30,9 +30,13 @@
 //	Timekeeper  which timeouts a node uses                       plan.TimingChange, plan.Rollout
 //	Handovers   when this primary hands over                     plan.Preference
 //	Custodian   which disks and databases count                  package custody
-//	tenure      when this node joins and leaves                  admission
+//	inspector   whose answer counts in a ballot                  package custody
+//	Orders      whether a permit or a discard is safe            package custody
+//	membership  when this node joins and leaves                  admission
 //	registrar   what the state says about this node's database
 //	Roster      which other nodes are removed, lost or too old
+//
+// The ledger has what the owners of custody know about this node's disk, and decides nothing.
 //
 // # Order
 //

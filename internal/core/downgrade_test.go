@@ -38,7 +38,7 @@ func TestDiscardNeedsNoOtherMember(t *testing.T) {
 		r.replica.says(unknown)
 		r.primary.Roster.introduce(r.Context(), time.Second)
 		r.third.holds(foreignData, *r.end.Load())
-		if err := r.primary.Custodian.Discard(r.Context(), r.third.id, fsm.Mark{}); err != nil {
+		if err := r.primary.Orders.Discard(r.Context(), r.third.id, fsm.Mark{}); err != nil {
 			r.Fatal(err)
 		}
 	})

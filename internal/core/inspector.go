@@ -14,7 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-var _ failover.Inspector = (*Custodian)(nil)
+var _ failover.Inspector = (*inspector)(nil)
 
 // candidacy is this node's last attempt to become primary.
 type candidacy struct {
@@ -23,57 +23,69 @@ type candidacy struct {
 	counted map[protocol.NodeID]custody.Copy // the voters whose answers were passed on
 }
 
-// Candidate implements failover.Inspector.
-func (c *Custodian) Candidate(ctx context.Context, epoch protocol.Epoch, at protocol.Position) (
-	successor protocol.NodeID, err error) {
-	f, own, _ := c.facts(epoch)
-	own.Position = at
-	if err = f.Candidate(c.cfg.Local, own); err != nil {
-		_, copies := c.census(ctx)
-		successor = c.successor(epoch, copies)
-	} else if f.Founds(own) {
-		nodes, copies := c.census(ctx)
-		copies[c.cfg.Local] = own
-		successor, err = f.First(c.cfg.Local, nodes, copies)
-	}
-	c.locked(func() { c.candidacy = candidacy{epoch, err, map[protocol.NodeID]custody.Copy{}} })
-	return successor, err
+// inspector keeps nodes with a wrong disk out of ballots, and keeps this node from following with one. It is safe for
+// concurrent use.
+type inspector struct {
+	*env
+	ledger   *ledger
+	roster   *Roster
+	reports  *Reports
+	proposer *proposer
+
+	mu        sync.Mutex
+	followed  bool // the database was given a primary since the start
+	candidacy candidacy
 }
 
-// census returns the voters that are no witnesses, and the copies of the others among them that answer now.
-func (c *Custodian) census(ctx context.Context) (nodes []protocol.NodeID, copies map[protocol.NodeID]custody.Copy) {
-	answers := c.roster.introduce(ctx, c.times.Load().Ballot)
-	copies = map[protocol.NodeID]custody.Copy{}
-	var older []protocol.NodeID
-	for _, id := range protocol.NewWriteQuorum(c.raft.Voters(), c.rules().Witnesses).Nodes {
-		switch other, answered := answers[id]; {
-		case c.roster.last(id).Witness: // it may not have registered yet
-			continue
-		case !answered:
-		case other.Custody == nil:
-			older = append(older, id)
-		case other.Custody.Copy != nil:
-			copies[id] = *other.Custody.Copy
+func (i *inspector) locked(f func()) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	f()
+}
+
+// Position implements failover.Inspector.
+func (i *inspector) Position(ctx context.Context) (protocol.Position, error) {
+	return i.ledger.readPosition(ctx)
+}
+
+// refusal returns why this node has asked for no ballots in an epoch, if it was a candidate then.
+func (i *inspector) refusal(epoch protocol.Epoch) (err error) {
+	i.locked(func() {
+		if i.candidacy.epoch == epoch {
+			err = i.candidacy.refusal
 		}
-		nodes = append(nodes, id)
+	})
+	return err
+}
+
+// Candidate implements failover.Inspector.
+func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at protocol.Position) (
+	successor protocol.NodeID, err error) {
+	f, own, _ := i.ledger.facts(epoch)
+	own.Position = at
+	if err = f.Candidate(i.cfg.Local, own); err != nil {
+		_, copies := i.roster.census(ctx)
+		successor = i.successor(epoch, copies)
+	} else if f.Founds(own) {
+		nodes, copies := i.roster.census(ctx)
+		copies[i.cfg.Local] = own
+		successor, err = f.First(i.cfg.Local, nodes, copies)
 	}
-	for id, position := range c.positions(c.life, writeSetInterval, older...) {
-		copies[id] = custody.Copy{Position: position}
-	}
-	return nodes, copies
+	i.locked(func() { i.candidacy = candidacy{epoch, err, map[protocol.NodeID]custody.Copy{}} })
+	return successor, err
 }
 
 // successor returns the best of the nodes that may be promoted, NoNode if there is none. Ready nodes come first,
 // because a node with a full disk never takes the leadership that it is offered.
-func (c *Custodian) successor(epoch protocol.Epoch, copies map[protocol.NodeID]custody.Copy) (best protocol.NodeID) {
-	f, _, _ := c.facts(epoch)
-	rules := c.rules()
+func (i *inspector) successor(epoch protocol.Epoch, copies map[protocol.NodeID]custody.Copy) (best protocol.NodeID) {
+	f, _, _ := i.ledger.facts(epoch)
+	rules := i.rules()
 	candidates := slices.DeleteFunc(slices.Sorted(maps.Keys(copies)), func(id protocol.NodeID) bool {
 		eligible := rules.Permit.Permits(id, f.LastEpoch()) || !rules.Paused && !rules.WriteSet.Lacks(id)
 		barred := slices.Contains(rules.Maintenance, id) && !slices.Contains(rules.Leaving, id)
-		return !eligible || barred || !c.roster.last(id).Joined || f.Candidate(id, copies[id]) != nil
+		return !eligible || barred || !i.roster.last(id).Joined || f.Candidate(id, copies[id]) != nil
 	})
-	unready := func(id protocol.NodeID) bool { return c.roster.reports.Obstacle(id) != "" }
+	unready := func(id protocol.NodeID) bool { return i.reports.Obstacle(id) != "" }
 	if ready := slices.DeleteFunc(slices.Clone(candidates), unready); len(ready) > 0 {
 		candidates = ready
 	}
@@ -87,12 +99,12 @@ func (c *Custodian) successor(epoch protocol.Epoch, copies map[protocol.NodeID]c
 
 // Call implements failover.Inspector. The answer to a ballot has no room for more, so the voter is asked for its
 // introduction at the same time. The candidate judges it, because only a leader surely has the whole history.
-func (c *Custodian) Call(ctx context.Context, to protocol.NodeID, m protocol.Message) (protocol.Message, error) {
+func (i *inspector) Call(ctx context.Context, to protocol.NodeID, m protocol.Message) (protocol.Message, error) {
 	var other introduction
 	var unknown error
 	var asked sync.WaitGroup
-	asked.Go(func() { other, unknown = c.roster.introduceTo(ctx, to) })
-	reply, err := c.cfg.Peers.Call(ctx, to, m)
+	asked.Go(func() { other, unknown = i.roster.introduceTo(ctx, to) })
+	reply, err := i.cfg.Peers.Call(ctx, to, m)
 	asked.Wait()
 	request, _ := m.(protocol.BallotRequest)
 	answer, is := reply.(protocol.BallotAnswer)
@@ -100,7 +112,7 @@ func (c *Custodian) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 		return reply, err
 	}
 	if unknown != nil || other.Custody != nil && other.Custody.Copy == nil { // the ballot has read the position since
-		if other, err = c.roster.introduceTo(ctx, to); err != nil {
+		if other, err = i.roster.introduceTo(ctx, to); err != nil {
 			return nil, err
 		}
 	}
@@ -112,26 +124,26 @@ func (c *Custodian) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 		voter = *other.Custody.Copy
 	}
 	voter.Position = answer.Position
-	f, _, _ := c.facts(request.Epoch)
+	f, _, _ := i.ledger.facts(request.Epoch)
 	if answer.Position, err = f.Voter(to, voter, custody.Copy{Position: request.Position}); err != nil {
 		return nil, err
 	}
 	if answer.Position != voter.Position { // a permit has set its data aside
 		answer.Refusal = protocol.BallotGranted
 	}
-	c.locked(func() {
-		if c.candidacy.epoch == request.Epoch {
-			c.candidacy.counted[to] = voter
+	i.locked(func() {
+		if i.candidacy.epoch == request.Epoch {
+			i.candidacy.counted[to] = voter
 		}
 	})
 	return answer, nil
 }
 
 // Fork implements failover.Inspector. It judges all again, because one voter may have remembered more of another.
-func (c *Custodian) Fork(ctx context.Context, fork protocol.Fork) error {
+func (i *inspector) Fork(ctx context.Context, fork protocol.Fork) error {
 	var counted map[protocol.NodeID]custody.Copy
-	c.locked(func() { counted = maps.Clone(c.candidacy.counted) })
-	f, own, _ := c.facts(fork.Epoch)
+	i.locked(func() { counted = maps.Clone(i.candidacy.counted) })
+	f, own, _ := i.ledger.facts(fork.Epoch)
 	own.Position = protocol.Position{Timeline: fork.Parent, LSN: fork.LSN}
 	err := f.Candidate(fork.NodeID, own)
 	for id, voter := range counted {
@@ -141,48 +153,48 @@ func (c *Custodian) Fork(ctx context.Context, fork protocol.Fork) error {
 	if err != nil {
 		return err
 	}
-	return c.storeDatabase(ctx, fork.Epoch, f.Promoting(fork.Epoch, own))
+	return i.storeDatabase(ctx, fork.Epoch, f.Promoting(fork.Epoch, own))
 }
 
 // commitDatabase commits the identity of a database that this primary has created, or had before an upgrade.
-func (c *Custodian) commitDatabase() error {
-	status := c.driver.Status()
+func (i *inspector) commitDatabase() error {
+	status := i.driver.Status()
 	if status.Role != protocol.RolePrimary {
 		return nil
 	}
-	f, own, _ := c.facts(allEpochs)
-	return c.storeDatabase(c.life, status.Epoch, f.Serving(status.Epoch, own))
+	f, own, _ := i.ledger.facts(allEpochs)
+	return i.storeDatabase(i.life, status.Epoch, f.Serving(status.Epoch, own))
 }
 
 // storeDatabase commits the identity of the database from epoch on, unless it is nil. The first one waits for the
 // end of an upgrade.
-func (c *Custodian) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *custody.Database) error {
-	if d == nil || d.Since != epoch && c.roster.lacksCommand(custodyGate) != protocol.NoNode {
+func (i *inspector) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *custody.Database) error {
+	if d == nil || d.Since != epoch && i.roster.lacksCommand(custodyGate) != protocol.NoNode {
 		return nil
 	}
 	write, err := factCommand(numberedKey(databasePrefix, epoch), storedDatabase{*d, epoch})
 	if err != nil {
 		return err
 	}
-	if err := c.proposer.commitHere(ctx, write, entry{}); err != nil {
+	if err := i.proposer.commitHere(ctx, write, entry{}); err != nil {
 		return fmt.Errorf("commit the identity of the database: %w", err)
 	}
 	return nil
 }
 
 // Follow implements failover.Inspector.
-func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
-	local := c.cfg.Local
+func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
+	local := i.cfg.Local
 	var followed bool
-	c.locked(func() { followed = c.followed })
-	f, own, unread := c.facts(allEpochs)
+	i.locked(func() { followed = i.followed })
+	f, own, unread := i.ledger.facts(allEpochs)
 	var primary custody.Copy
 	if !followed || unread != nil || f.Lacks(local, own) != nil {
 		var err error
-		if primary, err = c.meet(ctx, d.Primary); err != nil {
+		if primary, err = i.meet(ctx, d.Primary); err != nil {
 			return err
 		}
-		f, own, unread = c.facts(allEpochs)
+		f, own, unread = i.ledger.facts(allEpochs)
 	}
 	if f.Database == nil && !primary.Empty() { // it is about to be committed
 		f.Database = primary.Identity()
@@ -196,24 +208,24 @@ func (c *Custodian) Follow(ctx context.Context, d failover.Demotion) error {
 		return unread // nothing is known of this data. Any other database may need its primary to start
 	case unread == nil && f.Lacks(local, own) != nil:
 		if f.Owns(primary) {
-			c.confirm(primary.Position)
+			i.ledger.confirm(primary.Position)
 		}
 	case d.Established && own.Position.Timeline < d.Epoch && (unread == nil || followed):
-		c.locked(func() { c.memo.Rewind, c.copy.Rewind = d.Epoch, d.Epoch })
+		i.ledger.noteRewind(d.Epoch)
 	}
-	c.locked(func() { c.followed = true })
+	i.locked(func() { i.followed = true })
 	return nil
 }
 
 // meet learns what a primary remembers of this node, reads this node's position, and returns the primary's copy.
-func (c *Custodian) meet(ctx context.Context, primary protocol.NodeID) (custody.Copy, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(c.times.Load().Ballot, joinTimeout))
+func (i *inspector) meet(ctx context.Context, primary protocol.NodeID) (custody.Copy, error) {
+	ctx, cancel := context.WithTimeout(ctx, max(i.times.Load().Ballot, joinTimeout))
 	defer cancel()
-	other, err := c.roster.introduceTo(ctx, primary)
+	other, err := i.roster.introduceTo(ctx, primary)
 	if err != nil {
 		return custody.Copy{}, err
 	}
-	_, _ = c.Position(ctx) // facts returns the result
+	_, _ = i.ledger.readPosition(ctx) // facts returns the result
 	if other.Custody == nil || other.Custody.Copy == nil {
 		return custody.Copy{}, nil
 	}
@@ -222,9 +234,9 @@ func (c *Custodian) meet(ctx context.Context, primary protocol.NodeID) (custody.
 
 // withoutForeign removes the position of another database from the answer to a heartbeat. It would pass for that
 // of a node that has caught up.
-func (c *Custodian) withoutForeign(reply protocol.Message) protocol.Message {
+func (i *inspector) withoutForeign(reply protocol.Message) protocol.Message {
 	if ack, is := reply.(protocol.HeartbeatAck); is {
-		if f, own, _ := c.facts(allEpochs); f.Excluded(ack.NodeID, own) != nil {
+		if f, own, _ := i.ledger.facts(allEpochs); f.Excluded(ack.NodeID, own) != nil {
 			return protocol.HeartbeatAck{NodeID: ack.NodeID}
 		}
 	}

@@ -24,14 +24,14 @@ const (
 	replacedTimeout = 300 * time.Millisecond
 )
 
-// tenure decides when this node begins to take part in the cluster, and when that ends.
-type tenure struct {
+// membership decides when this node begins to take part in the cluster, and when that ends.
+type membership struct {
 	*env
-	roster    *Roster
-	custodian *Custodian
+	roster *Roster
+	ledger *ledger
 }
 
-func (t *tenure) startRaft(ctx context.Context, log *Disk) error {
+func (t *membership) startRaft(ctx context.Context, log *Disk) error {
 	conf := raftConfig(t.cfg.Local, t.times.Load().Timing, t.cfg.RaftLogger)
 	stores := consensus.Stores{Log: log, Stable: log, Snapshots: t.cfg.Snapshots, Epoch: t.lastEpoch(ctx)}
 	used, err := raft.HasExistingState(stores.Log, stores.Stable, stores.Snapshots)
@@ -47,7 +47,7 @@ func (t *tenure) startRaft(ctx context.Context, log *Disk) error {
 			return err
 		}
 	}
-	t.custodian.started()
+	t.ledger.started()
 	if !joins {
 		t.dir.waiting.store("it has just started")
 		return t.raft.Start(conf, raft.Configuration{}, t.fsm, stores)
@@ -66,7 +66,7 @@ func (t *tenure) startRaft(ctx context.Context, log *Disk) error {
 
 // lastEpoch returns the highest epoch in the floor and in the database. It does not wait long
 // for the database: without its epoch, the node only takes longer to become primary.
-func (t *tenure) lastEpoch(ctx context.Context) protocol.Epoch {
+func (t *membership) lastEpoch(ctx context.Context) protocol.Epoch {
 	floor := t.cfg.Floor.Current().Epoch
 	ctx, cancel := context.WithTimeout(ctx, t.times.Load().Ballot)
 	defer cancel()
@@ -85,7 +85,7 @@ func (t *tenure) lastEpoch(ctx context.Context) protocol.Epoch {
 //
 // A node without state must not: it would grant any vote and any ballot, and a majority of
 // such nodes would begin a new cluster, whose empty state replaces that of the others.
-func (t *tenure) settleIdentity(ctx context.Context, stores consensus.Stores, used bool) (joins bool, err error) {
+func (t *membership) settleIdentity(ctx context.Context, stores consensus.Stores, used bool) (joins bool, err error) {
 	identity := t.cfg.Identity
 	switch {
 	case used && identity.Joined: // nothing to write: the disk may be full
@@ -100,7 +100,7 @@ func (t *tenure) settleIdentity(ctx context.Context, stores consensus.Stores, us
 		identity = NewIdentity()
 	}
 	if !used && len(t.cfg.Nodes) == 1 && identity.ClusterID() == "" {
-		alone, err := t.custodian.alone(ctx)
+		alone, err := t.alone(ctx)
 		if err != nil {
 			return false, err
 		}
@@ -115,7 +115,7 @@ func (t *tenure) settleIdentity(ctx context.Context, stores consensus.Stores, us
 }
 
 // join waits until this node may take part in the cluster, and makes it do so.
-func (t *tenure) join() {
+func (t *membership) join() {
 	if t.dir.waits() == "" {
 		return
 	}
@@ -155,7 +155,7 @@ func (t *tenure) join() {
 
 // begin begins the cluster with the given founders. A crash in between is harmless: the node
 // continues at its next start, because it has stored the founders.
-func (t *tenure) begin(identity Identity, founders map[protocol.NodeID]string) error {
+func (t *membership) begin(identity Identity, founders map[protocol.NodeID]string) error {
 	identity.Founders = founders
 	if err := t.dir.save(identity); err != nil {
 		return err
@@ -170,7 +170,7 @@ func (t *tenure) begin(identity Identity, founders map[protocol.NodeID]string) e
 // takeSeat makes this node take part in the cluster, which has accepted its directory. It counts
 // as joined when Raft has stored something. From then on it would need a new identity if that
 // was lost.
-func (t *tenure) takeSeat(identity Identity) error {
+func (t *membership) takeSeat(identity Identity) error {
 	if err := t.dir.save(identity); err != nil { // from now on, no other cluster reaches this node
 		return err
 	}

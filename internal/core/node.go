@@ -33,15 +33,19 @@ type Node struct {
 	Disk      *Disk
 	Roster    *Roster
 	Custodian *Custodian
+	Orders    *Orders
 	Reports   *Reports
 	Members   *Members
 	Timing    *Timekeeper
 	Handovers *Handovers
+	Settings  DatabaseSettings
 
-	env      *env
-	proposer *proposer
-	tenure   *tenure
-	lease    failover.Lease // as the driver has it
+	env        *env
+	ledger     *ledger
+	inspector  *inspector
+	proposer   *proposer
+	membership *membership
+	lease      failover.Lease // as the driver has it
 
 	end      context.CancelFunc // of env.life
 	tasks    sync.WaitGroup     // of upkeep
@@ -65,14 +69,20 @@ func Construct(cfg Config) *Parts {
 	e := &env{cfg: cfg, fsm: fsm.New(cfg.Logger.Named("fsm"))}
 	n := &Node{Guard: fencing.NewQuickGuard(cfg.Clock, cfg.Quick), FSM: e.fsm, env: e}
 	n.Disk = &Disk{env: e, Store: cfg.Log, cancel: func() {}}
-	n.Roster = &Roster{env: e, heard: map[protocol.NodeID]seat{}, met: map[protocol.NodeID]introduction{}}
+	n.ledger = &ledger{env: e, unread: failover.ErrStarting, marks: map[protocol.NodeID]custody.Mark{}}
+	n.Roster = &Roster{env: e, ledger: n.ledger, heard: map[protocol.NodeID]seat{},
+		met: map[protocol.NodeID]introduction{}, strangers: strangers{of: map[protocol.NodeID]string{}}}
 	n.proposer = &proposer{env: e, roster: n.Roster}
-	n.Custodian = &Custodian{env: e, roster: n.Roster, proposer: n.proposer, unread: failover.ErrStarting,
-		marks: map[protocol.NodeID]custody.Mark{}, strangers: map[protocol.NodeID]string{}}
+	n.Orders = &Orders{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer}
+	n.inspector = &inspector{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer}
+	n.Custodian = &Custodian{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer, inspector: n.inspector,
+		orders: n.Orders}
 	n.Reports = &Reports{env: e, roster: n.Roster, custodian: n.Custodian, disk: n.Disk,
 		others: map[protocol.NodeID]*reported{}}
-	n.Roster.custodian, n.Roster.reports, e.advised = n.Custodian, n.Reports, n.Reports.AdvisedTimeout
-	n.tenure = &tenure{env: e, roster: n.Roster, custodian: n.Custodian}
+	n.Roster.reported, n.inspector.reports, e.advised = n.Reports.learn, n.Reports, n.Reports.AdvisedTimeout
+	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger}
+	n.Settings = DatabaseSettings{env: e}
+	n.Settings.db, _ = cfg.Database.(failover.Configurable)
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer}
 	n.Handovers = &Handovers{env: e, roster: n.Roster, reports: n.Reports}
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, changes: make(chan func(context.Context))}
@@ -80,7 +90,7 @@ func Construct(cfg Config) *Parts {
 	now := cfg.timesFor(cfg.Identity.Timing)
 	e.times.Store(now)
 	e.life, n.end = context.WithCancel(context.Background())
-	e.dir = &directory{store: cfg.SaveIdentity, identified: n.Custodian.identified, saving: make(chan struct{}, 1)}
+	e.dir = &directory{store: cfg.SaveIdentity, identified: n.ledger.identified, saving: make(chan struct{}, 1)}
 	n.Health = newHealth(cfg.Local, now.Alive, cfg.MaxFailoverLag, n.Progress, n.Roster.removed)
 	transport := consensus.NewTransport(cfg.Wire, consensus.Options{
 		Local:         cfg.Local,
@@ -88,7 +98,7 @@ func Construct(cfg Config) *Parts {
 		Guard:         n.Guard,
 		Removed:       n.Roster.removed,
 		Applied:       n.FSM.Applied,
-		Committed:     n.Custodian.committed,
+		Committed:     n.ledger.committed,
 		WriteInFlight: n.Disk.writeInFlight,
 		StallLimit:    now.Stall,
 		WriteTime:     n.Disk.writeTime,
@@ -100,8 +110,8 @@ func Construct(cfg Config) *Parts {
 		Raft:           n.Consensus,
 		Lease:          transport,
 		Peers:          cfg.Peers,
-		Cluster:        cluster{e, n.Custodian},
-		Inspector:      n.Custodian,
+		Cluster:        cluster{e, n.ledger},
+		Inspector:      n.inspector,
 		Readiness:      n.Reports,
 		Database:       cfg.Database,
 		Floor:          cfg.Floor,
@@ -143,7 +153,7 @@ type Step struct {
 func (n *Node) Steps() []Step {
 	return []Step{
 		{"floor", n.keepPromises},
-		{"raft", func(ctx context.Context) error { return n.tenure.startRaft(ctx, n.Disk) }},
+		{"raft", func(ctx context.Context) error { return n.membership.startRaft(ctx, n.Disk) }},
 		{"disk", n.Disk.start},
 		{"driver", n.Driver.Start},
 		{"upkeep", n.startUpkeep},
@@ -173,9 +183,9 @@ func (n *Node) keepPromises(context.Context) error {
 func (n *Node) startUpkeep(context.Context) error {
 	e, registry, sets := n.env, &registrar{n.env, n.proposer}, &writeSets{env: n.env, proposer: n.proposer}
 	for _, task := range []func(){
-		n.tenure.join, n.tenure.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
+		n.membership.join, n.membership.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
 		n.Timing.takeTurns, n.Timing.spread, n.Handovers.followPriorities, n.Handovers.watchCommits, registry.register,
-		n.Reports.standInForGossip, n.Reports.watchLinks, n.tenure.watchClaims, e.locateMembers,
+		n.Reports.standInForGossip, n.Reports.watchLinks, n.membership.watchClaims, e.locateMembers,
 		e.every(progressInterval, "the commit of the primary's position", registry.commitProgress),
 		e.every(memberInterval, "the change of a member", n.Members.advance),
 		e.every(writeSetInterval, "the change of the write quorum", sets.adjust),
@@ -235,7 +245,7 @@ func PrepareFloor(floor *fencing.Floor, log logstore.Store) error {
 // cluster is the replicated state as the failover driver sees it.
 type cluster struct {
 	*env
-	custodian *Custodian
+	ledger *ledger
 }
 
 // History implements failover.Cluster.
@@ -256,7 +266,7 @@ func (c cluster) Rules() machine.Rules {
 	if rules.Permit.Node == protocol.NoNode || rules.Permit.Lossless {
 		return rules
 	}
-	f, own, unread := c.custodian.facts(rules.Permit.After + 1)
+	f, own, unread := c.ledger.facts(rules.Permit.After + 1)
 	if f.Permit == nil || f.Permit.Node == c.cfg.Local && (unread != nil || !f.Covered(own)) {
 		rules.Permit = machine.Permit{}
 	}

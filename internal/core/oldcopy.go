@@ -39,7 +39,7 @@ func (r *Roster) traces() map[protocol.NodeID]trace {
 
 // checkTraces returns an error that wraps ErrOldCopy if another node remembers more of this
 // node than its state directory has.
-func (t *tenure) checkTraces(stores consensus.Stores, others map[protocol.NodeID]introduction) error {
+func (t *membership) checkTraces(stores consensus.Stores, others map[protocol.NodeID]introduction) error {
 	term, last, err := stores.Progress()
 	if err != nil {
 		return fmt.Errorf("read the Raft state: %w", err)
@@ -63,7 +63,7 @@ func (t *tenure) checkTraces(stores consensus.Stores, others map[protocol.NodeID
 
 // inheritFloor raises the floor of an empty directory to that of the lost one, as far as the
 // others remember it. So the lost one's traces do not count against this one later.
-func (t *tenure) inheritFloor(others map[protocol.NodeID]introduction) error {
+func (t *membership) inheritFloor(others map[protocol.NodeID]introduction) error {
 	highest := t.cfg.Floor.Current().Epoch
 	for _, other := range others {
 		highest = max(highest, other.Traces[t.cfg.Local].Floor)

@@ -13,6 +13,15 @@ import (
 // PermitLifetime is how long a permit waits for its promotion.
 const PermitLifetime = 5 * time.Minute
 
+// Orders checks and commits what an operator orders about disks: permits, and the discarding of data. It is safe for
+// concurrent use.
+type Orders struct {
+	*env
+	ledger   *ledger
+	roster   *Roster
+	proposer *proposer
+}
+
 // permitInForce returns the permit to succeed the primary of epoch last, nil if there is none or it has lapsed.
 func permitInForce(s *fsm.State, last protocol.Epoch, now time.Time) *fsm.Permit {
 	p := s.Rules().Permit
@@ -23,16 +32,16 @@ func permitInForce(s *fsm.State, last protocol.Epoch, now time.Time) *fsm.Permit
 }
 
 // PendingPermit returns the permit that the next promotion may use, nil if there is none.
-func (c *Custodian) PendingPermit() *fsm.Permit {
-	s := c.state()
+func (o *Orders) PendingPermit() *fsm.Permit {
+	s := o.state()
 	return permitInForce(s, lastFork(s).Epoch, time.Now())
 }
 
 // Permit lets a node become primary with the data that it has now. ha.Node.PermitFailover has the whole contract.
-func (c *Custodian) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
+func (o *Orders) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
 	ctx, cancel := bounded(ctx)
 	defer cancel()
-	s, err := c.leader.latest(ctx)
+	s, err := o.leader.latest(ctx)
 	if err != nil {
 		return err
 	}
@@ -40,14 +49,14 @@ func (c *Custodian) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mar
 	_, term := s.Applied()
 	is := func(m fsm.NodeMark) bool { return m.NodeID == id }
 	switch {
-	case !slices.Contains(c.raft.Voters(), id):
+	case !slices.Contains(o.raft.Voters(), id):
 		return refuse("node %d is not a voter of this cluster", id)
 	case slices.ContainsFunc(rules.Witnesses, is):
 		return refuse("node %d is a witness, which has no data", id)
 	case slices.ContainsFunc(rules.Maintenance, is):
 		return refuse("node %d is in maintenance: end that first", id)
 	}
-	held, unknown := c.ask(ctx, id)
+	held, unknown := o.ask(ctx, id)
 	if err := f.Permissible(term, id, *held.Copy); err != nil {
 		return refuse("%s", err)
 	}
@@ -56,17 +65,17 @@ func (c *Custodian) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mar
 	}
 	write, err := fsm.PermitCommand(fsm.Permit{NodeID: id, After: f.LastEpoch(), Mark: mark,
 		Position: held.Copy.Position, Expires: time.Now().UTC().Add(PermitLifetime)})
-	return c.proposer.commitRule(ctx, write, err)
+	return o.proposer.commitRule(ctx, write, err)
 }
 
 // ask returns the current report of any node. Its Copy is never nil. The error is a refusal.
-func (c *Custodian) ask(ctx context.Context, id protocol.NodeID) (report, error) {
+func (o *Orders) ask(ctx context.Context, id protocol.NodeID) (report, error) {
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	held := report{Copy: &custody.Copy{}}
-	other, err := c.roster.introduction(), error(nil)
-	if id != c.cfg.Local {
-		other, err = c.roster.introduceTo(ctx, id)
+	other, err := o.roster.introduction(), error(nil)
+	if id != o.cfg.Local {
+		other, err = o.roster.introduceTo(ctx, id)
 	}
 	switch {
 	case err != nil:
@@ -74,7 +83,7 @@ func (c *Custodian) ask(ctx context.Context, id protocol.NodeID) (report, error)
 	case !other.Joined:
 		return held, refuse("node %s takes no part in the cluster: `aiondb-ha status` there says why", id)
 	case other.Custody == nil: // an older version
-		held.Copy.Position = c.positions(c.life, writeSetInterval, id)[id]
+		held.Copy.Position = o.positions(o.life, writeSetInterval, id)[id]
 		return held, nil
 	case other.Custody.Copy == nil:
 		held.Discards, held.Unread = other.Custody.Discards, other.Custody.Unread

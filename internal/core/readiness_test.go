@@ -26,7 +26,7 @@ func (r *rig) exchange() {
 		now.Alive = 1200 * time.Millisecond // as with the default settings
 		h.env.times.Store(&now)
 		h.Health.setTimeout(now.Alive)
-		h.tasks.Go(h.tenure.watchDismissal)
+		h.tasks.Go(h.membership.watchDismissal)
 		h.tasks.Go(h.Reports.standInForGossip)
 		h.tasks.Go(h.Handovers.watchCommits)
 	}
@@ -362,15 +362,15 @@ func TestUnfitLeaderNamesAReadySuccessor(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.replica.reports.store(failover.Condition{Fault: "the disk is full"})
 		r.exchange()
-		_, copies := r.primary.Custodian.census(r.Context())
+		_, copies := r.primary.Roster.census(r.Context())
 		ahead := copies[r.replica.id]
 		ahead.Position.LSN++
 		copies[r.replica.id] = ahead
-		if got := r.primary.Custodian.successor(allEpochs, copies); got != r.third.id {
+		if got := r.primary.inspector.successor(allEpochs, copies); got != r.third.id {
 			t.Errorf("node %s is named", got)
 		}
 		delete(copies, r.third.id)
-		if got := r.primary.Custodian.successor(allEpochs, copies); got != r.replica.id {
+		if got := r.primary.inspector.successor(allEpochs, copies); got != r.replica.id {
 			t.Errorf("without a ready node, node %s is named", got)
 		}
 	})

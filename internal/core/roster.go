@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -42,8 +43,10 @@ type introduction struct {
 // Roster exchanges introductions with the other nodes, and remembers what they have said.
 type Roster struct {
 	*env
-	custodian *Custodian
-	reports   *Reports
+	ledger *ledger
+	// reported receives the readiness in each introduction, with the time of the question.
+	reported  func(protocol.NodeID, *Readiness, time.Time)
+	strangers strangers
 	seats     shared[map[protocol.NodeID]seat] // of the replicated state
 
 	mu    sync.Mutex
@@ -65,7 +68,7 @@ func seats(s *fsm.State) map[protocol.NodeID]seat {
 func (r *Roster) introduction() introduction {
 	own := introduction{Nodes: r.cfg.Nodes, Address: r.cfg.Address, Seats: seats(r.state()),
 		Traces: r.traces(), Commands: command.Later(), Priority: r.cfg.Priority}
-	own.Custody = r.custodian.report(r.dir.own())
+	own.Custody = r.ledger.report(r.dir.own())
 	_, own.Witness = r.cfg.Database.(failover.Witness)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -107,15 +110,15 @@ func (r *Roster) hear(others map[protocol.NodeID]introduction) (own Identity, no
 // removed reports whether a node was removed from the cluster, or runs as a node of another one.
 func (r *Roster) removed(id protocol.NodeID) bool {
 	s, changed := r.seats.load()[id]
-	return changed && s.Identity == "" || r.custodian.stranger(id)
+	return changed && s.Identity == "" || r.stranger(id)
 }
 
 // introduceTo asks one node for its identity.
 func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduction, error) {
 	asked := time.Now()
 	other, err := askIdentity(ctx, r.cfg.Peers, id)
-	if err = r.custodian.admit(id, other, err); err == nil {
-		r.reports.learn(id, other.Readiness, asked)
+	if err = r.admit(id, other, err); err == nil {
+		r.reported(id, other.Readiness, asked)
 	}
 	return other, err
 }
@@ -166,7 +169,7 @@ func (r *Roster) LostVoters() (lost []protocol.NodeID) {
 	accepted := seats(r.state())
 	for _, id := range r.raft.Voters() {
 		switch other := r.last(id); {
-		case r.custodian.stranger(id):
+		case r.stranger(id):
 			lost = append(lost, id)
 		case other.ID == "" || other.used(): // an older version has no ID
 		case other.ID == accepted[id].Identity || other.ID == r.dir.own().Founders[id]: // it is about to join
@@ -190,4 +193,27 @@ func (r *Roster) Downgraded() (warnings []string) {
 		}
 	}
 	return warnings
+}
+
+// census returns the voters that are no witnesses, and the copies of the others among them that answer now.
+func (r *Roster) census(ctx context.Context) (nodes []protocol.NodeID, copies map[protocol.NodeID]custody.Copy) {
+	answers := r.introduce(ctx, r.times.Load().Ballot)
+	copies = map[protocol.NodeID]custody.Copy{}
+	var older []protocol.NodeID
+	for _, id := range protocol.NewWriteQuorum(r.raft.Voters(), r.rules().Witnesses).Nodes {
+		switch other, answered := answers[id]; {
+		case r.last(id).Witness: // it may not have registered yet
+			continue
+		case !answered:
+		case other.Custody == nil:
+			older = append(older, id)
+		case other.Custody.Copy != nil:
+			copies[id] = *other.Custody.Copy
+		}
+		nodes = append(nodes, id)
+	}
+	for id, position := range r.positions(r.life, writeSetInterval, older...) {
+		copies[id] = custody.Copy{Position: position}
+	}
+	return nodes, copies
 }

@@ -42,11 +42,11 @@ func TestUnfitDatabaseCountsNowhere(t *testing.T) {
 			next, ballot := at.Timeline+1, protocol.BallotRequest{Epoch: at.Timeline + 1, Position: at}
 			at.LSN--
 			h.holds(contents, at)
-			_, err := h.Custodian.Candidate(ctx, next, at)
+			_, err := h.inspector.Candidate(ctx, next, at)
 			r.refused(err, why)
-			r.refused(h.Custodian.Fork(ctx, protocol.Fork{Epoch: next, NodeID: h.id, Parent: at.Timeline, LSN: at.LSN}), why)
+			r.refused(h.inspector.Fork(ctx, protocol.Fork{Epoch: next, NodeID: h.id, Parent: at.Timeline, LSN: at.LSN}), why)
 			h.grantsBallots()
-			_, err = r.replica.Custodian.Call(ctx, h.id, ballot)
+			_, err = r.replica.inspector.Call(ctx, h.id, ballot)
 			r.refused(err, why)
 		})
 	}
@@ -54,7 +54,7 @@ func TestUnfitDatabaseCountsNowhere(t *testing.T) {
 
 func TestForkChecksItsVotersAgain(t *testing.T) {
 	inRig(t, func(r *rig) {
-		ctx, c, at := r.Context(), r.primary.Custodian, *r.end.Load()
+		ctx, c, at := r.Context(), r.primary.inspector, *r.end.Load()
 		fork := protocol.Fork{Epoch: at.Timeline + 1, NodeID: r.primary.id, Parent: at.Timeline, LSN: at.LSN}
 		_, err := c.Candidate(ctx, fork.Epoch, at)
 		r.must(err)
@@ -64,7 +64,7 @@ func TestForkChecksItsVotersAgain(t *testing.T) {
 		at.LSN++
 		remembers := r.replica.Roster.introduction()
 		remembers.Custody.Marks[r.third.id] = custody.Mark{Position: at}
-		c.learn(r.replica.id, remembers)
+		r.primary.ledger.learn(remembers)
 		r.refused(c.Fork(ctx, fork), "lacks writes")
 	})
 }
@@ -75,7 +75,7 @@ func TestFirstPrimaryHearsEveryDatabase(t *testing.T) {
 		r.replica.memo, r.replica.config.Others = Memo{}, func() ids { return nil }
 		r.replica.position.Store(&protocol.Position{})
 		r.must(r.replica.start())
-		_, err := r.replica.Custodian.Candidate(r.Context(), 1, protocol.Position{})
+		_, err := r.replica.inspector.Candidate(r.Context(), 1, protocol.Position{})
 		r.refused(err, "have not said")
 	})
 }
@@ -84,7 +84,7 @@ func TestForeignDataNeitherFollowsNorKeepsUp(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h, foreign := r.third, protocol.Position{Timeline: 77, LSN: 99}
 		h.holds(failover.Contents{}, foreign)
-		r.refused(h.Custodian.Follow(r.Context(), failover.Demotion{Primary: r.primary.id}), "not the cluster's")
+		r.refused(h.inspector.Follow(r.Context(), failover.Demotion{Primary: r.primary.id}), "not the cluster's")
 		if at := r.primary.env.positions(r.Context(), time.Second, h.id)[h.id]; at.LSN != 0 {
 			r.Errorf("it reports the position %v", at)
 		}
@@ -99,7 +99,7 @@ func TestNodeRemembersWhatItHasConfirmed(t *testing.T) {
 		inRig(t, func(r *rig) {
 			h, at := r.third, *r.end.Load()
 			if by == "its memo" {
-				r.must(h.Custodian.save(func(*Memo) {}))
+				r.must(h.ledger.save(func(*Memo) {}))
 				h.config.Others = func() ids { return nil }
 			} else {
 				r.replica.Roster.introduce(r.Context(), time.Second)
@@ -107,8 +107,8 @@ func TestNodeRemembersWhatItHasConfirmed(t *testing.T) {
 			h.stop()
 			h.position.Store(&protocol.Position{})
 			r.must(h.start())
-			if got := h.Roster.introduction().Custody.Marks[h.id].Position; got != at || h.Custodian.committed() == 0 {
-				r.Errorf("by %s: position %v, want %v; committed %d", by, got, at, h.Custodian.committed())
+			if got := h.Roster.introduction().Custody.Marks[h.id].Position; got != at || h.ledger.committed() == 0 {
+				r.Errorf("by %s: position %v, want %v; committed %d", by, got, at, h.ledger.committed())
 			}
 			_, wire := raft.NewInmemTransport("")
 			wire.Connect("", h.wire)
@@ -121,7 +121,7 @@ func TestNodesOfAnotherClusterAreStrangers(t *testing.T) {
 	inRig(t, func(r *rig) {
 		stranger := r.replica.Roster.introduction()
 		stranger.Cluster, stranger.Custody.Committed = "other", 999
-		if r.third.Custodian.learn(r.replica.id, stranger); r.third.Custodian.committed() == 999 {
+		if r.third.ledger.learn(stranger); r.third.ledger.committed() == 999 {
 			r.Error("it has learned from a stranger")
 		}
 		for _, h := range []*host{r.primary, r.replica, r.blank} {
@@ -171,7 +171,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 			h.config.Others = func() ids { return map[bool]ids{true: {r.replica.id}}[connected.Load()] }
 			r.must(h.start())
 			connected.Store(true)
-			h.tasks.Go(h.tenure.watchDismissal)
+			h.tasks.Go(h.membership.watchDismissal)
 			time.Sleep(time.Second)
 			r.refused(errors.New(h.Waiting()), "clone")
 		})
@@ -182,10 +182,10 @@ func TestLaterRecoveryWins(t *testing.T) {
 	inRig(t, func(r *rig) {
 		recovery := custody.Recovery{Node: r.replica.id, At: time.Now(), Index: 999}
 		r.must(r.replica.env.dir.amend(func(i *Identity) { i.Recovery = recovery }))
-		r.refused(r.third.tenure.dismissed(r.third.Roster.introduce(r.Context(), time.Second)), "removed")
+		r.refused(r.third.membership.dismissed(r.third.Roster.introduce(r.Context(), time.Second)), "removed")
 		lost := r.primary.Roster.introduction()
 		lost.Seats[r.replica.id] = seat{Revision: 9999}
-		r.must(r.replica.tenure.dismissed(map[protocol.NodeID]introduction{r.primary.id: lost}))
+		r.must(r.replica.membership.dismissed(map[protocol.NodeID]introduction{r.primary.id: lost}))
 
 		_, err := Survey{Node: 1}.Ask(r.Context(), r.blank, 1, map[protocol.NodeID]custody.View{})
 		r.refused(err, "a copy")
@@ -195,8 +195,8 @@ func TestLaterRecoveryWins(t *testing.T) {
 func TestPermitCoversWhatTheOperatorSaw(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h, at := r.third, *r.end.Load()
-		r.refused(h.Custodian.Permit(r.Context(), h.id, fsm.Mark{}), "is primary")
-		r.refused(h.Custodian.Permit(r.Context(), 4, fsm.Mark{}), "not a voter")
+		r.refused(h.Orders.Permit(r.Context(), h.id, fsm.Mark{}), "is primary")
+		r.refused(h.Orders.Permit(r.Context(), 4, fsm.Mark{}), "not a voter")
 		for name, p := range map[string]fsm.Permit{
 			"valid":         {After: at.Timeline, Position: at},
 			"expired":       {After: at.Timeline, Position: at, Expires: time.Now()},
@@ -204,12 +204,12 @@ func TestPermitCoversWhatTheOperatorSaw(t *testing.T) {
 		} {
 			p.NodeID = h.id
 			r.commit(fsm.PermitCommand(p))
-			if got := (cluster{h.env, h.Custodian}).Rules().Permit; (got.Node == h.id) != (name == "valid") {
+			if got := (cluster{h.env, h.ledger}).Rules().Permit; (got.Node == h.id) != (name == "valid") {
 				r.Errorf("%s: the driver gets %+v", name, got)
 			}
 		}
 		r.commit(fsm.PermitCommand(fsm.Permit{NodeID: h.id, After: at.Timeline - 1}))
-		if p := h.Custodian.PendingPermit(); p != nil {
+		if p := h.Orders.PendingPermit(); p != nil {
 			r.Errorf("%+v is in force after a later promotion", p)
 		}
 	})
@@ -218,13 +218,13 @@ func TestPermitCoversWhatTheOperatorSaw(t *testing.T) {
 func TestDiscardTakesOnlyWhatWasOrdered(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h, at, later := r.third, *r.end.Load(), time.Now().Add(time.Hour)
-		r.refused(r.primary.Custodian.Discard(r.Context(), h.id, fsm.Mark{}), "nothing is discarded")
+		r.refused(r.primary.Orders.Discard(r.Context(), h.id, fsm.Mark{}), "nothing is discarded")
 		after := func(what string, order discardOrder, want int) {
 			r.commit(factCommand(numberedKey(discardPrefix, h.id), order))
 			if what == "cut off" {
 				r.primary.says(introduction{})
 			}
-			if _ = h.Custodian.discard(); h.discards != want {
+			if _ = h.Orders.discard(); h.discards != want {
 				r.Fatalf("%s: %d discards, want %d", what, h.discards, want)
 			}
 		}
@@ -242,9 +242,9 @@ func TestDiscardKeepsTheLastCopy(t *testing.T) {
 	inRig(t, func(r *rig) {
 		ahead := *r.end.Load()
 		ahead.LSN++
-		r.third.Custodian.confirm(ahead)
+		r.third.ledger.confirm(ahead)
 		r.third.holds(failover.Contents{Foreign: "promoted by hand"}, ahead)
-		r.refused(r.primary.Custodian.Discard(r.Context(), r.third.id, fsm.Mark{}), "their last copy")
+		r.refused(r.primary.Orders.Discard(r.Context(), r.third.id, fsm.Mark{}), "their last copy")
 	})
 }
 

@@ -76,7 +76,7 @@ func TestBlankNodeTakesOnlyItsOwnSeat(t *testing.T) {
 			r.replica.says(i)
 			time.Sleep(time.Second)
 		}
-		r.blank.tasks.Go(r.blank.tenure.join)
+		r.blank.tasks.Go(r.blank.membership.join)
 		offer("another directory")
 		r.refused(r.blank.heartbeat(r.primary), "does not take part")
 		offer("4")
@@ -90,8 +90,8 @@ func TestBlankNodeTakesOnlyItsOwnSeat(t *testing.T) {
 func TestNothingBeginsBeforeItIsStored(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.blank.full.Store(true)
-		r.refused(r.blank.tenure.begin(r.blank.identity, map[protocol.NodeID]string{4: "4"}), "injected")
-		r.blank.tasks.Go(func() { _ = r.blank.tenure.takeSeat(r.blank.identity) })
+		r.refused(r.blank.membership.begin(r.blank.identity, map[protocol.NodeID]string{4: "4"}), "injected")
+		r.blank.tasks.Go(func() { _ = r.blank.membership.takeSeat(r.blank.identity) })
 		time.Sleep(time.Second)
 		r.refused(r.blank.heartbeat(r.primary), "does not take part")
 
@@ -110,7 +110,7 @@ func TestDismissedNodeLeavesForGood(t *testing.T) {
 			r.replica.says(i)
 			if running {
 				epoch := p.Driver.Status().Epoch
-				p.tasks.Go(p.tenure.watchDismissal)
+				p.tasks.Go(p.membership.watchDismissal)
 				time.Sleep(dismissalInterval + time.Millisecond)
 				if p.Guard.Check(epoch) == nil || p.Waiting() == "" {
 					r.Error("it still acknowledges, or answers ballots")

@@ -95,7 +95,7 @@ func TestNewcomerVotesWhenItHasCaughtUp(t *testing.T) {
 		r.blank.position.Store(&protocol.Position{})
 		r.commit(fsm.MemberChangeCommand(change))
 		r.must(p.Members.step(change, plan.Evidence{}))
-		r.blank.tenure.join()
+		r.blank.membership.join()
 		time.Sleep(time.Second)
 		r.refused(p.Members.step(change, plan.Evidence{}), "not known yet")
 		r.refused(p.Members.step(change, plan.Evidence{Index: 999}), "Raft's log")

@@ -24,7 +24,7 @@ func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protoc
 		return n.serveForward(ctx, from, request), nil
 	}
 	reply, err := n.Driver.HandleMessage(ctx, from, m)
-	return n.Custodian.withoutForeign(reply), err
+	return n.inspector.withoutForeign(reply), err
 }
 
 // serveForward handles a request that another node forwards to this one as the leader.

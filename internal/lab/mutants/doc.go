@@ -1,5 +1,5 @@
-// Package mutants lists the safety conditions of failover/consensus, internal/core and internal/plan, each with a test
-// that fails without it. `make mutants` removes them one at a time, in an overlay, and runs that test.
+// Package mutants lists the safety conditions of the product, each with a test that fails without it. `make mutants`
+// removes them one at a time, in an overlay, and runs that test.
 //
 // A file in testdata begins with the directory of a package. Each paragraph after it is a condition:
 //

@@ -1,12 +1,15 @@
 package mutants
 
 import (
+	"crypto/sha256"
 	"encoding/json"
 	"flag"
 	"fmt"
 	"go/ast"
 	"go/parser"
 	"go/token"
+	"maps"
+	"math/rand/v2"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -16,6 +19,78 @@ import (
 )
 
 var mutate = flag.Bool("mutate", false, "run the test of each condition without the condition")
+
+var (
+	part   = flag.String("mutate.part", "1/1", "run only the Nth of M parts of the conditions, such as `2/3`")
+	sample = flag.String("mutate.sample", "", "run only a few conditions, which this `text` chooses")
+)
+
+// sampleSize is the number of conditions in a sample. They have one program of tests, whose build takes the most time.
+const sampleSize = 5
+
+// batch is the mutants that one program of tests can run.
+type batch struct {
+	list, dir, testDir string
+	mutants            []mutant
+}
+
+// choose returns the batches of a part, or a sample of one. A batch with more mutants is sampled more often.
+func choose(all []batch, part, sample string) ([]batch, error) {
+	var n, of int
+	if _, err := fmt.Sscanf(part, "%d/%d", &n, &of); err != nil || n < 1 || n > of {
+		return nil, fmt.Errorf("the part %q is not like 2/3", part)
+	}
+	var chosen []batch
+	var weighted []int
+	for _, b := range all {
+		var own []mutant
+		for i, m := range b.mutants {
+			if i%of == n-1 {
+				own, weighted = append(own, m), append(weighted, len(chosen))
+			}
+		}
+		if b.mutants = own; own != nil {
+			chosen = append(chosen, b)
+		}
+	}
+	if sample == "" || chosen == nil {
+		return chosen, nil
+	}
+	random := rand.New(rand.NewChaCha8(sha256.Sum256([]byte(sample))))
+	b := chosen[weighted[random.IntN(len(weighted))]]
+	random.Shuffle(len(b.mutants), func(i, j int) { b.mutants[i], b.mutants[j] = b.mutants[j], b.mutants[i] })
+	b.mutants = b.mutants[:min(len(b.mutants), sampleSize)]
+	return []batch{b}, nil
+}
+
+func TestPartsAndSamples(t *testing.T) {
+	all := []batch{{}, {}}
+	for i := range 20 {
+		all[i%2].mutants = append(all[i%2].mutants, mutant{name: fmt.Sprint(i)})
+	}
+	count := func(seen map[string]int, part, sample string) {
+		chosen, err := choose(all, part, sample)
+		check(t, err)
+		for _, b := range chosen {
+			for _, m := range b.mutants {
+				seen[m.name]++
+			}
+		}
+	}
+	inParts, sampled := map[string]int{}, map[string]int{}
+	for i := range 3 {
+		count(inParts, fmt.Sprint(i+1, "/3"), "")
+	}
+	for i := range 50 {
+		count(sampled, "1/1", fmt.Sprint(i))
+	}
+	if len(inParts) != 20 || slices.Max(slices.Collect(maps.Values(inParts))) != 1 || len(sampled) != 20 {
+		t.Errorf("the parts have %v, and the samples %v", inParts, sampled)
+	}
+	if _, err := choose(all, "3/2", ""); err == nil {
+		t.Error("a part beyond the last is accepted")
+	}
+}
 
 const root = "../../.."
 
@@ -134,6 +209,7 @@ func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
 func TestSafetyConditions(t *testing.T) {
 	lists, err := filepath.Glob("testdata/*.txt")
 	check(t, err)
+	var batches []batch
 	for _, list := range lists {
 		paragraphs := strings.Split(strings.TrimSpace(read(t, list)), "\n\n")
 		dir := filepath.Join(root, paragraphs[0])
@@ -145,9 +221,14 @@ func TestSafetyConditions(t *testing.T) {
 			}
 		}
 		t.Logf("%s: %d conditions", list, len(paragraphs)-1)
-		for testDir, all := range byTestDir {
-			t.Run(filepath.Base(list), func(t *testing.T) { kill(t, dir, testDir, all) })
+		for _, testDir := range slices.Sorted(maps.Keys(byTestDir)) {
+			batches = append(batches, batch{filepath.Base(list), dir, testDir, byTestDir[testDir]})
 		}
+	}
+	batches, err = choose(batches, *part, *sample)
+	check(t, err)
+	for _, b := range batches {
+		t.Run(b.list, func(t *testing.T) { kill(t, b.dir, b.testDir, b.mutants) })
 	}
 	if !*mutate {
 		t.Log("left out: the runs without each safety condition: make mutants")

@@ -44,7 +44,7 @@ func TestDocumentsMentionWhatExists(t *testing.T) {
 // testPlantedMistakes checks that each kind of mistake is found, and that what only looks like one is accepted.
 func testPlantedMistakes(t *testing.T, known inventory) {
 	for _, code := range []string{
-		"internal/core/nothing.go", "nothing.go", "internal/nothing", "postgres/nothing.go", "core.membership",
+		"internal/core/nothing.go", "nothing.go", "internal/nothing", "postgres/nothing.go", "core.memberships",
 		"noSuchFunction", "NoSuchType", "AIONDB_HA_NOTHING=1", "aiondb_ha_nothing_total", "--no-such-flag",
 		"make nothing", "make build nothing", "aiondb-ha nothing", "aiondb-ha node nothing 2", "log nothing",
 		"aiondb-ha status --to 2", "switchover --yes", "postgres reload|nothing",

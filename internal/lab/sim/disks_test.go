@@ -114,7 +114,7 @@ func TestLackIsShownOnEveryNode(t *testing.T) {
 				t.Errorf("node %d: %q, %+v", p.id, why, status)
 			}
 		}
-		if err := s.node(1).Custodian.Permit(t.Context(), first.id, fsm.Mark{}); err != nil {
+		if err := s.node(1).Orders.Permit(t.Context(), first.id, fsm.Mark{}); err != nil {
 			t.Fatal(err)
 		}
 		s.settledOn(s.primaryAfter(0, 10*time.Second)) // the ledger finds nothing lost

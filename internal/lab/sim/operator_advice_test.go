@@ -122,7 +122,7 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 		o.run("resume --node", id)
 	case says("move the permit with `aiondb-ha failover --to #`"):
 		o.run("failover", id)
-	case !stopped && o.running(id).Custodian.PendingPermit() != nil: // another permit would replace that one
+	case !stopped && o.running(id).Orders.PendingPermit() != nil: // another permit would replace that one
 	case desperate && (says("`aiondb-ha failover --to #`") || says("permit a failover")):
 		o.run("failover", id)
 	}

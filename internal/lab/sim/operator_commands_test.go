@@ -101,14 +101,14 @@ func (o *operator) meddle(primary protocol.NodeID) {
 // permit announces the loss of what the node lacks now. The lease of a deposed primary may still run.
 func (o *operator) permit(ctx context.Context, p *process, id protocol.NodeID) (err error) {
 	if id == protocol.NoNode || id > protocol.NodeID(len(o.machines)) {
-		return p.Custodian.Permit(ctx, id, fsm.Mark{})
+		return p.Orders.Permit(ctx, id, fsm.Mark{})
 	}
 	seen := o.data(id)
 	if o.without == 4 {
 		write, invalid := fsm.PermitCommand(fsm.Permit{NodeID: id, After: o.ledger.newestEpoch()})
 		err = p.CommitRule(ctx, write, invalid)
 	} else {
-		err = p.Custodian.Permit(ctx, id, fsm.Mark{})
+		err = p.Orders.Permit(ctx, id, fsm.Mark{})
 	}
 	if !errors.Is(err, fsm.ErrRefused) {
 		o.excuse(byPermit, seen, time.Now().Add(lease()))
@@ -118,7 +118,7 @@ func (o *operator) permit(ctx context.Context, p *process, id protocol.NodeID) (
 
 func (o *operator) discard(ctx context.Context, p *process, id protocol.NodeID) error {
 	o.checkKept()
-	err := p.Custodian.Discard(ctx, id, fsm.Mark{})
+	err := p.Orders.Discard(ctx, id, fsm.Mark{})
 	if _, foreign := o.kept[id]; foreign && !errors.Is(err, fsm.ErrRefused) {
 		o.ordered[id] = true
 	}

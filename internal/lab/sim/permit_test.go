@@ -14,7 +14,7 @@ func TestPermitCoversOnlyWhatWasSeen(t *testing.T) {
 	withClusterOf(t, 3, Options{witness: 3, tolerate: []string{"I3"}}, func(t *testing.T, s *testCluster) {
 		first := s.primaryAfter(0, 10*time.Second)
 		s.settledOn(first)
-		replica, witness := 3-first.id, s.node(3).Custodian
+		replica, witness := 3-first.id, s.node(3).Orders
 		refused := func(when string) {
 			if err := witness.Permit(t.Context(), replica, fsm.Mark{}); !errors.Is(err, fsm.ErrRefused) {
 				t.Errorf("a permit %s: %v", when, err)

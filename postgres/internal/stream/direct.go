@@ -34,7 +34,7 @@ type move struct {
 	armed  chan struct{}   // closed when the service file leads to the primary, or the move is over
 	taken  chan struct{}   // closed when a stream has got the seat
 	name   string          // of that stream; "": no receiver may take the seat now
-	seat   net.Conn        // to the gate
+	seat   net.Conn        // to the usher
 }
 
 // Move replaces the working stream of a node in an epoch by a direct one. route returns the keywords and values for
@@ -130,7 +130,7 @@ type directFlow struct {
 	why      string    // see Leave
 }
 
-// redirect sends a receiver on to the primary, and returns when it has exited. The end of the connection to the gate
+// redirect sends a receiver on to the primary, and returns when it has exited. The end of the connection to the usher
 // ends the receiver, so a direct stream is fenced like a relayed one.
 func (r *Relay) redirect(down *net.UnixConn, hello pgwire.Startup) {
 	receiver, err := peerProcess(down)

@@ -1,7 +1,7 @@
 // Package stream carries WAL from a primary to a replica, and fences it.
 //
 // The WAL receiver of a replica always connects to the Relay of its own node. The relay copies the stream from the
-// Gate of the primary's node, which gives each node one seat in the write quorum.
+// Usher of the primary's node, which gives each node one seat in the write quorum.
 //
 // Relay.Move replaces a stream that works by a direct one, with TLS from server to server. The receiver still begins
 // at the relay, which sends that one connection on to the primary. So the relay knows each receiver, and a fence waits

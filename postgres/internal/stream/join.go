@@ -27,7 +27,8 @@ type Peer struct {
 type Dialer func(context.Context, Peer) (net.Conn, error)
 
 // DialPeer connects to the server of another node, through that node unless dialNode is nil.
-func DialPeer(ctx context.Context, dialNode func(context.Context, protocol.NodeID) (net.Conn, error), p Peer) (net.Conn, error) {
+func DialPeer(ctx context.Context, dialNode func(context.Context, protocol.NodeID) (net.Conn, error),
+	p Peer) (net.Conn, error) {
 	if dialNode == nil {
 		return new(net.Dialer).DialContext(ctx, "tcp", p.Address)
 	}

@@ -8,7 +8,7 @@ import (
 
 // The model has one replica, which follows the primary of epoch 1, and every order of these events: its receiver
 // starts and exits, it moves to a direct stream and back, it is fenced, its node dies, and the primary's server starts
-// again in epoch 2. A sender outlives its receiver until the gate ends it, as if the network had lost the close.
+// again in epoch 2. A sender outlives its receiver until the usher ends it, as if the network had lost the close.
 
 // rules has a switch for each rule of the design.
 type rules struct {
@@ -17,8 +17,8 @@ type rules struct {
 	restoresFirst  bool // the service file leads to the relay again before a receiver is redirected: Relay.redirect
 	startsWorking  bool // a move begins from a stream that has had its seat: Relay.beginMove
 	holdsReceivers bool // no relayed stream begins during a move: Relay.register
-	seatsFirst     bool // the service file leads to the primary only after the gate has given the seat: Relay.Move
-	endsDirect     bool // the gate ends a node's direct sender before it seats that node again: Gate.seat
+	seatsFirst     bool // the service file leads to the primary only after the usher has given the seat: Relay.Move
+	endsDirect     bool // the usher ends a node's direct sender before it seats that node again: Usher.seat
 	namesStart     bool // the name of a direct stream is valid for one start of the server: Names
 }
 
@@ -58,7 +58,7 @@ type world struct {
 	countsUnadmitted bool
 }
 
-// sit is what the gate does for each connection of a node.
+// sit is what the usher does for each connection of a node.
 func (w *world) sit(r rules) {
 	w.relayedSenders = 0
 	if r.endsDirect {
@@ -85,7 +85,7 @@ var events = []event{
 	{"the relay passes the receiver on", func(w world, r rules) bool {
 		return w.receiver == withRelayFile && !w.nodeDead && !w.fencing && (w.move == noMove || !r.holdsReceivers)
 	}, func(w *world, _ rules) { w.receiver = registered }},
-	{"the gate seats the relayed stream", func(w world, _ rules) bool { return w.receiver == registered && !w.restarted },
+	{"the usher seats the relayed stream", func(w world, _ rules) bool { return w.receiver == registered && !w.restarted },
 		func(w *world, r rules) {
 			w.sit(r)
 			w.receiver, w.relayedSenders = relayed, 1
@@ -94,7 +94,7 @@ var events = []event{
 		return w.move == noMove && !w.nodeDead && !w.fencing &&
 			(w.receiver == relayed || w.receiver == registered && !r.startsWorking)
 	}, func(w *world, _ rules) { w.move = asked }},
-	{"the gate gives the seat", func(w world, _ rules) bool { return w.move == asked && !w.restarted && !w.nodeDead },
+	{"the usher gives the seat", func(w world, _ rules) bool { return w.move == asked && !w.restarted && !w.nodeDead },
 		func(w *world, r rules) {
 			w.sit(r)
 			w.move = seated

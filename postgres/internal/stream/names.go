@@ -22,19 +22,19 @@ var receiverName = regexp.MustCompile(`^node\d+$`)
 // NodeName is the name under which a node receives WAL.
 func NodeName(id protocol.NodeID) string { return "node" + id.String() }
 
-// MemberName is the name of a node's slot on its primary, and that of its WAL sender behind a Gate.
+// MemberName is the name of a node's slot on its primary, and that of its WAL sender behind an Usher.
 func MemberName(id protocol.NodeID) string { return MemberPrefix + NodeName(id) }
 
 // Names has the names of the WAL senders that one start of a server counts. The zero value is for a server without a
-// Gate, where a sender has the name of its receiver.
+// Usher, where a sender has the name of its receiver.
 //
 // A direct stream knows the server only by its address, and may arrive late. So its name is valid for one start, in
 // which a server is primary of one epoch at most.
 type Names struct{ start string }
 
 // NewNames returns the names for a new start of a server.
-func NewNames(gate bool) Names {
-	if !gate {
+func NewNames(usher bool) Names {
+	if !usher {
 		return Names{}
 	}
 	return Names{start: strings.ToLower(rand.Text()[:8])}

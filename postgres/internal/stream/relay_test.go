@@ -191,7 +191,7 @@ func TestRelaySkipsReplies(t *testing.T) {
 	}
 }
 
-// Only a name that is safe in the service file passes for a seat. Whatever else a gate sends is an error.
+// Only a name that is safe in the service file passes for a seat. Whatever else an usher sends is an error.
 func FuzzSeat(f *testing.F) {
 	f.Add(pgwire.Message(seatMessage, []byte(NewNames(true).Direct(2))))
 	f.Add(pgwire.Message(seatMessage, []byte(MemberName(2)+"\nhost=elsewhere")))

@@ -16,7 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// A node asks the gate for the seat of a direct stream with an order. The gate answers with a message of the type
+// A node asks the usher for the seat of a direct stream with an order. The usher answers with a message of the type
 // seatMessage that has the stream's name, or with an error. Then it sends beats for as long as the node has the seat.
 const (
 	seatOrder      = "stream"
@@ -39,26 +39,26 @@ type Beat struct {
 	Written, Flushed protocol.LSN // by the replica; 0: there is no sender
 }
 
-// askSeat asks a gate for the seat of a node, and returns the name of the stream.
-func askSeat(ctx context.Context, gate net.Conn, node protocol.NodeID, epoch protocol.Epoch) (string, error) {
+// askSeat asks an usher for the seat of a node, and returns the name of the stream.
+func askSeat(ctx context.Context, usher net.Conn, node protocol.NodeID, epoch protocol.Epoch) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 	defer cancel()
-	defer context.AfterFunc(ctx, func() { _ = gate.Close() })()
+	defer context.AfterFunc(ctx, func() { _ = usher.Close() })()
 	hello := pgwire.NewStartup(OrderParameter, seatOrder, "application_name", NodeName(node), epochParameter,
 		strconv.FormatUint(uint64(epoch), 10))
-	if _, err := gate.Write(hello.Bytes()); err != nil {
+	if _, err := usher.Write(hello.Bytes()); err != nil {
 		return "", fmt.Errorf("ask the primary's node: %w", err)
 	}
-	return readSeat(gate)
+	return readSeat(usher)
 }
 
 // directName matches the names that may go into the service file.
 var directName = regexp.MustCompile(`^` + MemberPrefix + `\w+$`)
 
-// readSeat reads the answer of a gate.
-func readSeat(gate io.Reader) (string, error) {
+// readSeat reads the answer of an usher.
+func readSeat(usher io.Reader) (string, error) {
 	head := make([]byte, messageHead)
-	if _, err := io.ReadFull(gate, head); err != nil {
+	if _, err := io.ReadFull(usher, head); err != nil {
 		return "", fmt.Errorf("the primary's node has not answered: %w", err)
 	}
 	size := binary.BigEndian.Uint32(head[1:])
@@ -66,7 +66,7 @@ func readSeat(gate io.Reader) (string, error) {
 		return "", errOldPrimary
 	}
 	body := make([]byte, size-4)
-	if _, err := io.ReadFull(gate, body); err != nil {
+	if _, err := io.ReadFull(usher, body); err != nil {
 		return "", fmt.Errorf("the primary's node has not answered: %w", err)
 	}
 	if head[0] == seatMessage && len(body) <= maxName && directName.Match(body) {
@@ -78,14 +78,14 @@ func readSeat(gate io.Reader) (string, error) {
 	return "", errOldPrimary
 }
 
-// seatRefused is the SQLSTATE with which a gate refuses a seat. Earlier releases use none for an unknown order.
+// seatRefused is the SQLSTATE with which an usher refuses a seat. Earlier releases use none for an unknown order.
 const seatRefused = "55000"
 
 // readBeats calls note for each beat, until the connection ends.
-func readBeats(gate io.Reader, note func(Beat)) error {
+func readBeats(usher io.Reader, note func(Beat)) error {
 	for {
 		var b Beat
-		if err := binary.Read(gate, binary.BigEndian, &b); err != nil {
+		if err := binary.Read(usher, binary.BigEndian, &b); err != nil {
 			return err
 		}
 		note(b)
@@ -94,15 +94,15 @@ func readBeats(gate io.Reader, note func(Beat)) error {
 
 // serveSeat gives a node the seat for a direct stream, and sends beats until the connection ends. seated is called
 // when the node has got its answer in time.
-func (g *Gate) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Startup, seated func() bool) error {
+func (u *Usher) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Startup, seated func() bool) error {
 	receiver := hello.Get("application_name")
-	name, err := g.offer(receiver, hello.Get(epochParameter))
+	name, err := u.offer(receiver, hello.Get(epochParameter))
 	if err != nil {
 		_, _ = node.Write(fatal(seatRefused, err.Error())) // the node may have gone
 		return nil
 	}
 	own := &seat{node: node, direct: name, beats: make(chan Beat, 1)}
-	leave, err := g.seat(ctx, receiver, own)
+	leave, err := u.seat(ctx, receiver, own)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (g *Gate) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Startu
 	}
 	gone := make(chan struct{})
 	go func() {
-		_, _ = io.Copy(countingWriter{io.Discard, &g.sent}, onlyReader{node})
+		_, _ = io.Copy(countingWriter{io.Discard, &u.sent}, onlyReader{node})
 		close(gone)
 	}()
 	for {
@@ -128,30 +128,30 @@ func (g *Gate) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Startu
 }
 
 // offer returns the name for the direct stream of a receiver, if it may move now.
-func (g *Gate) offer(receiver, epochText string) (string, error) {
+func (u *Usher) offer(receiver, epochText string) (string, error) {
 	id, err := protocol.ParseNodeID(strings.TrimPrefix(receiver, "node"))
 	epoch, badEpoch := strconv.ParseUint(epochText, 10, 64)
 	if err != nil || badEpoch != nil || receiver != NodeName(id) {
 		return "", fmt.Errorf("%.40q in the epoch %.40q is no replica", receiver, epochText)
 	}
-	name, err := g.host.Offer(id, protocol.Epoch(epoch))
+	name, err := u.host.Offer(id, protocol.Epoch(epoch))
 	if err != nil {
 		return "", err
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if time.Since(g.moved) < moveTurn {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if time.Since(u.moved) < moveTurn {
 		return "", errors.New("another replica is moving, and they take turns")
 	}
-	g.moved = time.Now()
+	u.moved = time.Now()
 	return name, nil
 }
 
 // Tell sends each direct stream the beat for its name. It does not wait for the network.
-func (g *Gate) Tell(beat func(name string) Beat) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, s := range g.senders {
+func (u *Usher) Tell(beat func(name string) Beat) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, s := range u.senders {
 		if s.direct == "" {
 			continue
 		}

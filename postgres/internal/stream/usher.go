@@ -20,11 +20,11 @@ import (
 // LoginTimeout limits the start of a session for another node, and the wait for its last one to end.
 const LoginTimeout = 5 * time.Second
 
-// Gate connects other nodes to the server of this one.
+// Usher connects other nodes to the server of this one.
 //
 // It gives WAL receivers the names that count in the write quorum. Both the names and the quorum are
 // then the primary's own matter, so nodes of different releases work together.
-type Gate struct {
+type Usher struct {
 	host     Host
 	listener net.Listener
 	cancel   context.CancelFunc
@@ -46,7 +46,7 @@ type seat struct {
 	beats  chan Beat
 }
 
-// Host is what a gate needs from its node.
+// Host is what an usher needs from its node.
 type Host struct {
 	// Ready reports whether the server accepts connections.
 	Ready func() bool
@@ -61,47 +61,47 @@ type Host struct {
 	Logger     hclog.Logger
 }
 
-// OpenGate serves a listener, if there is one, until the gate is closed.
-func OpenGate(l net.Listener, host Host) *Gate {
+// OpenUsher serves a listener, if there is one, until the usher is closed.
+func OpenUsher(l net.Listener, host Host) *Usher {
 	ctx, cancel := context.WithCancel(context.Background())
-	g := &Gate{host: host, listener: l, cancel: cancel, senders: map[string]*seat{}, direct: map[string]string{}}
+	u := &Usher{host: host, listener: l, cancel: cancel, senders: map[string]*seat{}, direct: map[string]string{}}
 	if l != nil {
-		g.running.Go(func() { g.run(ctx, l) })
+		u.running.Go(func() { u.run(ctx, l) })
 	}
-	return g
+	return u
 }
 
 // Close closes the listener, and ends the connections of other nodes.
-func (g *Gate) Close() {
-	g.cancel()
-	if g.listener != nil {
-		_ = g.listener.Close()
+func (u *Usher) Close() {
+	u.cancel()
+	if u.listener != nil {
+		_ = u.listener.Close()
 	}
-	g.running.Wait()
+	u.running.Wait()
 }
 
 // Taken returns a number that grows while other nodes take something from the server.
-func (g *Gate) Taken() int64 { return g.sent.Load() }
+func (u *Usher) Taken() int64 { return u.sent.Load() }
 
 // run serves until the listener is closed. Open connections end with ctx.
-func (g *Gate) run(ctx context.Context, l net.Listener) {
+func (u *Usher) run(ctx context.Context, l net.Listener) {
 	for {
 		node, err := l.Accept()
 		if err != nil {
 			return
 		}
-		g.running.Go(func() {
+		u.running.Go(func() {
 			defer node.Close()
 			defer context.AfterFunc(ctx, func() { _ = node.Close() })()
-			if err := g.serve(ctx, node); err != nil && !errors.Is(err, io.EOF) {
-				g.host.Logger.Debug("cannot connect another node to PostgreSQL", "error", err)
+			if err := u.serve(ctx, node); err != nil && !errors.Is(err, io.EOF) {
+				u.host.Logger.Debug("cannot connect another node to PostgreSQL", "error", err)
 			}
 		})
 	}
 }
 
-func (g *Gate) serve(ctx context.Context, node net.Conn) error {
-	if !g.host.Ready() {
+func (u *Usher) serve(ctx context.Context, node net.Conn) error {
+	if !u.host.Ready() {
 		return nil
 	}
 	login, cancel := context.WithTimeout(ctx, LoginTimeout)
@@ -114,22 +114,22 @@ func (g *Gate) serve(ctx context.Context, node net.Conn) error {
 	if err != nil {
 		return err
 	}
-	if hello.Get(OrderParameter) == seatOrder && g.host.Obey != nil {
-		return g.serveSeat(login, node, hello, inTime)
+	if hello.Get(OrderParameter) == seatOrder && u.host.Obey != nil {
+		return u.serveSeat(login, node, hello, inTime)
 	}
-	if order := hello.Get(OrderParameter); order != "" && g.host.Obey != nil && inTime() {
-		AnswerOrder(node, g.host.Obey(order))
+	if order := hello.Get(OrderParameter); order != "" && u.host.Obey != nil && inTime() {
+		AnswerOrder(node, u.host.Obey(order))
 		return nil
 	}
 	if name := hello.Get("application_name"); Replicates(hello) && receiverName.MatchString(name) {
-		leave, err := g.seat(login, name, &seat{node: node})
+		leave, err := u.seat(login, name, &seat{node: node})
 		if err != nil {
 			return err
 		}
 		defer leave()
 		hello = hello.With("application_name", MemberPrefix+name, "wal_sender_timeout", SenderTimeout)
 	}
-	server, greeting, err := g.host.Login(login, hello)
+	server, greeting, err := u.host.Login(login, hello)
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (g *Gate) serve(ctx context.Context, node net.Conn) error {
 	if len(greeting) > 0 {
 		_, _ = node.Write(greeting) // after an error, the copy ends at once
 	}
-	joinUntilExit(node, server, &g.sent)
+	joinUntilExit(node, server, &u.sent)
 	return nil
 }
 
@@ -148,35 +148,35 @@ func Replicates(hello pgwire.Startup) bool { return hello.Get("replication") != 
 
 // seat gives a receiver its place, when all its earlier WAL senders have ended. PostgreSQL counts senders, not names:
 // a node with two of them would count twice.
-func (g *Gate) seat(ctx context.Context, name string, own *seat) (leave func(), err error) {
-	if leave, err = g.sit(ctx, name, own); err != nil {
+func (u *Usher) seat(ctx context.Context, name string, own *seat) (leave func(), err error) {
+	if leave, err = u.sit(ctx, name, own); err != nil {
 		return nil, err
 	}
-	g.mu.Lock()
-	direct := g.direct[name] // it stays, because the sender of a late receiver may still come
-	g.mu.Unlock()
+	u.mu.Lock()
+	direct := u.direct[name] // it stays, because the sender of a late receiver may still come
+	u.mu.Unlock()
 	if direct != "" {
-		if err := g.host.EndSenders(ctx, direct); err != nil {
+		if err := u.host.EndSenders(ctx, direct); err != nil {
 			leave()
 			return nil, fmt.Errorf("the WAL sender %s has not ended: %w", direct, err)
 		}
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.direct[name] = cmp.Or(own.direct, direct)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.direct[name] = cmp.Or(own.direct, direct)
 	return leave, nil
 }
 
 // sit ends the last connection with a name, and waits for the end of the WAL sender that it has led to.
-func (g *Gate) sit(ctx context.Context, name string, own *seat) (leave func(), err error) {
+func (u *Usher) sit(ctx context.Context, name string, own *seat) (leave func(), err error) {
 	own.free = make(chan struct{})
 	for {
-		g.mu.Lock()
-		old := g.senders[name]
+		u.mu.Lock()
+		old := u.senders[name]
 		if old == nil {
-			g.senders[name] = own
+			u.senders[name] = own
 		}
-		g.mu.Unlock()
+		u.mu.Unlock()
 		if old == nil {
 			break
 		}
@@ -188,9 +188,9 @@ func (g *Gate) sit(ctx context.Context, name string, own *seat) (leave func(), e
 		}
 	}
 	return func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		delete(g.senders, name)
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		delete(u.senders, name)
 		close(own.free)
 	}, nil
 }

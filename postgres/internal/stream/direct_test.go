@@ -1,0 +1,127 @@
+package stream
+
+import (
+	"bytes"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+)
+
+// moving is a relay in the middle of a move. The test plays the receiver and the primary's node.
+type moving struct {
+	*Relay
+	t     *testing.T
+	usher net.Conn // has got the order, and has not answered
+	ended chan error
+}
+
+const directStream = MemberPrefix + "node2_start_node2"
+
+func startMove(t *testing.T) moving {
+	if err := CanWatch(); err != nil {
+		t.Skip(err)
+	}
+	dir, primary := t.TempDir(), sender(t)
+	r, err := OpenRelay(filepath.Join(dir, "r"), &Service{Path: filepath.Join(dir, "s"), Relay: []string{"to", "relay"}},
+		plainly)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(r.Close)
+	r.Follow(3, at(primary), true)
+	down := receiver(t, r)
+	greet(t, down, primary)
+	route := func(name string) []string { return []string{"to", name} }
+	if _, _, err := r.beginMove(3); err == nil {
+		t.Fatal("a move begins from a stream that may not have had its seat")
+	}
+	r.mu.Lock()
+	for s := range r.streams {
+		s.advanced = true
+	}
+	r.mu.Unlock()
+	m := moving{Relay: r, t: t, ended: make(chan error, 1)}
+	go func() { m.ended <- r.Move(t.Context(), 2, 3, route) }()
+	m.usher = accept(t, primary)
+	if _, err := pgwire.ReadStartup(m.usher); err != nil {
+		t.Fatal(err)
+	}
+	go func() { io.Copy(io.Discard, down); down.Close() }()
+	return m
+}
+
+func (m moving) leadsToPrimary() bool {
+	text, _ := os.ReadFile(m.service.Path)
+	return strings.Contains(string(text), directStream)
+}
+
+// seat answers the order, and returns the move when the service file has changed.
+func (m moving) seat() *move {
+	m.mu.Lock()
+	move := m.moving
+	m.mu.Unlock()
+	m.usher.Write(pgwire.Message(seatMessage, []byte(directStream)))
+	if <-move.armed; !m.leadsToPrimary() {
+		m.t.Fatal("the service file has not changed")
+	}
+	return move
+}
+
+var directHello = pgwire.NewStartup("application_name", directStream, "replication", "true")
+
+func TestNoStreamBeginsDuringAMove(t *testing.T) {
+	m := startMove(t)
+	if m.leadsToPrimary() {
+		t.Error("the service file leads to the primary before that has given the seat")
+	}
+	if _, ok := m.register(3, m.primary, true, m.usher); ok {
+		t.Error("a relayed stream begins during a move")
+	}
+	m.usher.Write(fatal(seatRefused, "not now"))
+	if err := <-m.ended; err == nil || err.Error() != "not now" || !m.Progress().Working || m.leadsToPrimary() {
+		t.Errorf("after a refusal: %v, %+v", err, m.Progress())
+	}
+}
+
+func TestNoReceiverIsRedirectedAfterAFence(t *testing.T) {
+	m := startMove(t)
+	m.seat()
+	down, _ := net.Pipe()
+	m.service.mu.Lock() // so that the move cannot end
+	m.mu.Lock()
+	m.conns[down] = true
+	m.mu.Unlock()
+	if err := m.Raise(t.Context(), 4); err != nil {
+		t.Error(err)
+	}
+	if m.admitDirect(down, directHello, receiverProcess{}) != nil {
+		t.Error("a receiver is admitted after the fence")
+		clear(m.streams)
+	}
+	m.service.mu.Unlock()
+	if err := <-m.ended; err == nil || m.leadsToPrimary() {
+		t.Errorf("the move ends with %v, or the service file still leads to the primary", err)
+	}
+}
+
+// A later receiver would reach the primary without the relay if the node died.
+func TestNoReceiverIsRedirectedWhileTheFileLeadsOn(t *testing.T) {
+	m := startMove(t)
+	m.seat()
+	os.Remove(m.service.spare())
+	down := receiver(t, m.Relay)
+	down.Write(directHello.Bytes())
+	answer := make([]byte, messageHead+len("SFATAL VFATAL C12345"))
+	if io.ReadFull(down, answer); !bytes.HasPrefix(tryAgain, answer) {
+		t.Fatalf("the receiver gets %q", answer)
+	}
+	m.Raise(t.Context(), 4)
+	if <-m.ended; m.service.Write() != nil || m.leadsToPrimary() {
+		t.Error("the service file is not repaired")
+	}
+}
