@@ -68,7 +68,7 @@ linters:
 
       # Integer conversions (G115) that cannot overflow. Here: lengths and counts that
       # were compared with a limit, and time stamps that return unchanged.
-      - path: ^(fsm/(feed|update)|gossip/meta|internal/replog/(record|wire)|postgres/relay|protocol/codec)\.go
+      - path: ^(fsm/(feed|update)|gossip/meta|internal/replog/(record|wire)|protocol/codec)\.go
         text: "G115"
       # Offsets and counts of an open file, which are never negative. Values from the
       # disk are compared with the size of the file, as uint64, before use.
@@ -89,7 +89,7 @@ linters:
       - path: ^(failover/driver_(status|voter)|failover/consensus/freshness|internal/core/timing)\.go
         text: "G115"
       # PostgreSQL defines how the bytes of a number are interpreted, and a timeline has 32 bits.
-      - path: ^(internal/pgwire/conn|postgres/(account|timeline))\.go
+      - path: ^(internal/pgwire/conn|postgres/internal/(files/account|wal/timeline))\.go
         text: "G115"
       # The user names the directory with PostgreSQL's programs.
       - path: ^postgres/

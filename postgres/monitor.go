@@ -164,7 +164,8 @@ func diagnose(now standing, data holding, v vitals) string {
 	case v.mute > faultAfter:
 		return "PostgreSQL does not answer queries: look for a lock on a system catalog"
 	case v.replayStill > replayPatience/4:
-		return "the replay of WAL stands still at " + wal.FormatLSN(v.replayed) + ": the node restarts PostgreSQL if that lasts"
+		return "the replay of WAL stands still at " + wal.FormatLSN(v.replayed) +
+			": the node restarts PostgreSQL if that lasts"
 	case v.still > faultAfter && now.primacy != nil:
 		return faultNoQuorum
 	case v.still > faultAfter:

@@ -128,7 +128,8 @@ func (t Trial) loadRules(ctx context.Context) error {
 
 var (
 	// chatter matches the lines of a postmaster's output that name no cause.
-	chatter = regexp.MustCompile(`starting PostgreSQL|listening on|system is shut down|contains errors$|could not load .*hba`)
+	chatter = regexp.MustCompile(
+		`starting PostgreSQL|listening on|system is shut down|contains errors$|could not load .*hba`)
 	// decoration matches the time and the severity before a message.
 	decoration = regexp.MustCompile(`^.*?[A-Z]{3,}:  `)
 )
