@@ -7,6 +7,7 @@ import (
 	"maps"
 	"os/exec"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -40,14 +41,16 @@ type configurer struct {
 	triedAt time.Time
 	passed  conf.Values       // the part of tried that this server can use; nil: what its files have
 	refused map[string]string // the rest, with the reasons
-	suspect conf.Values       // the values of a start that has failed; nil: none
-	failure error             // of that start
+	failure error             // of a start with the cluster's values; nil: none
 }
 
 // want takes the values that the cluster has committed.
 func (c *configurer) want(values conf.Values) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	if c.wanted != nil && !maps.Equal(c.wanted, values) { // the operator may have corrected the cause
+		c.failure = nil
+	}
 	c.wanted = conf.Values{}.With(values, slices.Collect(maps.Keys(values))...)
 }
 
@@ -68,7 +71,7 @@ func (c *configurer) try(ctx context.Context, values conf.Values, nodes int) err
 		Args: func(dir string) []string { return append(ownFiles(dir), options(noRecoveryTarget)...) },
 		// A copy takes two senders and a slot. The node has two sessions, and other nodes ask through a third.
 		Least: map[string]int{"max_wal_senders": nodes + 2, "max_replication_slots": nodes + 1,
-			"superuser_reserved_connections": 3}}.Run(ctx, values)
+			"superuser_reserved_connections": 3, "max_connections": 10}}.Run(ctx, values)
 }
 
 // check returns why a change must not be committed. A nil value removes the name.
@@ -86,7 +89,22 @@ func (c *configurer) check(ctx context.Context, all conf.Values, name string, va
 	} else if len(changed) == len(all) {
 		return nil
 	}
-	return c.try(ctx, changed, nodes)
+	err := c.try(ctx, changed, nodes)
+	if err == nil || ctx.Err() != nil {
+		return err
+	}
+	if own := c.try(ctx, conf.Read(c.server.path(dataDir)), nodes); own != nil && own.Error() == err.Error() {
+		return fmt.Errorf("node %s cannot try any change, because its own server would not start. Repair that, or name "+
+			"another node with --api. %w", c.server.cfg.NodeID, own)
+	}
+	return err
+}
+
+// checkOwn returns why the server would not start with the files that it has now.
+func (c *configurer) checkOwn(ctx context.Context, nodes int) error {
+	c.trying.Lock()
+	defer c.trying.Unlock()
+	return c.try(ctx, conf.Read(c.server.path(dataDir)), nodes)
 }
 
 // choose tries the values that the cluster wants, unless that has been done lately.
@@ -136,7 +154,7 @@ func sortOut(has, wanted conf.Values, try func(conf.Values) error) (conf.Values,
 	return has, refused
 }
 
-// usable returns the values for the server's files, and why others are left out.
+// usable returns the values for the files of a running server, and why others are left out.
 func (c *configurer) usable() (conf.Values, map[string]string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -144,16 +162,18 @@ func (c *configurer) usable() (conf.Values, map[string]string) {
 	if maps.Copy(left, c.refused); values == nil {
 		values = conf.Read(c.server.path(dataDir))
 	}
-	if c.suspect == nil {
-		return values, left
+	return values, left
+}
+
+// forStart returns the values for the next start. After a start has failed, the settings are those of the last good
+// one. The applier reloads the new ones afterwards, so only those that need a restart are lost.
+func (c *configurer) forStart() conf.Values {
+	values, _ := c.usable()
+	if c.fellBack() == nil {
+		return values
 	}
 	started := c.started()
-	for _, name := range values.Differing(started) {
-		if !conf.IsRule(name) && !slices.Contains(values.Differing(c.suspect), name) {
-			values, left[name] = values.With(started, name), "PostgreSQL has not started with the new values: "+c.failure.Error()
-		}
-	}
-	return values, left
+	return values.With(started, slices.DeleteFunc(values.Differing(started), conf.IsRule)...)
 }
 
 func (c *configurer) started() (values conf.Values) {
@@ -170,27 +190,25 @@ func (c *configurer) noteExit(l launch, err error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.suspect = nil; slices.ContainsFunc(l.values.Differing(c.started()),
-		func(n string) bool { return !conf.IsRule(n) }) {
-		c.suspect, c.failure = l.values, errors.New(process.LastComplaint(c.server.path(logFile)))
+	c.failure = nil
+	if names := slices.DeleteFunc(l.values.Differing(c.started()), conf.IsRule); len(names) > 0 {
+		c.failure = fmt.Errorf("PostgreSQL does not start with one of the cluster's values for %s, so it starts with its "+
+			"earlier ones: %s", strings.Join(names, ", "), process.LastComplaint(c.server.path(logFile)))
 	}
 }
 
-// fellBack returns an error if the server runs with the values of an earlier start.
+// fellBack returns an error if the server starts with the values of an earlier start.
 func (c *configurer) fellBack() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.suspect == nil {
-		return nil
-	}
-	return fmt.Errorf("PostgreSQL does not start with the cluster's new values, and has the old ones again: %w", c.failure)
+	return c.failure
 }
 
 // trustAgain gives values with which the server has failed to start another chance.
 func (c *configurer) trustAgain() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.suspect = nil
+	c.failure = nil
 }
 
 // write writes values into the files, and reports whether any has changed. Nobody may move the data meanwhile.

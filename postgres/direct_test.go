@@ -188,7 +188,7 @@ func TestReasonsForTheRelay(t *testing.T) {
 	}
 	rules("host replication all all reject")
 	c.configure(1, "ssl = on")
-	probe(c.addrs[0], "needs the rule")
+	probe(c.addrs[0], "rejects the role")
 	loaded := c.must(1, "SELECT pg_conf_load_time()")[0][0]
 	rules("host replication all all trust") // anybody could pose as the primary
 	c.untilAnswer(1, "SELECT pg_conf_load_time() > '"+loaded+"'", "t")

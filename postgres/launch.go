@@ -55,7 +55,7 @@ func (s *server) start(ctx context.Context, l launch) (err error) {
 	}
 	l.names = stream.NewNames(s.cfg.Listener != nil)
 	s.configurer.choose(ctx, len(l.quorum.Nodes))
-	l.values, _ = s.configurer.usable()
+	l.values = s.configurer.forStart()
 	if _, err := s.configurer.write(l.values, !l.primary); err != nil {
 		s.cfg.Logger.Warn("cannot write the cluster's settings", "error", err)
 	}

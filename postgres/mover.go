@@ -87,7 +87,7 @@ func (m *mover) observe(ctx context.Context, now standing) wayState {
 		if m.ended = last.At; last.Lasted >= steadyDirect {
 			m.failures = 0
 		}
-		m.fail(cmp.Or(last.Why, "the direct stream has ended: see the log of PostgreSQL"))
+		m.fail(cmp.Or(last.Why, "the last direct stream has ended, and the replica will move again"))
 	}
 	turn := time.Duration(max(slices.Index(now.quorum.Nodes, db.server.cfg.NodeID), 0)) * leaveTurn
 	o := wayState{Progress: db.relay.Progress(), impossible: stream.CanWatch(), setting: v.way,

@@ -63,8 +63,10 @@ func (db *DB) orderRecopy() error {
 	}
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	if db.primacy != nil || !db.target.named() {
-		return errors.New("this node is primary, or has no primary to copy from: see aiondb-ha status")
+	if db.primacy != nil {
+		return errors.New("this node is primary: run aiondb-ha switchover first")
+	} else if !db.target.named() {
+		return errors.New("this node has no primary to copy from: see aiondb-ha status")
 	}
 	db.recopy = db.target.epoch()
 	db.follower.poke()
@@ -148,6 +150,9 @@ func (db *DB) obey(order string) error {
 	if len(rows) > 0 {
 		return fmt.Errorf("pg_hba.conf, line %s: %s", rows[0][0], rows[0][1])
 	}
+	if err := db.server.configurer.checkOwn(ctx, len(db.look().quorum.Nodes)); err != nil {
+		return fmt.Errorf("the server would not start with its configuration. %w", err)
+	}
 	db.log.Info("carrying out an operator's order", "order", order)
 	if order == reloadOrder {
 		db.server.postmaster.Signal(syscall.SIGHUP)
@@ -162,6 +167,9 @@ func (db *DB) obey(order string) error {
 		if db.server.postmaster.Ready() && (now.primacy != nil || db.relay.Progress().Working) && db.Condition().Fault == "" {
 			db.applier.poke()
 			return db.server.configurer.fellBack()
+		}
+		if db.server.configurer.fellBack() != nil { // it gets another start
+			now.crash = nil
 		}
 		if err := cmp.Or(now.crash, sleep(ctx, retryMin)); err != nil {
 			return fmt.Errorf("PostgreSQL does not work after its restart: %w", err)

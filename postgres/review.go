@@ -104,8 +104,8 @@ func (m *monitor) check(ctx context.Context, now standing, l launch) (warnings [
 		}
 	}
 	for _, p := range l.raised() {
-		warnings = append(warnings, fmt.Sprintf("%s is %s instead of %s, because a primary had that much: configure the "+
-			"same on all nodes, and restart them", p.name, p.value, l.configured[p.name]))
+		warnings = append(warnings, fmt.Sprintf("%s is %s instead of %s, because a primary had that much: when all "+
+			"nodes have the same value, restart them once more", p.name, p.value, l.configured[p.name]))
 	}
 	if lacking := m.tendCopies(now.target, l); len(lacking) > 0 {
 		warnings = append(warnings, fmt.Sprintf("a failover would lose the logical slot %s: PostgreSQL has not copied it "+

@@ -77,11 +77,14 @@ func explainRefusal(complaint, passwordFile string) string {
 	switch {
 	case has("does not support SSL"):
 		return "the primary's server has ssl = off: give all servers a certificate, and turn ssl on"
+	case has("pg_hba.conf rejects"):
+		return "a rule in pg_hba.conf of the primary rejects the role " + replicationRole + ": remove it, or put one first " +
+			"that allows replication"
 	case has("pg_hba.conf"), has("channel binding"):
 		return "pg_hba.conf of the primary needs the rule `hostssl replication " + replicationRole + " all scram-sha-256`"
 	case has("password authentication failed"):
-		return "the primary's server refuses the password in " + passwordFile + ": give the role " + replicationRole +
-			" that password, and all nodes the same file"
+		return "the primary's server refuses the password: give all nodes the same " + passwordFile +
+			", and the role " + replicationRole + " the password after that file's last colon"
 	}
 	line, _, _ := strings.Cut(strings.TrimPrefix(complaint, "psql: error: "), "\n")
 	return line

@@ -167,6 +167,17 @@ func (a *applier) describe(ctx context.Context, l launch, state *failover.Settin
 			state.Unused[name], names[why] = why, append(names[why], name)
 		}
 	}
+	for _, limit := range l.raised() { // the review explains it
+		if _, wanted := state.Values[limit.name]; wanted || slices.Contains(changed, limit.name) {
+			state.Unused[limit.name] = awaitsRestart
+		}
+	}
+	if failure := a.db.server.configurer.fellBack(); failure != nil {
+		for _, name := range names[awaitsRestart] {
+			state.Unused[name] = refusedHere
+		}
+		return append(warnings, failure.Error()), nil
+	}
 	if list := names[overridden]; list != nil {
 		warnings = append(warnings, fmt.Sprintf("this server overrides the cluster's %s: run ALTER SYSTEM RESET on it, "+
 			"or remove the line after the last include in %s", strings.Join(list, ", "), conf.MainFile))

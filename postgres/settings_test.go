@@ -35,8 +35,8 @@ func TestValuesAreTried(t *testing.T) {
 		{"shared_buffers", "7TB", "shared memory"}, {"shared_preload_libraries", "missing", "missing"},
 		{"session_preload_libraries", "missing", "missing"}, {"ssl_cert_file", "missing.crt", "missing.crt"},
 		{"wal_level", "minimal", "wal_level"}, {"max_wal_senders", "0x2", "at least 5"},
-		{"max_connections", "2", "max_connections"}, {"superuser_reserved_connections", "0", "at least 3"},
-		{"fsync", "off", "acknowledged commits"}, {"pg_hba.app", "host app app 10.0.0.0/99 md5", "CIDR"},
+		{"max_connections", "4", "at least 10"}, {"superuser_reserved_connections", "0", "at least 3"},
+		{"fsync", "off", "acknowledged commits"}, {"pg_hba.app", "host app app 10.0.0.0/99 md5", "it: invalid CIDR"},
 		{"pg_hba.app", "host app app all scram", "authentication method"},
 	} {
 		err := c.nodes[1].CheckSetting(c.within(), nil, row[0], &row[1])
@@ -47,6 +47,19 @@ func TestValuesAreTried(t *testing.T) {
 	needing := map[string]string{"max_connections": "300", "superuser_reserved_connections": "200"}
 	if c.nodes[0].CheckSetting(c.within(), needing, "max_connections", nil) == nil {
 		t.Error("a value that another one needs can be removed")
+	}
+
+	// A server that works is not given up for one that would not start, and its fault is not blamed on a value.
+	primary := c.nodes[0].server
+	running := primary.postmaster.Current()
+	check(t, primary.account.WriteFile(primary.dataPath(certificateFile), []byte("broken")))
+	if err := c.nodes[0].obey(restartOrder); err == nil || !strings.Contains(err.Error(), certificateFile) ||
+		primary.postmaster.Current() != running {
+		t.Errorf("a restart with a broken certificate: %v", err)
+	}
+	if err := c.nodes[0].CheckSetting(c.within(), nil, "work_mem", new("1MB")); err == nil ||
+		!strings.Contains(err.Error(), "another node") {
+		t.Errorf("a change on a node with a broken certificate: %v", err)
 	}
 }
 
@@ -77,22 +90,33 @@ func TestClusterSettings(t *testing.T) {
 	c.untilAnswer(2, "SELECT count(*) FROM pg_hba_file_rules WHERE auth_method = 'reject'", "0")
 }
 
-// No trial shows that the directory for the log cannot be made. The server starts with the values that it had before.
+// No trial shows that the directory for the log cannot be made. The server starts with the values that it had before,
+// and then gets those that need no restart.
 func TestServerStartsDespiteAValue(t *testing.T) {
 	c := workingCluster(t, "")
 	good := map[string]string{"work_mem": "7MB"}
 	c.untilUnused(2, good, nil)
 	check(t, c.nodes[1].obey(restartOrder))
 	c.untilUnused(2, good, nil)
-	bad := map[string]string{"work_mem": "7MB", "logging_collector": "on", "log_directory": "/dev/null/log"}
+	bad := map[string]string{"work_mem": "8MB", "logging_collector": "on", "log_directory": "/dev/null/log"}
 	c.untilUnused(2, bad, map[string]string{"logging_collector": awaitsRestart})
-	if err := c.nodes[1].obey(restartOrder); err == nil {
-		t.Error("the restart reports no error")
+	if err := c.nodes[1].obey(restartOrder); err == nil || !strings.Contains(err.Error(), "earlier ones") {
+		t.Errorf("the restart reports %v", err)
 	}
-	c.untilUnused(2, bad, map[string]string{"logging_collector": refusedHere, "log_directory": refusedHere})
+	c.untilUnused(2, bad, map[string]string{"logging_collector": refusedHere})
 	c.untilWarning(2, "/dev/null/log")
 	c.must(1, "INSERT INTO t VALUES (2)")
-	c.untilAnswer(2, "SELECT count(*) || current_setting('work_mem') FROM t", "27MB")
+	c.untilAnswer(2, "SELECT count(*) || current_setting('work_mem') FROM t", "28MB")
+}
+
+// A replica keeps a limit until its primary has started with the lower one.
+func TestLoweredLimitStaysPending(t *testing.T) {
+	c := workingCluster(t, "")
+	values, pending := map[string]string{"max_connections": "50"}, map[string]string{"max_connections": awaitsRestart}
+	c.untilUnused(2, values, pending)
+	check(t, c.nodes[1].obey(restartOrder))
+	c.untilWarning(2, "once more")
+	c.untilUnused(2, map[string]string{"max_connections": "50", "work_mem": "5MB"}, pending)
 }
 
 func TestSortOut(t *testing.T) {

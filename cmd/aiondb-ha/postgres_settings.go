@@ -27,6 +27,12 @@ func (a *app) postgresSetCommand() *cobra.Command {
 			"aiondb-ha postgres set pg_hba.10-app='host app app 10.0.0.0/8 scram-sha-256'"},
 		simple(func(a *app, in *input) error {
 			name, value, ok := strings.Cut(in.args[0], "=")
+			if strings.HasSuffix(name, " ") { // as in postgresql.conf
+				value = strings.TrimLeft(value, " ")
+			}
+			if strings.Count(value, "'") == 2 && value[0] == '\'' && value[len(value)-1] == '\'' {
+				return misused("%.80q: leave out the quotes of postgresql.conf, which would become part of the value", value)
+			}
 			if name = settingName(name); !ok || name == "" {
 				return misused("%.80q: want NAME=VALUE, such as work_mem=64MB", in.args[0])
 			}
@@ -42,11 +48,7 @@ func (a *app) postgresUnsetCommand() *cobra.Command {
 		Example: "aiondb-ha postgres unset work_mem"}, simple(func(a *app, in *input) error {
 		name := settingName(in.args[0])
 		return a.changeServerSetting(in, name, func(c *api.Client) (api.Result, error) {
-			result, err := c.DeleteSetting(a.ctx, api.DatabaseSettings+name)
-			if err == nil && !result.Changed && !in.json {
-				fmt.Fprintf(a.stderr, "the cluster had no value for %s\n", term.Safe(name))
-			}
-			return result, err
+			return c.DeleteSetting(a.ctx, api.DatabaseSettings+name)
 		})
 	}))
 }
@@ -92,7 +94,8 @@ func (a *app) changeServerSetting(in *input, name string, change func(*api.Clien
 	if err != nil {
 		return err
 	}
-	if _, err := change(c); err != nil {
+	result, err := change(c)
+	if err != nil {
 		return err
 	}
 	for began := time.Now(); ; time.Sleep(restartPoll) {
@@ -101,7 +104,10 @@ func (a *app) changeServerSetting(in *input, name string, change func(*api.Clien
 			return fmt.Errorf("the change is committed, but its state is unknown: %w", err)
 		}
 		if reported || time.Since(began) > settingsPatience {
-			if all = only(all, name); len(all) == 0 {
+			if all = only(all, name); len(all) == 0 && !result.Changed && !in.json {
+				_, err := fmt.Fprintf(a.stdout, "the cluster has no value for %s\n", term.Safe(name))
+				return err
+			} else if len(all) == 0 {
 				all = []serverSetting{{Name: name, Unused: map[string][]protocol.NodeID{}}}
 			}
 			return a.showServerSettings(in, all)

@@ -129,9 +129,10 @@ func (t Trial) loadRules(ctx context.Context) error {
 var (
 	// chatter matches the lines of a postmaster's output that name no cause.
 	chatter = regexp.MustCompile(
-		`starting PostgreSQL|listening on|system is shut down|contains errors$|could not load .*hba`)
-	// decoration matches the time and the severity before a message.
-	decoration = regexp.MustCompile(`^.*?[A-Z]{3,}:  `)
+		`starting PostgreSQL|listening on|system is shut down|contains errors$|could not load .*hba|` +
+			`external PID file|open directory "(base|pg_tblspc)"|line \d+ of configuration file`)
+	// decoration matches the time and the severity before a message, and a place in the file of the trial.
+	decoration = regexp.MustCompile(`^.*?[A-Z]{3,}:  | in file "[^"]*/` + File + `" line \d+`)
 )
 
 // complaint returns what a postmaster has said, as one line.

@@ -88,11 +88,33 @@ func Validate(name, value string) error {
 		return fmt.Errorf("the value of %s must be one line of UTF-8, without tabs and other control characters", name)
 	case IsRule(name):
 		return validateRule(name, value)
+	case strings.HasPrefix(name, "aiondb_ha."):
+		return validateOwn(name, value)
 	}
 	for _, f := range forbidden {
 		if f.names.MatchString(name) {
 			return fmt.Errorf("%s cannot be set for the cluster, because %s: see docs/postgresql-settings.md", name, f.reason)
 		}
+	}
+	return nil
+}
+
+// size matches what pg_size_bytes takes, up to a petabyte.
+var size = regexp.MustCompile(`^(\d{1,15}|\d{1,9} ?[kM]B|\d{1,6} ?GB|\d{1,3} ?TB)$`)
+
+// validateOwn checks a setting that the nodes read. PostgreSQL would take any name and value.
+func validateOwn(name, value string) error {
+	switch name {
+	case "aiondb_ha.stream":
+		if value != "direct" && value != "relay" {
+			return fmt.Errorf("%s is %.40q: want direct or relay", name, value)
+		}
+	case "aiondb_ha.slot_limit":
+		if !size.MatchString(value) {
+			return fmt.Errorf("%s is %.40q: want a size such as 10GB", name, value)
+		}
+	default:
+		return fmt.Errorf("there is no setting %s: the nodes know aiondb_ha.stream and aiondb_ha.slot_limit", name)
 	}
 	return nil
 }

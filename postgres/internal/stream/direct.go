@@ -88,7 +88,7 @@ func (r *Relay) beginMove(epoch protocol.Epoch) (*move, Peer, error) {
 			return r.moving, r.primary, nil
 		}
 	}
-	return nil, Peer{}, errors.New("the stream through the relay does not work yet")
+	return nil, Peer{}, errors.New("the stream was interrupted before its last move")
 }
 
 // endMove gives up the seat unless a stream has it, and lets receivers use the relay again.
