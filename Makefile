@@ -141,7 +141,8 @@ test-clock:
 	$(GOTEST) -race -cpu 1 $$($(SYNCTEST))
 
 test-race:
-	$(GOTEST) -race $$({ $(GO) list work; $(SYNCTEST); } | sort | uniq -u | grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$')
+	$(GOTEST) -race $$({ $(GO) list work; $(SYNCTEST); } | sort | uniq -u | \
+		grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$')
 
 test-postgres:
 	$(GOTEST) -race ./postgres
