@@ -26,7 +26,12 @@ func startMove(t *testing.T) moving {
 	if err := CanWatch(); err != nil {
 		t.Skip(err)
 	}
-	dir, primary := t.TempDir(), sender(t)
+	dir, err := os.MkdirTemp("", "") // the path of t.TempDir can be too long for a socket
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	primary := sender(t)
 	r, err := OpenRelay(filepath.Join(dir, "r"), &Service{Path: filepath.Join(dir, "s"), Relay: []string{"to", "relay"}},
 		plainly)
 	if err != nil {
