@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/aiondb/aiondb-ha/bench/pgbench"
@@ -84,10 +85,21 @@ func comparePair(ctx context.Context, o options, name string, env []string, out,
 	return nil
 }
 
+// awaitDirect waits until no replica is on the relay, as in a cluster that has run for a while. A release without
+// direct streams reports no way.
+func awaitDirect(ctx context.Context, c cluster) error {
+	return c.Wait(ctx, "direct streams", func(all []localcluster.Status) bool {
+		return !slices.ContainsFunc(all, func(s localcluster.Status) bool {
+			return s.Condition != nil && s.Condition.Stream == "relay"
+		})
+	})
+}
+
 // rate measures the transactions per second of pgbench.
 func rate(o options, clients int, filled map[cluster]bool) figure {
 	return figure{fmt.Sprintf("pgbench -c %d, 1/s", clients), func(ctx context.Context, c cluster) (float64, error) {
 		socket, port, err := c.primary(ctx)
+		err = errors.Join(err, awaitDirect(ctx, c))
 		server := pgbench.Server{Bin: o.bin, Socket: socket, Port: port}
 		if err == nil && !filled[c] {
 			filled[c], err = true, server.Fill(ctx, o.scale)
@@ -106,6 +118,9 @@ func rate(o options, clients int, filled map[cluster]bool) figure {
 // pause measures how long a fault of the primary interrupts commits. The cluster is whole again afterwards.
 func pause(name string, fault func(context.Context, cluster, protocol.NodeID) error) figure {
 	return figure{name, func(ctx context.Context, c cluster) (float64, error) {
+		if err := awaitDirect(ctx, c); err != nil {
+			return 0, err
+		}
 		load, err := c.NewLoad(localcluster.LoadConfig{})
 		if err != nil {
 			return 0, err
