@@ -2,11 +2,13 @@ package consensus
 
 import (
 	"cmp"
+	"math"
 	"sync"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // campaigns decides who stands if two followers notice at the same moment that their
@@ -25,22 +27,42 @@ type campaigns struct {
 	mu    sync.Mutex
 	asked map[protocol.NodeID]question // by peer
 
-	favorite protocol.NodeID // the last node that this one would vote for, or has begun to vote for
+	favorite rank // of the last node that this one would vote for, or has begun to vote for
 	since    time.Time
 }
 
-// favor records that this node would vote for a node.
-func (c *campaigns) favor(id protocol.NodeID) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.favorite, c.since = id, time.Now()
+// rank orders candidates: the longer log goes first, and then the lower ID.
+type rank struct {
+	logTerm, logIndex uint64
+	id                protocol.NodeID
 }
 
-// favorsOther reports whether this node would have voted for another one than id, less than hold ago.
-func (c *campaigns) favorsOther(id protocol.NodeID, hold time.Duration) bool {
+func rankOf(id protocol.NodeID, q *raft.RequestPreVoteRequest) rank {
+	return rank{q.LastLogTerm, q.LastLogIndex, id}
+}
+
+// standing returns the rank of a node that has begun to vote for itself. No other goes before it.
+func standing(id protocol.NodeID) rank { return rank{logTerm: math.MaxUint64, id: id} }
+
+func (r rank) before(other rank) bool {
+	return cmp.Or(cmp.Compare(r.logTerm, other.logTerm), cmp.Compare(r.logIndex, other.logIndex),
+		cmp.Compare(other.id, r.id)) > 0
+}
+
+// favor records that this node would vote for a candidate.
+func (c *campaigns) favor(candidate rank) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.favorite != protocol.NoNode && c.favorite != id && time.Since(c.since) < hold
+	c.favorite, c.since = candidate, time.Now()
+}
+
+// favorsOther reports whether this node would have voted for a node that goes before a candidate, less than hold ago.
+// So nobody refuses the first of all candidates. Otherwise each could keep too few nodes to win, for ever.
+func (c *campaigns) favorsOther(candidate rank, hold time.Duration) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.favorite.id != protocol.NoNode && c.favorite.id != candidate.id && c.favorite.before(candidate) &&
+		time.Since(c.since) < hold
 }
 
 // question is a pre-vote request that a peer has granted or not answered yet.
@@ -94,7 +116,5 @@ func (c *campaigns) goesFirst(local protocol.NodeID, q *raft.RequestPreVoteReque
 	if !there || own.Term != q.Term || time.Since(own.at) > questionHolds {
 		return false
 	}
-	return cmp.Or(cmp.Compare(own.LastLogTerm, q.LastLogTerm),
-		cmp.Compare(own.LastLogIndex, q.LastLogIndex),
-		cmp.Compare(peer, local)) > 0
+	return rankOf(local, &own.RequestPreVoteRequest).before(rankOf(peer, q))
 }

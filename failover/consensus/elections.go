@@ -9,8 +9,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/failover"
 )
 
 // elections decides which requests for votes leave this node, and which reach its Raft.
@@ -91,7 +92,7 @@ func (e *elections) passPreVote(rpc raft.RPC, command *raft.RequestPreVoteReques
 	question := *command
 	question.ID = e.entitled(command.ID)
 	rpc.Command = &question
-	if e.campaigns.favorsOther(ParseServerID(raft.ServerID(command.ID)), e.exclusive()) {
+	if e.campaigns.favorsOther(rankOf(ParseServerID(raft.ServerID(command.ID)), command), e.exclusive()) {
 		return e.reply(rpc, refusedPreVote(command))
 	}
 	crossing := e.campaigns.goesFirst(e.local, command)
@@ -125,7 +126,7 @@ func (e *elections) preVote(rpc raft.RPC, command *raft.RequestPreVoteRequest, c
 	select {
 	case reply := <-answer:
 		if a, is := reply.Response.(*raft.RequestPreVoteResponse); is && a.Granted {
-			e.campaigns.favor(ParseServerID(raft.ServerID(command.ID)))
+			e.campaigns.favor(rankOf(ParseServerID(raft.ServerID(command.ID)), command))
 		}
 		e.reply(rpc, reply)
 	case <-e.done:

@@ -49,3 +49,21 @@ func TestBeatenCandidateTakesOverSoon(t *testing.T) {
 		must(t, winner.cons.Transfer(bounded(t, time.Second), beaten.trans.local))
 	})
 }
+
+// Followers notice the silence one after the other, so each is the first that the one before it would vote for. None
+// has a quorum then, and each request renews the claim.
+func TestExclusivePreVotesBlockNoElection(t *testing.T) {
+	for range 20 {
+		inCluster(t, 5, func(t *testing.T, all []*member) {
+			afterSlowWrite(all)
+			all[0].inner.DisconnectAll()
+			for _, m := range all[1:] {
+				m.inner.Disconnect(all[0].inner.LocalAddr())
+			}
+			time.Sleep(1500 * time.Millisecond)
+			if !slices.ContainsFunc(all[1:], func(m *member) bool { return m.raft.State() == raft.Leader }) {
+				t.Error("no leader after three election timeouts")
+			}
+		})
+	}
+}

@@ -26,8 +26,8 @@ func patience(configured, write time.Duration) time.Duration {
 // takes less, and crossing campaigns are settled by campaigns.goesFirst.
 const minExclusive = 50 * time.Millisecond
 
-// exclusive returns for how long a node that has granted a pre-vote refuses those of others. On a
-// slow disk all followers would otherwise stand before the first candidate has stored its vote,
+// exclusive returns for how long a node that has granted a pre-vote refuses those of candidates with a lower rank.
+// On a slow disk all followers would otherwise stand before the first candidate has stored its vote,
 // and nobody would win. A pre-vote binds nobody, so a wrong refusal costs only that time.
 func (e *elections) exclusive() time.Duration {
 	if e.writeTime == nil {
