@@ -56,11 +56,20 @@ func (d *Driver) Resign(ctx context.Context) {
 }
 
 // Leave ends the part that this node takes in the cluster, at once and for good. Use it when the
-// cluster has removed this node, so that handing over is not its task.
+// cluster has removed this node, so that handing over is not its task. The database is fenced, so that it takes no
+// more WAL from the last primary that it knows.
 func (d *Driver) Leave(reason error) {
 	d.resigning.Store(true)
 	d.cfg.Guard.CloseBelow(math.MaxUint64, reason)
 	d.post(machine.ShuttingDown{})
+	d.spawn(func() {
+		ctx, cancel := context.WithTimeout(d.ctx, d.cfg.Timeouts.Database)
+		defer cancel()
+		next := max(d.cfg.Floor.Current().Epoch, d.Status().Epoch) + 1
+		if err := d.cfg.Database.Fence(ctx, next); err != nil && d.ctx.Err() == nil {
+			d.cfg.Logger.Warn("the database may still follow the primary: stop this node", "error", err)
+		}
+	})
 }
 
 // GiveUp ends the primacy of epoch, as Promotion.Failed does. This node offers leadership to another one, and

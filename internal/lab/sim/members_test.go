@@ -79,6 +79,13 @@ func TestAddAndRemoveNode(t *testing.T) {
 		if err := leaving.Guard.Check(leaving.epoch()); err == nil {
 			t.Error("the guard of the removed node is open")
 		}
+		time.Sleep(time.Second)
+		leaving.db.mu.Lock()
+		fence := leaving.db.fence
+		leaving.db.mu.Unlock()
+		if epoch := leaving.Driver.Status().Epoch; fence <= epoch {
+			t.Errorf("the database of the removed node is fenced at %d, and may follow the primary of epoch %d", fence, epoch)
+		}
 		leaving.kill()
 		if err := s.start(s.machine(leaving.id)); !errors.Is(err, core.ErrRemoved) {
 			t.Errorf("the removed node started again: %v", err)
