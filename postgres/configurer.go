@@ -19,8 +19,8 @@ import (
 const (
 	// startedFile has the cluster's values with which the server has last started and become ready.
 	startedFile = "started-with"
-	// trialDir is where values are tried.
-	trialDir = "trial"
+	// trialDir is where values are tried. Each trial removes it, so its name is none that an operator would choose.
+	trialDir = ownPrefix + "trial"
 	// trialTimeout limits the trial of one set of values, and retrialAfter is when refused values are tried again.
 	trialTimeout, retrialAfter = 10 * time.Second, 30 * time.Second
 )
