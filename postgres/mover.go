@@ -4,11 +4,11 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // moveEvery is the time between two decisions about the way of the WAL.
@@ -69,7 +69,9 @@ func (m *mover) tend(ctx context.Context) {
 		if reason = err.Error(); reason != m.failure && t.named() {
 			m.db.log.Info("the WAL goes on through the relay", "reason", reason)
 		}
-		m.fail(reason)
+		if m.fail(reason); errors.Is(err, stream.ErrNotItsTurn) {
+			m.failures, m.retryAt = m.failures-1, time.Now().Add(wayTurn)
+		}
 	}
 	m.reason.Store(&reason)
 }
@@ -89,11 +91,11 @@ func (m *mover) observe(ctx context.Context, now standing) wayState {
 		}
 		m.fail(cmp.Or(last.Why, "the last direct stream has ended, and the replica will move again"))
 	}
-	turn := time.Duration(max(slices.Index(now.quorum.Nodes, db.server.cfg.NodeID), 0)) * leaveTurn
+	turn := turnOf(db.server.cfg.NodeID, t.Primary, now.quorum.Nodes)
 	o := wayState{Progress: db.relay.Progress(), impossible: stream.CanWatch(), setting: v.way,
 		turn:    time.Since(m.setAt) >= turn,
 		counted: db.store.look().rejoin == nil && db.store.wal.Mark().Timeline == t.epoch(),
-		settled: t.Established && time.Since(t.since) >= moveAfter,
+		settled: t.Established && time.Since(t.since) >= moveAfter+turn,
 		delayed: db.monitor.delayed.Load(), keepsUp: v.keepsUp}
 	if !db.server.cfg.TrustListener {
 		o.impossible = errors.New("direct streams need nodes that authenticate each other")
@@ -106,6 +108,16 @@ func (m *mover) observe(ctx context.Context, now standing) wayState {
 		o.onDisk = len(rows) > 0
 	}
 	return o
+}
+
+// turnOf returns how long a replica waits for the moves of those before it.
+func turnOf(replica, primary protocol.NodeID, nodes []protocol.NodeID) (turn time.Duration) {
+	for _, id := range nodes {
+		if id < replica && id != primary {
+			turn += wayTurn
+		}
+	}
+	return turn
 }
 
 // receiverOnDisk has a row while the WAL receiver waits for the disk, which no other stream would cure.

@@ -19,8 +19,8 @@ const (
 	moveRetryMin, moveRetryMax = time.Second, time.Minute
 	// steadyDirect is how long a direct stream must last for its end not to count as a failed move.
 	steadyDirect = time.Minute
-	// leaveTurn is the time from one replica to the next when the setting sends all of them back to the relay.
-	leaveTurn = time.Second
+	// wayTurn is the time from one replica to the next when all of them have to move.
+	wayTurn = time.Second
 	// cheapMove is how much of its last WAL file a replica may have to receive again while commits wait for it.
 	cheapMove = 4 << 20
 )
@@ -39,7 +39,7 @@ type wayState struct {
 	turn       bool   // since the setting has had that value, the replicas before this one have had their time
 
 	counted bool // the data is complete, and on the timeline of the primary
-	settled bool // that timeline is on a quorum, and older than moveAfter
+	settled bool // that timeline is on a quorum, and older than moveAfter and the turns of the replicas before
 	delayed bool // the replica replays late on purpose
 	keepsUp bool // it has replayed the WAL that it had a moment ago
 	onDisk  bool // its receiver waits for the disk

@@ -2,14 +2,17 @@ package stream
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // moving is a relay in the middle of a move. The test plays the receiver and the primary's node.
@@ -90,6 +93,19 @@ func TestNoStreamBeginsDuringAMove(t *testing.T) {
 	m.usher.Write(fatal(seatRefused, "not now"))
 	if err := <-m.ended; err == nil || err.Error() != "not now" || !m.Progress().Working || m.leadsToPrimary() {
 		t.Errorf("after a refusal: %v, %+v", err, m.Progress())
+	}
+}
+
+func TestRefusalForAnotherMoveIsRecognized(t *testing.T) {
+	u := &Usher{host: Host{Offer: func(protocol.NodeID, protocol.Epoch) (string, error) { return directStream, nil }}}
+	if _, err := u.offer(NodeName(2), "3"); err != nil {
+		t.Fatal(err)
+	}
+	u.moved = time.Now().Add(time.Hour)
+	node, usher := net.Pipe()
+	go u.serveSeat(t.Context(), usher, pgwire.NewStartup("application_name", NodeName(3), epochParameter, "3"), nil)
+	if _, err := readSeat(node); !errors.Is(err, ErrNotItsTurn) {
+		t.Errorf("got %v", err)
 	}
 }
 

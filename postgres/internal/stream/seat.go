@@ -26,12 +26,15 @@ const (
 	maxSeatAnswer, maxName = 4096, 63
 
 	// moveTurn is the time from one move to the next, so that one replica at a time has no stream.
-	moveTurn = time.Second
+	moveTurn = 700 * time.Millisecond
 	// StandstillAfter is how long WAL may fail to arrive on a direct stream before the relay is the better way.
 	StandstillAfter = time.Second
 )
 
 var errOldPrimary = errors.New("the primary's node is of a release without direct streams")
+
+// ErrNotItsTurn is the error of a move that follows that of another replica too closely. It is no sign of a fault.
+var ErrNotItsTurn = errors.New("another replica is moving, and they take turns")
 
 // Beat is what the primary's server says about a direct stream.
 type Beat struct {
@@ -72,14 +75,17 @@ func readSeat(usher io.Reader) (string, error) {
 	if head[0] == seatMessage && len(body) <= maxName && directName.Match(body) {
 		return string(body), nil
 	}
-	if refusal := pgwire.ParseError(body); head[0] == 'E' && refusal.Code == seatRefused {
+	switch refusal := pgwire.ParseError(body); {
+	case head[0] == 'E' && refusal.Code == seatRefused:
 		return "", errors.New(refusal.Message)
+	case head[0] == 'E' && refusal.Code == seatLater:
+		return "", ErrNotItsTurn
 	}
 	return "", errOldPrimary
 }
 
-// seatRefused is the SQLSTATE with which an usher refuses a seat. Earlier releases use none for an unknown order.
-const seatRefused = "55000"
+// The SQLSTATEs with which an usher refuses a seat. Earlier releases use none for an unknown order.
+const seatRefused, seatLater = "55000", "55006"
 
 // readBeats calls note for each beat, until the connection ends.
 func readBeats(usher io.Reader, note func(Beat)) error {
@@ -98,7 +104,11 @@ func (u *Usher) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Start
 	receiver := hello.Get("application_name")
 	name, err := u.offer(receiver, hello.Get(epochParameter))
 	if err != nil {
-		_, _ = node.Write(fatal(seatRefused, err.Error())) // the node may have gone
+		code := seatRefused
+		if errors.Is(err, ErrNotItsTurn) {
+			code = seatLater
+		}
+		_, _ = node.Write(fatal(code, err.Error())) // the node may have gone
 		return nil
 	}
 	own := &seat{node: node, direct: name, beats: make(chan Beat, 1)}
@@ -141,7 +151,7 @@ func (u *Usher) offer(receiver, epochText string) (string, error) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if time.Since(u.moved) < moveTurn {
-		return "", errors.New("another replica is moving, and they take turns")
+		return "", ErrNotItsTurn
 	}
 	u.moved = time.Now()
 	return name, nil
