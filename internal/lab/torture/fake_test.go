@@ -102,6 +102,7 @@ func (m *fakeMember) contend() {
 		want := m.number("want")
 		switch {
 		case m.lock != nil && m.clinging && m.number("again") == m.epoch:
+			time.Sleep(fakeLease)
 			m.epoch++
 			m.setNumber("epoch", m.epoch)
 		case m.lock != nil && want != 0 && want != m.id:

@@ -272,6 +272,9 @@ func (r *run) torture(ctx context.Context) error {
 	if err == nil {
 		err = r.recovered("at the end")
 	}
+	if err == nil {
+		err = r.serving()
+	}
 	return errors.Join(err, r.load.Close(), r.readBack())
 }
 
@@ -455,6 +458,21 @@ func (r *run) recovered(when string) error {
 	}
 	if _, err := r.waitWhole(ctx); err != nil {
 		return fmt.Errorf("%s: %w: %w", when, errNotWhole, err)
+	}
+	return nil
+}
+
+// serving waits until clients can use every database. A replica that has all WAL may still refuse them: PostgreSQL
+// does so for up to 15 s after a start beside a transaction with many subtransactions.
+func (r *run) serving() error {
+	ctx, cancel := context.WithTimeout(context.Background(), wholeTimeout)
+	defer cancel()
+	if err := r.cluster.Wait(ctx, "every database to serve", func(all []localcluster.Status) bool {
+		return !slices.ContainsFunc(all, func(s localcluster.Status) bool {
+			return s.Condition != nil && !s.Condition.Serving
+		})
+	}); err != nil {
+		return fmt.Errorf("at the end: %w: %w", errNotWhole, err)
 	}
 	return nil
 }
