@@ -95,13 +95,19 @@ func (d *Disk) writeTime() time.Duration {
 // P99 returns the 99th percentile of the latest writes, 0 before the first.
 func (d *Disk) P99() time.Duration {
 	d.mu.Lock()
-	sorted := slices.Clone(d.samples)
-	d.mu.Unlock()
-	if len(sorted) == 0 {
+	defer d.mu.Unlock()
+	if len(d.samples) == 0 {
 		return 0
 	}
-	slices.Sort(sorted)
-	return sorted[len(sorted)*99/100]
+	// Each status asks for this, so only the slowest writes are put in order.
+	slowest := make([]time.Duration, len(d.samples)-len(d.samples)*99/100)
+	for _, took := range d.samples {
+		if took > slowest[0] {
+			slowest[0] = took
+			slices.Sort(slowest)
+		}
+	}
+	return slowest[0]
 }
 
 // StoreLog stores one entry.

@@ -14,6 +14,8 @@ import (
 const (
 	// pollEvery is the time between two checks of a condition.
 	pollEvery = 15 * time.Millisecond
+	// slowPoll is what that time grows to in a long wait, which would otherwise take the processors from the nodes.
+	slowPoll = 100 * time.Millisecond
 	// pollTimeout limits the wait for a node's status: a paused node does not answer.
 	pollTimeout = 400 * time.Millisecond
 )
@@ -101,7 +103,7 @@ func (c *Cluster) Wait(ctx context.Context, what string, condition func([]Status
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
 	var last []Status
-	for {
+	for began := time.Now(); ; tick.Reset(min(pollEvery+time.Since(began)/20, slowPoll)) {
 		statuses := c.statuses(ctx)
 		if condition(statuses) {
 			return nil
