@@ -20,6 +20,7 @@ type mover struct {
 
 	// Owned by tend:
 	about    context.Context // of the target that the failures are about
+	unproven time.Time       // when its timeline was last seen without a quorum
 	failures int
 	failure  string
 	retryAt  time.Time
@@ -79,7 +80,10 @@ func (m *mover) tend(ctx context.Context) {
 func (m *mover) observe(ctx context.Context, now standing) wayState {
 	db, t := m.db, now.target
 	if t.current != m.about {
-		m.about, m.failures, m.failure, m.retryAt = t.current, 0, "", time.Time{}
+		m.about, m.unproven, m.failures, m.failure, m.retryAt = t.current, t.since, 0, "", time.Time{}
+	}
+	if !t.Established {
+		m.unproven = time.Now()
 	}
 	v := db.monitor.look()
 	if v.way != m.setting {
@@ -95,7 +99,7 @@ func (m *mover) observe(ctx context.Context, now standing) wayState {
 	o := wayState{Progress: db.relay.Progress(), impossible: stream.CanWatch(), setting: v.way,
 		turn:    time.Since(m.setAt) >= turn,
 		counted: db.store.look().rejoin == nil && db.store.wal.Mark().Timeline == t.epoch(),
-		settled: t.Established && time.Since(t.since) >= moveAfter+turn,
+		settled: time.Since(m.unproven) >= moveAfter+turn,
 		delayed: db.monitor.delayed.Load(), keepsUp: v.keepsUp}
 	if !db.server.cfg.TrustListener {
 		o.impossible = errors.New("direct streams need nodes that authenticate each other")

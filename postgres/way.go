@@ -13,7 +13,7 @@ const (
 	// The ways, which are also the values of waySetting. A replica tries directWay unless that has another value.
 	directWay, relayWay = "direct", "relay"
 
-	// moveAfter is how long an epoch must have lasted before its replicas move. A failover has the machines until then.
+	// moveAfter is how long a quorum must have had a timeline before replicas move. That spares a failover the load.
 	moveAfter = 2 * time.Second
 	// moveRetryMin and moveRetryMax bound the time from a failed move to the next attempt. It doubles.
 	moveRetryMin, moveRetryMax = time.Second, time.Minute
@@ -39,7 +39,7 @@ type wayState struct {
 	turn       bool   // since the setting has had that value, the replicas before this one have had their time
 
 	counted bool // the data is complete, and on the timeline of the primary
-	settled bool // that timeline is on a quorum, and older than moveAfter and the turns of the replicas before
+	settled bool // a quorum has had that timeline for moveAfter, and for the turns of the replicas before this one
 	delayed bool // the replica replays late on purpose
 	keepsUp bool // it has replayed the WAL that it had a moment ago
 	onDisk  bool // its receiver waits for the disk
