@@ -9,9 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/raft"
+
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/protocol"
-	"github.com/hashicorp/raft"
 )
 
 // host is what the parts of a Transport share: the running Raft, its log, and whether this node may take part.
@@ -107,6 +108,9 @@ func (h *host) hand(rpc raft.RPC) bool {
 }
 
 func (h *host) reply(rpc raft.RPC, answer raft.RPCResponse) bool {
+	if _, is := rpc.Command.(*raft.AppendEntriesRequest); is && answer.Response == nil {
+		answer.Response = new(raft.AppendEntriesResponse) // the pipeline of raft.InmemTransport panics without one
+	}
 	select {
 	case rpc.RespChan <- answer:
 		return true

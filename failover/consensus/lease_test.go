@@ -436,3 +436,18 @@ func TestReturnedFollowerCountsAtOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestRefusalPassesThroughAnInmemPipeline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		trans, peer, addr := received(t, 3)
+		trans.apart.Store(true)
+		pipeline, err := peer.AppendEntriesPipeline("1", addr)
+		must(t, err)
+		defer pipeline.Close()
+		answer, err := pipeline.AppendEntries(&raft.AppendEntriesRequest{Term: 3}, new(raft.AppendEntriesResponse))
+		must(t, err)
+		if err := answer.Error(); !errors.Is(err, errNotJoined) {
+			t.Errorf("got %v", err)
+		}
+	})
+}
