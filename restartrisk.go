@@ -68,13 +68,15 @@ func credentialFault(c CredentialStatus) string {
 }
 
 // reportedRisk returns why no node should be restarted now according to the readiness of the voters, or "".
-func reportedRisk(voters []core.Readiness) string {
+func reportedRisk(voters []core.Readiness, primary protocol.NodeID) string {
 	for _, r := range voters {
 		switch id := r.Heartbeat.NodeID; {
 		case r.Restart != "":
 			return fmt.Sprintf("node %s would not come back: %s", id, r.Restart)
 		case r.Storage != "":
 			return fmt.Sprintf("node %s stores no entries: %s", id, r.Storage)
+		case r.Heartbeat.Role == protocol.RolePrimary && id != primary: // gossip finds a dead primary later than Raft
+			return fmt.Sprintf("node %s has not answered since it was primary", id)
 		case r.Behind > 0:
 			return behindInRaft(r)
 		case len(r.Closed) > 0:

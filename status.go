@@ -91,7 +91,7 @@ func (n *Node) Status() Status {
 	s.Versions, s.Streams = versions(nodes), streams(nodes)
 	s.RestartRisk, s.RestartRiskOf = restartRisk(s, nodes, lost)
 	if s.RestartRisk == "" || s.RestartRiskOf != protocol.NoNode {
-		if risk := reportedRisk(n.readiness()); risk != "" {
+		if risk := reportedRisk(n.readiness(), s.Primary); risk != "" {
 			s.RestartRisk, s.RestartRiskOf = risk, protocol.NoNode
 		}
 	}

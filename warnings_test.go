@@ -136,10 +136,11 @@ func TestReadinessOfOthersShowsInStatus(t *testing.T) {
 		{core.Readiness{Fitness: core.Fitness{Storage: "full"}}, "node 2 warns: full", "node 2 stores no entries: full"},
 		{core.Readiness{Fitness: core.Fitness{Warnings: []string{"w"}}}, "node 2 warns: w", ""},
 		{core.Readiness{Behind: 9}, "node 2 is 9 entries behind", "node 2 is 9 entries behind"},
+		{core.Readiness{Heartbeat: protocol.Heartbeat{Role: protocol.RolePrimary}}, "", "node 2 has not answered since"},
 	} {
 		c.Heartbeat.NodeID = 2
 		voters := []core.Readiness{c.Readiness}
-		for got, want := range map[*string]string{new(reportedRisk(voters)): c.risk,
+		for got, want := range map[*string]string{new(reportedRisk(voters, 1)): c.risk,
 			new(strings.Join(reportedWarnings(1, voters), "")): c.warning} {
 			if !strings.HasPrefix(*got, want) || want == "" && *got != "" {
 				t.Errorf("%q, want %q", *got, want)
