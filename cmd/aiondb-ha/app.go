@@ -278,7 +278,7 @@ func (a *app) unknownCommand(c *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return nil
 	}
-	text := fmt.Sprintf("unknown command %q", term.Safe(args[0]))
+	text := fmt.Sprintf("unknown command %q", args[0])
 	if n := settings.Nearest(args[0], names(c)); n != "" {
 		text += fmt.Sprintf(": did you mean %q?", n)
 	}
@@ -294,7 +294,7 @@ func wants(use string) cobra.PositionalArgs {
 	return func(_ *cobra.Command, args []string) error {
 		switch {
 		case len(args) > len(all) && len(all) == 0:
-			return misused("unexpected argument %q", term.Safe(args[0]))
+			return misused("unexpected argument %q", args[0])
 		case len(args) > len(all) || len(args) < required:
 			return misused("want %s", line)
 		}

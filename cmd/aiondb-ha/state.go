@@ -231,7 +231,7 @@ func setupKVWatch(fs *pflag.FlagSet) runner {
 		case "all":
 			options = append(options, api.OfKind(""))
 		default:
-			return misused("--kind %q: want key, setting, shard, node or all", term.Safe(*kind))
+			return misused("--kind %q: want key, setting, shard, node or all", *kind)
 		}
 		c, err := a.client(in)
 		if err != nil {

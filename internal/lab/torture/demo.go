@@ -210,7 +210,7 @@ func (d *demo) printTimeout(timeout time.Duration) {
 	if timeout == usual || timeout == 0 {
 		return
 	}
-	d.detail("", "%s", d.Dim(fmt.Sprintf("the timeout is %s here; --profile default has %s",
+	d.detail("", "%s", d.Dim(fmt.Sprintf("health check timeout: %s here, %s by default",
 		term.Millis(timeout), term.Millis(usual))))
 }
 

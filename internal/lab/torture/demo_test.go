@@ -63,7 +63,7 @@ func TestDemo(t *testing.T) {
 		t.Errorf("the switchover did not return the primacy: %+v", v.Failovers)
 	}
 	for _, word := range []string{"elect", "kill -9", "promoted", "rejoin", "switchover", "proof", "0 lost",
-		"the timeout is 500 ms here; --profile default has 250 ms"} {
+		"health check timeout: 500 ms here, 250 ms by default"} {
 		if !strings.Contains(out.String(), word) {
 			t.Errorf("the output does not contain %q:\n%s", word, out.String())
 		}
