@@ -123,7 +123,7 @@ func closedLink(from, to protocol.NodeID) string {
 func resignationWarning(voters []core.Readiness) string {
 	stalled, resigned := protocol.NoNode, 0
 	for _, r := range voters {
-		resigned += len(r.Resigned)
+		resigned += min(len(r.Resigned), 1)
 		if r.Heartbeat.Role == protocol.RolePrimary && r.Database != nil && r.Database.CannotCommit {
 			stalled = r.Heartbeat.NodeID
 		}

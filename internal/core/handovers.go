@@ -79,7 +79,8 @@ func (h *Handovers) watchCommits() {
 		}
 		v := h.view()
 		p := plan.Prospects{CannotCommit: !replaying, Replaying: replaying, Ready: h.ready(v, replaying),
-			Resignations: h.reports.resignations(), Patience: resignElections * h.times.Load().Ballot}
+			Patience: resignElections * h.times.Load().Ballot}
+		p.Resignations, p.Own = h.reports.resignations()
 		if !resignation.Due(v, p) || !h.replaceable(v, p) {
 			continue
 		}

@@ -24,6 +24,8 @@ const (
 	maxReplayWait = time.Second
 	// maxRaftWait is how long a node may lack an entry of Raft's log that this node has applied.
 	maxRaftWait = 3 * time.Second
+	// successorWait is that time for a node for which this one resigns. Raft hands over only to a complete log.
+	successorWait = time.Second
 	// roundTripsPerTimeout is how many round trips to a node must fit into the health check timeout.
 	roundTripsPerTimeout = 4
 	// maxLogStill is how long the log of a replica's database may stand still behind that of this node.
@@ -91,6 +93,7 @@ type Reports struct {
 type reported struct {
 	Readiness
 	log          plan.Backlog
+	catchesUp    bool          // it lacks entries of Raft's log, and has not shown that it gets them within successorWait
 	deadToGossip bool          // when the report arrived
 	roundTrip    time.Duration // of the request for it
 	stillSince   time.Time     // from when its database has stayed at one position behind this node's; zero: it has not
@@ -226,7 +229,9 @@ func (r *Reports) learn(id protocol.NodeID, other *Readiness, asked time.Time) {
 	last.Readiness = *other
 	last.At, last.Since, last.deadToGossip = now, since, slices.Contains(dead, id)
 	last.roundTrip = now.Sub(asked)
-	if last.log.Observe(now, applied, other.Applied) >= maxRaftWait {
+	waited := last.log.Observe(now, applied, other.Applied)
+	last.catchesUp = waited >= successorWait || other.Applied < applied && now.Sub(since) < successorWait
+	if waited >= maxRaftWait {
 		last.Behind, last.CoolsDown = applied-other.Applied, false
 		last.Obstacle = cmp.Or(last.Obstacle, fmt.Sprintf("it is %d entries behind in Raft's log", last.Behind))
 	}
@@ -264,7 +269,8 @@ func (r *Reports) ready() plan.Ready {
 	defer r.mu.Unlock()
 	nodes, heard := plan.Ready{}, r.heard()
 	for _, id := range heard {
-		if other := r.others[id]; other.Obstacle == "" || other.CoolsDown && len(other.Resigned) == 0 {
+		if other := r.others[id]; !other.catchesUp &&
+			(other.Obstacle == "" || other.CoolsDown && len(other.Resigned) == 0) {
 			nodes[id] = slices.DeleteFunc(slices.Clone(other.Peers), func(peer protocol.NodeID) bool {
 				return slices.Contains(heard, peer)
 			})
@@ -416,16 +422,21 @@ func (r *Reports) noteResignation() {
 	r.resigned = append(r.resigned, time.Now())
 }
 
-// resignations returns how many primaries have resigned within plan.ResignWindow. Nodes that are silent by now
-// count too.
-func (r *Reports) resignations() int {
+// resignations returns how many nodes have resigned within plan.ResignWindow, and how often this one has. Nodes that
+// are silent by now count too.
+func (r *Reports) resignations() (nodes, own int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	times := slices.Clone(r.resigned)
-	for _, other := range r.others {
-		for _, ago := range other.Resigned {
-			times = append(times, other.At.Add(-ago))
+	recent := func(at time.Time) bool { return time.Since(at) < plan.ResignWindow }
+	for _, at := range r.resigned {
+		if recent(at) {
+			nodes, own = 1, own+1
 		}
 	}
-	return len(slices.DeleteFunc(times, func(at time.Time) bool { return time.Since(at) >= plan.ResignWindow }))
+	for _, other := range r.others {
+		if slices.ContainsFunc(other.Resigned, func(ago time.Duration) bool { return recent(other.At.Add(-ago)) }) {
+			nodes++
+		}
+	}
+	return nodes, own
 }

@@ -234,7 +234,8 @@ func TestPrimaryStaysWithoutABetterNode(t *testing.T) {
 			r.exchange()
 			r.third.stop()
 			r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
-			if time.Sleep(10 * time.Second); r.primary.Reports.resignations() > 0 {
+			time.Sleep(10 * time.Second)
+			if nodes, _ := r.primary.Reports.resignations(); nodes > 0 {
 				t.Errorf("%s: the primary has resigned", name)
 			}
 		})
@@ -350,10 +351,12 @@ func TestResignationsCountForTenMinutes(t *testing.T) {
 	inRig(t, func(r *rig) {
 		reports := r.primary.Reports
 		reports.noteResignation()
+		reports.noteResignation()
 		reports.learn(r.replica.id, &Readiness{Resigned: []time.Duration{plan.ResignWindow - time.Second}}, time.Now())
-		before := reports.resignations()
-		if time.Sleep(time.Second); before != 2 || reports.resignations() != 1 {
-			t.Errorf("%d resignations, and a second later %d", before, reports.resignations())
+		before, _ := reports.resignations()
+		time.Sleep(time.Second)
+		if nodes, own := reports.resignations(); before != 2 || nodes != 1 || own != 2 {
+			t.Errorf("%d nodes have resigned, and a second later %d, this one %d times", before, nodes, own)
 		}
 	})
 }
@@ -399,6 +402,7 @@ func TestNodesForWhichAPrimaryCouldResign(t *testing.T) {
 		4: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: cooling, CoolsDown: true, Resigned: []time.Duration{1}}},
 		5: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: "its disk is full"}},
 		6: {Readiness: Readiness{At: now.Add(-plan.ResignAfter)}}, // it may have died
+		7: {Readiness: Readiness{At: now.Add(time.Hour)}, catchesUp: true},
 	}}
 	if got := slices.Sorted(maps.Keys(r.ready())); !slices.Equal(got, []protocol.NodeID{2, 3}) {
 		t.Errorf("it could resign for the nodes %v", got)

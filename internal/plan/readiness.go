@@ -20,6 +20,8 @@ const (
 	// nodes share looks like the primary's from every node.
 	ResignWindow    = 10 * time.Minute
 	MaxResignations = 2
+	// maxDoublings limits the wait of a node that resigns again and again.
+	maxDoublings = 8
 )
 
 // Backlog measures how far the consumer of a log is behind, in time. A distance in the log says little: it is
@@ -73,8 +75,9 @@ type Prospects struct {
 	CannotCommit bool
 	Replaying    bool // the promotion of this node waits for the replay of a backlog
 	Ready        Ready
-	// Resignations is the number of primaries that have resigned within ResignWindow, this one included.
-	Resignations int
+	// Resignations is the number of nodes that have resigned within ResignWindow, this one included. Own is how often
+	// this one has. That alone is no sign of a shared fault: its successor may have died, or not have taken over.
+	Resignations, Own int
 	// Patience lengthens the wait in a cluster with long timeouts.
 	Patience time.Duration
 }
@@ -96,7 +99,8 @@ func (r *Resignation) Due(v View, p Prospects) bool {
 	if r.since.IsZero() || r.epoch != v.Epoch {
 		*r = Resignation{v.Epoch, v.Now}
 	}
-	return v.Now.Sub(r.since) >= max(ResignAfter, p.Patience) && p.Resignations < MaxResignations
+	doublings := min(max(p.Own-1, 0), maxDoublings)
+	return v.Now.Sub(r.since) >= max(ResignAfter, p.Patience)<<doublings && p.Resignations < MaxResignations
 }
 
 // Replaceable reports whether a successor would win its ballot, by the positions of the other voters. Otherwise

@@ -39,6 +39,8 @@ func TestResignation(t *testing.T) {
 		"long timeouts":         {func(_ *View, p *Prospects) { p.Patience = 20 * time.Second }, 20},
 		"one has resigned":      {func(_ *View, p *Prospects) { p.Resignations = 1 }, 2},
 		"two have resigned":     {func(_ *View, p *Prospects) { p.Resignations = 2 }, never},
+		"it resigns again":      {func(_ *View, p *Prospects) { p.Resignations, p.Own = 1, 1 }, 2},
+		"for the fourth time":   {func(_ *View, p *Prospects) { p.Resignations, p.Own = 1, 3 }, 8},
 		"it commits":            {func(_ *View, p *Prospects) { p.CannotCommit = false }, never},
 		"it commits at times":   {func(v *View, p *Prospects) { p.CannotCommit = v.Now.Unix()%3 != 0 }, never},
 		"it is a replica":       {func(v *View, _ *Prospects) { v.Primary = false }, never},

@@ -153,6 +153,8 @@ func TestStalledNodeMakesWay(t *testing.T) {
 		"a crash of the database after its ballot": "nodes=3 seed=1697 joining; 2.28s crash p 218ms; 2.911s wipe p 186ms; " +
 			"4.212s crash p 54ms; 5.714s wipe p 2.839s; 6.436s isolate 2 100ms; 6.948s isolate 2 344ms; " +
 			"8.333s isolate p 146ms; 9.6145s ail p 2 forever; 12.8835s ail 3 1 forever",
+		"the best successor is slow to take over": "nodes=3 seed=1798301146361 snapshots limited replog joining; " +
+			"3.305s cut 3 1 1.348s; 3.473s crash f 6.916s; 5.425s crash g 11ms; 5.609s deaf 1 2 forever",
 		"a firewall and a distant replica": "nodes=5 seed=1; 1s switch 1; 2s crash 2 1s; 2s crash 3 1s; " +
 			"2.5s deaf 1 1 forever; 5s lag 4 300ms forever; 8s pause 5 1ms",
 	} {
@@ -168,6 +170,21 @@ func TestStalledNodeMakesWay(t *testing.T) {
 				t.Errorf("%+v: %v", r.Liveness, r)
 			}
 		})
+	}
+}
+
+// The first successor is paused, and the second resignation comes while it wakes up.
+func TestPrimaryResignsUntilAnotherTakesOver(t *testing.T) {
+	withoutRaceDetector(t)
+	s, err := ParseScript("nodes=3 seed=1798301146353 snapshots limited replog joining; 858ms crash 3 18ms; " +
+		"1.838s cut 2 3 503ms; 2.712s cutone 3 2 910ms; 2.797s rough 0 0 100ms 858ms; 3.305s cut 3 1 1.348s; " +
+		"3.473s crash f 6.916s; 3.655s isolate p 916ms; 4.089s isolate p 1.614s; 4.512s cut p f 2s; 5.425s cut p g 1s; " +
+		"5.425s crash g 11ms; 5.609s deaf 1 2 forever; 6.648s cut p 3 forever; 11.185s pause p 13.127s")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged {
+		t.Errorf("%+v: %v", r.Liveness, r)
 	}
 }
 
