@@ -43,7 +43,7 @@ func TestMajorUpgrade(t *testing.T) {
 	next.untilRows(2, "2")
 }
 
-// A backup of a cluster is restored to a point after a failover, and becomes a new cluster.
+// A backup of a cluster is restored to a point between two failovers, and becomes a new cluster.
 func TestPointInTimeRestore(t *testing.T) {
 	c := workingCluster(t, "archive_mode = on\narchive_command = 'mkdir -p ../../2/archive && cp %p ../../2/archive/%f'")
 	s, backup := c.nodes[0].server, c.makeDir("backup")
@@ -58,6 +58,10 @@ func TestPointInTimeRestore(t *testing.T) {
 	primary := c.elect(5, 2, 3)
 	c.must(primary, "INSERT INTO t VALUES (3)")
 	c.must(primary, "SELECT pg_create_restore_point('before'); DROP TABLE t")
+	c.switchWAL(primary) // the next fork is then beyond all that the restored server writes
+	c.switchWAL(primary)
+	primary = c.elect(6, 2, 3)
+	c.must(primary, "CREATE TABLE later ()")
 	archive := c.nodes[1].server.path("archive")
 	last := filepath.Join(archive, c.switchWAL(primary))
 	c.untilAnswer(primary, "SELECT last_archived_wal FROM pg_stat_archiver", filepath.Base(last))
@@ -78,6 +82,6 @@ func TestPointInTimeRestore(t *testing.T) {
 
 	next := emptyCluster(t)
 	next.nodes = append(next.nodes, next.open(1, func(cfg *Config) { cfg.Adopt = backup }), next.open(2, nil))
-	next.must(next.elect(7, 1, 2), "INSERT INTO t VALUES (4)")
+	next.must(next.elect(8, 1, 2), "INSERT INTO t VALUES (4)")
 	next.untilRows(2, "4")
 }

@@ -19,7 +19,7 @@ const (
 	recordHeader    = 24
 	recordAlignment = 8
 
-	pageFlagsAt, pageAddressAt, pageRemainderAt                    = 2, 8, 16
+	pageFlagsAt, pageTimelineAt, pageAddressAt, pageRemainderAt    = 2, 4, 8, 16
 	recordPreviousAt, recordInfoAt, recordManagerAt, recordCheckAt = 8, 16, 17, 20
 
 	pageContinues  = 0x1  // the page starts with the rest of a record
@@ -100,7 +100,8 @@ func (r *walReader) segmentAt(lsn protocol.LSN) segment {
 }
 
 // load reads the page with the byte at lsn, and reports whether it has been written. A file that
-// PostgreSQL has prepared or recycled has pages with other addresses.
+// PostgreSQL has prepared or recycled has pages with other addresses. After a fork it also recycles the files that
+// the old timeline has beyond it. Such a file may keep its number, and only the timeline in its pages gives it away.
 func (r *walReader) load(lsn protocol.LSN) bool {
 	page := lsn - lsn%PageSize
 	if page == r.loaded {
@@ -115,7 +116,8 @@ func (r *walReader) load(lsn protocol.LSN) bool {
 	if err != nil && !errors.Is(err, io.EOF) {
 		r.err = err
 	}
-	if err == nil && binary.NativeEndian.Uint64(r.buffer[pageAddressAt:]) == uint64(page) {
+	abandoned := protocol.Epoch(binary.NativeEndian.Uint32(r.buffer[pageTimelineAt:])) < r.lineage.EpochAt(page+1)
+	if err == nil && !abandoned && binary.NativeEndian.Uint64(r.buffer[pageAddressAt:]) == uint64(page) {
 		r.loaded = page
 	}
 	return r.loaded != 0

@@ -52,7 +52,8 @@ func writeWAL(random *rand.Rand) (wal []byte, ends []int) {
 	return wal, ends
 }
 
-// storeWAL writes the segments from the one with the position from on, and a pg_control.
+// storeWAL writes the segments from the one with the position from on, and a pg_control. The pages that begin before
+// that position are of timeline 1.
 func storeWAL(t testing.TB, data string, timeline protocol.Epoch, wal []byte, from int) Dir {
 	w := Dir{Path: filepath.Join(data, "pg_wal"), SegmentSize: testSegment}
 	check(t, errors.Join(os.MkdirAll(w.Path, 0o700), os.MkdirAll(filepath.Dir(ControlPath(data)), 0o700)))
@@ -62,6 +63,13 @@ func storeWAL(t testing.TB, data string, timeline protocol.Epoch, wal []byte, fr
 	for at := from - from%testSegment; at < len(wal); at += testSegment {
 		file := make([]byte, testSegment)
 		copy(file, wal[at:])
+		for page := at; page < min(at+testSegment, len(wal)); page += PageSize {
+			writer := timeline
+			if page < from {
+				writer = 1
+			}
+			binary.NativeEndian.PutUint32(file[page-at+pageTimelineAt:], uint32(writer))
+		}
 		check(t, os.WriteFile(w.File(timeline, protocol.LSN(at)), file, 0o600))
 	}
 	return w
@@ -101,6 +109,24 @@ func TestWALEndsWithLastWholeRecord(t *testing.T) {
 		if flushed, end := cutAfter(fork); end > fork {
 			expect("what is flushed", 3, end)(tracker.Flushed(3, protocol.LSN(flushed)))
 			expect("the next timeline", 3, len(wal))(tracker.End())
+		}
+	}
+}
+
+// At a fork, PostgreSQL renames the later files of the old timeline for reuse.
+func TestRecycledFilesOfAnAbandonedTimelineAreNoWAL(t *testing.T) {
+	for seed := range uint64(20) {
+		data := t.TempDir()
+		wal, ends := writeWAL(rand.New(rand.NewPCG(seed, 0)))
+		fork, end := ends[0], ends[1]
+		w := storeWAL(t, data, 1, wal, testSegment)
+		for at := w.segmentStart(protocol.LSN(end-1)) + testSegment; int(at) < len(wal); at += testSegment {
+			check(t, os.Rename(w.File(1, at), w.File(3, at)))
+		}
+		check(t, os.WriteFile(w.HistoryFile(3), []byte("1\t"+FormatLSN(protocol.LSN(fork))+"\n"), 0o600))
+		storeWAL(t, data, 3, wal[:end], fork)
+		if got, err := NewTracker(data).End(); err != nil || got.Timeline != 3 || int(got.LSN) != end {
+			t.Errorf("seed %d: %v, %v; want 3/%d", seed, got.Position, err, end)
 		}
 	}
 }

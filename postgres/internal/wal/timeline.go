@@ -158,6 +158,9 @@ func (w Dir) Lineage(timeline protocol.Epoch) (protocol.Lineage, error) {
 
 // parseHistory parses the lines "timeline<TAB>end<TAB>reason" of a history file. A timeline
 // without records has no segment.
+//
+// The ends need not ascend. A restore to a point in time copies the history of the archive's latest timeline, and
+// appends its target, which may lie before forks of that history. The last line wins, as it does for PostgreSQL.
 func parseHistory(text string) (protocol.Lineage, error) {
 	var l protocol.Lineage
 	for line := range strings.Lines(text) {
@@ -177,7 +180,10 @@ func parseHistory(text string) (protocol.Lineage, error) {
 		if err != nil {
 			return nil, err
 		}
-		if len(l) == 0 || end > l[len(l)-1].End {
+		if i := slices.IndexFunc(l, func(s protocol.Segment) bool { return s.End >= end }); i >= 0 {
+			l = l[:i+1]
+			l[i].End = end
+		} else {
 			l = append(l, protocol.Segment{Epoch: protocol.Epoch(timeline), End: end})
 		}
 	}

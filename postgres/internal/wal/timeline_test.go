@@ -79,3 +79,17 @@ func TestLineage(t *testing.T) {
 		t.Errorf("timelines after 1: %v, %v", after, err)
 	}
 }
+
+func TestRestoreCutsTheHistoryAtItsTarget(t *testing.T) {
+	const latest = "1\t0/1000\tx\n3\t0/2000\tx\n4\t0/3000\tx\n"
+	for later, want := range map[string]protocol.Lineage{
+		"5\t0/2800\tbefore":              {{Epoch: 1, End: 0x1000}, {Epoch: 3, End: 0x2000}, {Epoch: 4, End: 0x2800}},
+		"5\t0/2000\tbefore":              {{Epoch: 1, End: 0x1000}, {Epoch: 3, End: 0x2000}},
+		"5\t0/800\tbefore":               {{Epoch: 1, End: 0x800}},
+		"5\t0/800\tbefore\n6\t0/1800\tx": {{Epoch: 1, End: 0x800}, {Epoch: 6, End: 0x1800}},
+	} {
+		if l, err := parseHistory(latest + later); err != nil || !slices.Equal(l, want) {
+			t.Errorf("%q: %v, %v; want %v", later, l, err, want)
+		}
+	}
+}
