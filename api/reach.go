@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/url"
+	"slices"
 	"sync"
 	"time"
 )
@@ -14,6 +14,8 @@ import (
 const (
 	// nextNode is how long Reach waits for one node before it also asks the next.
 	nextNode = 250 * time.Millisecond
+	// readyGrace is how long Reach waits for a node that is ready, once another one has answered.
+	readyGrace = time.Second
 	// minGrace is the least time that an answer may take after the node's own deadline.
 	minGrace = 500 * time.Millisecond
 )
@@ -23,7 +25,9 @@ func (c *Client) patience() time.Duration {
 	return c.timeout + min(max(c.timeout/2, minGrace), answerGrace)
 }
 
-// Reach makes the next request go to the first address whose node answers now, and fails if there is none.
+// Reach makes the next request go to the first address whose node is ready now. If none is, it chooses the first whose
+// node answers, and fails if there is none. A new, removed or cut off node answers, but does not know the cluster.
+//
 // Call it before a single write: one that is sent to a node that hangs cannot be repeated elsewhere. With only
 // one address it does nothing.
 func (c *Client) Reach(ctx context.Context) error {
@@ -33,30 +37,37 @@ func (c *Client) Reach(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
 	defer cancel()
 	failures := make([]error, len(c.nodes))
-	var first sync.Once
-	var found *url.URL
+	answers := make([]Probe, len(c.nodes))
+	answered := make([]bool, len(c.nodes))
 	var probes sync.WaitGroup
 	for i, node := range c.nodes {
-		failed := make(chan struct{})
+		ended := make(chan struct{})
 		probes.Go(func() {
-			probe := request{method: http.MethodGet, path: "/" + ProbeHealth, probe: true}
-			if _, failures[i] = c.ask(ctx, node, probe, false, new(Probe)); errors.As(failures[i], new(*NoAnswerError)) {
-				close(failed)
-				return
+			defer close(ended)
+			probe := request{method: http.MethodGet, path: "/" + ProbeReady, probe: true}
+			_, failures[i] = c.ask(ctx, node, probe, false, &answers[i])
+			switch answered[i] = !errors.As(failures[i], new(*NoAnswerError)); {
+			case answers[i].OK:
+				cancel()
+			case answered[i]:
+				time.AfterFunc(readyGrace, cancel)
 			}
-			first.Do(func() { found = node })
-			cancel()
 		})
 		select {
-		case <-failed:
+		case <-ended:
 		case <-ctx.Done():
 		case <-time.After(min(nextNode, c.timeout/time.Duration(len(c.nodes)))):
 		}
 	}
-	if probes.Wait(); found == nil {
+	probes.Wait()
+	found := slices.IndexFunc(answers, func(p Probe) bool { return p.OK })
+	if found < 0 {
+		found = slices.Index(answered, true)
+	}
+	if found < 0 {
 		return summary(failures)
 	}
-	c.answered(found, false)
+	c.answered(c.nodes[found], false)
 	return nil
 }
 

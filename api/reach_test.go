@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // stalling begins an answer and never ends it.
@@ -37,7 +38,36 @@ func TestWriteLeavesANodeThatHangs(t *testing.T) {
 	}
 }
 
+func TestReachPrefersANodeThatKnowsTheCluster(t *testing.T) {
+	node := func(id protocol.NodeID, ready bool) http.Handler {
+		n := fakenode.New()
+		n.Current.NodeID, n.Probes[api.ProbeReady] = id, ready
+		return handler(n)
+	}
+	for name, want := range map[string]struct {
+		nodes  []http.Handler
+		id     protocol.NodeID
+		within time.Duration
+	}{
+		"the first is outside":  {[]http.Handler{node(1, false), node(2, true), node(3, true)}, 2, 0},
+		"the second hangs":      {[]http.Handler{node(1, false), silent, node(3, true)}, 3, time.Second / 4},
+		"there is no primary":   {[]http.Handler{node(1, false), node(2, false)}, 1, 0},
+		"and another one hangs": {[]http.Handler{node(1, false), silent}, 1, time.Second},
+	} {
+		inVirtualTime(t, func(t *testing.T, c *api.Client) {
+			start := time.Now()
+			reached := c.Reach(t.Context())
+			s, err := c.Status(t.Context())
+			if err := errors.Join(reached, err); err != nil || s.NodeID != want.id || time.Since(start) > want.within {
+				t.Errorf("%s: node %s answers after %v: %v", name, s.NodeID, time.Since(start), err)
+			}
+		}, want.nodes...)
+	}
+}
+
 func TestTransfersLeaveANodeThatHangs(t *testing.T) {
+	ready := fakenode.New()
+	ready.Probes[api.ProbeReady] = true
 	inVirtualTime(t, func(t *testing.T, c *api.Client) {
 		start := time.Now()
 		var backup bytes.Buffer
@@ -49,7 +79,7 @@ func TestTransfersLeaveANodeThatHangs(t *testing.T) {
 		if err := errors.Join(saved, written, err); err != nil || time.Since(start) > time.Second || first[0].Notes == nil {
 			t.Errorf("%v after %v; %+v", err, time.Since(start), first)
 		}
-	}, silent, handler(fakenode.New()))
+	}, silent, handler(ready))
 }
 
 func TestStalledTransfersEnd(t *testing.T) {

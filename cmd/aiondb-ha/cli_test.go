@@ -435,7 +435,7 @@ func TestNobodyThere(t *testing.T) {
 // outcome is unknown is reported as such.
 func TestSeveralNodes(t *testing.T) {
 	silent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/health" { // it fails after the client has chosen it
+		if r.URL.Path == "/ready" { // it fails after the client has chosen it
 			_, _ = w.Write([]byte(`{"ok":true}`))
 			return
 		}
