@@ -26,7 +26,9 @@ var warnings = []struct {
 	{[]string{"the primary will not resign"},
 		func(n *Node, _ Status) []string { return some(resignationWarning(n.readiness())) }},
 	{[]string{"node … warns", "node … is … entries behind in Raft's log"},
-		func(n *Node, s Status) []string { return reportedWarnings(s.NodeID, n.readiness()) }},
+		func(n *Node, s Status) []string {
+			return reportedWarnings(s.NodeID, n.readiness(), n.core.Roster.LostVoters())
+		}},
 	{[]string{"node … accepts no new connection from node …"},
 		func(n *Node, _ Status) []string { return linkWarnings(n.readiness()) }},
 	{[]string{"node … does not answer", "no UDP packet arrives from node …"},
@@ -88,8 +90,9 @@ func (n *Node) readiness() (all []core.Readiness) {
 	return all
 }
 
-// reportedWarnings returns what the other voters have reported about their files, credentials and logs.
-func reportedWarnings(local protocol.NodeID, voters []core.Readiness) (warnings []string) {
+// reportedWarnings returns what the other voters have reported about their files, credentials and logs. Those
+// that have lost their state directories take no log, and have a warning of their own.
+func reportedWarnings(local protocol.NodeID, voters []core.Readiness, lost []protocol.NodeID) (warnings []string) {
 	for _, r := range voters {
 		if r.Heartbeat.NodeID == local {
 			continue
@@ -97,7 +100,7 @@ func reportedWarnings(local protocol.NodeID, voters []core.Readiness) (warnings 
 		for _, text := range append(some(r.Storage), r.Warnings...) {
 			warnings = append(warnings, fmt.Sprintf("node %s warns: %s", r.Heartbeat.NodeID, text))
 		}
-		if r.Behind > 0 {
+		if r.Behind > 0 && !slices.Contains(lost, r.Heartbeat.NodeID) {
 			warnings = append(warnings, behindInRaft(r)+": if that lasts, check its link and its disk")
 		}
 	}

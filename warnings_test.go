@@ -141,10 +141,13 @@ func TestReadinessOfOthersShowsInStatus(t *testing.T) {
 		c.Heartbeat.NodeID = 2
 		voters := []core.Readiness{c.Readiness}
 		for got, want := range map[*string]string{new(reportedRisk(voters, 1)): c.risk,
-			new(strings.Join(reportedWarnings(1, voters), "")): c.warning} {
+			new(strings.Join(reportedWarnings(1, voters, nil), "")): c.warning} {
 			if !strings.HasPrefix(*got, want) || want == "" && *got != "" {
 				t.Errorf("%q, want %q", *got, want)
 			}
+		}
+		if got := strings.Join(reportedWarnings(1, voters, []protocol.NodeID{2}), ""); strings.Contains(got, "behind") {
+			t.Errorf("a node without its state directory is said to be slow: %s", got)
 		}
 	}
 }

@@ -27,6 +27,7 @@ func (c *Custodian) judge() {
 	leader, term := c.raft.Leader()
 	_, applied := c.state().Applied()
 	f, own, unread := c.ledger.facts(allEpochs)
+	f.Others = c.inspector.otherCopies()
 	var err error
 	var lacksLog bool
 	switch last := c.raft.Raft().LastIndex(); {

@@ -63,9 +63,10 @@ func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at prot
 	successor protocol.NodeID, err error) {
 	f, own, _ := i.ledger.facts(epoch)
 	own.Position = at
-	if err = f.Candidate(i.cfg.Local, own); err != nil {
+	if f.Candidate(i.cfg.Local, own) != nil {
 		_, copies := i.roster.census(ctx)
-		successor = i.successor(epoch, copies)
+		f.Others = i.otherCopies()
+		successor, err = i.successor(epoch, copies), f.Candidate(i.cfg.Local, own)
 	} else if f.Founds(own) {
 		nodes, copies := i.roster.census(ctx)
 		copies[i.cfg.Local] = own
@@ -73,6 +74,21 @@ func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at prot
 	}
 	i.locked(func() { i.candidacy = candidacy{epoch, err, map[protocol.NodeID]custody.Copy{}} })
 	return successor, err
+}
+
+// otherCopies returns the copies of the other voters that have answered lately, except those in maintenance.
+func (i *inspector) otherCopies() map[protocol.NodeID]custody.Copy {
+	copies := map[protocol.NodeID]custody.Copy{}
+	for _, id := range i.raft.Voters() {
+		other := i.roster.last(id)
+		if id == i.cfg.Local || !other.Joined || other.Custody == nil || other.Custody.Copy == nil {
+			continue
+		}
+		if _, answers := i.reports.Of(id); answers && !slices.Contains(i.rules().Maintenance, id) {
+			copies[id] = *other.Custody.Copy
+		}
+	}
+	return copies
 }
 
 // successor returns the best of the nodes that may be promoted, NoNode if there is none. Ready nodes come first,

@@ -77,7 +77,8 @@ func (m *Members) Replace(ctx context.Context, id protocol.NodeID, o MemberOptio
 	}
 	newcomer, err := m.roster.introduceTo(ctx, id)
 	if err != nil {
-		return refuse("node %s does not answer: start it with an empty state directory first (%s)", id, err)
+		return refuse("node %s does not answer: start it with an empty state directory first, and repeat this command "+
+			"when it runs (%s)", id, err)
 	}
 	return m.order(ctx, o.order(id, newcomer, true))
 }

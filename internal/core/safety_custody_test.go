@@ -52,6 +52,18 @@ func TestUnfitDatabaseCountsNowhere(t *testing.T) {
 	}
 }
 
+func TestUnfitNodeAdvisesAPermitForAnother(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h, at := r.third, *r.end.Load()
+		at.LSN--
+		h.holds(failover.Contents{}, at)
+		_, err := h.inspector.Candidate(r.Context(), at.Timeline+1, at)
+		r.refused(err, "that one has the most data")
+		h.Custodian.judge()
+		r.refused(errors.New(h.Custodian.Trouble(h.id)), "that one has the most data")
+	})
+}
+
 func TestForkChecksItsVotersAgain(t *testing.T) {
 	inRig(t, func(r *rig) {
 		ctx, c, at := r.Context(), r.primary.inspector, *r.end.Load()

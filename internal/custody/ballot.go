@@ -32,11 +32,11 @@ func (f Facts) Candidate(id protocol.NodeID, c Copy) error {
 	}
 	if c.Empty() && f.Database != nil && f.Database.ID != "" {
 		return fmt.Errorf("node %s cannot become primary: it has no data, and the cluster has the database %q: %s",
-			id, f.Database.ID, wayOut(id))
+			id, f.Database.ID, f.wayOut(id, c))
 	}
 	if least := f.least(c); c.Position.Compare(least) < 0 {
 		return fmt.Errorf("node %s cannot become primary: its database is at %v, and the cluster's has reached %v: %s",
-			id, c.Position, least, wayOut(id))
+			id, c.Position, least, f.wayOut(id, c))
 	}
 	return nil
 }
@@ -110,7 +110,8 @@ func (f Facts) First(id protocol.NodeID, nodes []protocol.NodeID, copies map[pro
 			copies[best].Position)
 	case len(silent) > 0 && !f.Covered(copies[id]):
 		return protocol.NoNode, fmt.Errorf("node %s cannot become primary: the cluster has no database yet, and these "+
-			"nodes have not said whether they hold one: %s. Wait for them, %s", id, protocol.ListNodes(silent), wayOut(id))
+			"nodes have not said whether they hold one: %s. Wait for them, %s", id, protocol.ListNodes(silent),
+			f.wayOut(id, copies[id]))
 	}
 	return protocol.NoNode, nil
 }

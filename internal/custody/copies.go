@@ -71,17 +71,30 @@ func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
 	if c.Rewind > confirmed.Timeline || c.Position.Compare(owed) >= 0 {
 		return nil
 	}
-	loss := ""
-	if c.Empty() {
-		loss = ". This node is empty, so a failover to it loses all data"
-	}
 	return fmt.Errorf("node %s lacks writes that it has confirmed: its database is at %v, and counts again at %v. "+
-		"It catches up from a primary. If there is none, %s%s", id, c.Position, owed, wayOut(id), loss)
+		"It catches up from a primary. If there is none, %s", id, c.Position, owed, f.wayOut(id, c))
 }
 
-func wayOut(id protocol.NodeID) string {
-	return fmt.Sprintf("start the other nodes, or accept the loss with `aiondb-ha failover --to %s`. If another node "+
-		"has more data, name that one", id)
+// wayOut advises a permit for the node that loses least.
+func (f Facts) wayOut(id protocol.NodeID, c Copy) string {
+	const advice = "start the other nodes, or accept the loss with `aiondb-ha failover --to %s`. %s"
+	switch best, has := f.mostData(f.Others); {
+	case has.Compare(c.Position) > 0:
+		return fmt.Sprintf(advice, best, fmt.Sprintf("Of the nodes that answer, that one has the most data, up to %v", has))
+	case c.Empty() && f.settled():
+		return fmt.Sprintf(advice, id, "This node is empty, so a failover to it loses all data")
+	}
+	return fmt.Sprintf(advice, id, "If another node has more data, name that one")
+}
+
+// mostData returns the node with the most data that the cluster can use, NoNode if there is none.
+func (f Facts) mostData(all map[protocol.NodeID]Copy) (best protocol.NodeID, has protocol.Position) {
+	for _, id := range slices.Sorted(maps.Keys(all)) {
+		if f.Excluded(id, all[id]) == nil && all[id].Position.Compare(has) > 0 {
+			best, has = id, all[id].Position
+		}
+	}
+	return best, has
 }
 
 // Dispensable reports whether an operator may discard a copy: it is foreign, or one of several databases of
@@ -101,13 +114,7 @@ func (f Facts) LastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy
 	if c.Refusal == "" || f.Another(c) || f.Permit != nil {
 		return nil
 	}
-	var best protocol.NodeID
-	var has protocol.Position
-	for _, other := range slices.Sorted(maps.Keys(all)) {
-		if f.Excluded(other, all[other]) == nil && all[other].Position.Compare(has) > 0 {
-			best, has = other, all[other].Position
-		}
-	}
+	best, has := f.mostData(all)
 	owed := f.kept(f.Confirmed[id])
 	if has.Compare(owed) >= 0 {
 		return nil

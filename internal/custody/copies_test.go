@@ -47,6 +47,17 @@ func TestOrderedRewindIsNoLack(t *testing.T) {
 	expect(t, "an image from that time", f.Lacks(2, Copy{Rewind: 1006}), "counts again at 1006/220")
 }
 
+func TestAdviceNamesTheNodeWithTheMostData(t *testing.T) {
+	f := lived
+	f.Confirmed = map[protocol.NodeID]protocol.Position{1: at(1006, 220)}
+	expect(t, "alone", f.Lacks(1, Copy{}), "--to 1`. This node is empty")
+	f.Others = map[protocol.NodeID]Copy{2: {Position: at(1006, 205)}, 3: {Position: at(1006, 210)},
+		4: {Position: at(1006, 900), Database: "b"}}
+	expect(t, "empty", f.Lacks(1, Copy{}), "--to 3`")
+	expect(t, "ahead of the others", f.Lacks(1, Copy{Position: at(1006, 215)}), "--to 1`")
+	expect(t, "nothing is remembered", f.Candidate(5, Copy{}), "--to 3`")
+}
+
 // The committed state protects the data even if no node remembers a position.
 func TestCandidateNeedsTheCommittedData(t *testing.T) {
 	f := lived

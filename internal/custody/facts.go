@@ -63,6 +63,8 @@ type Facts struct {
 	Permit      *Permit        // nil: none is in force
 	// Confirmed has the highest position at which each node was seen.
 	Confirmed map[protocol.NodeID]protocol.Position
+	// Others has the copies of the other nodes that answer and could take over. Only advice depends on it.
+	Others map[protocol.NodeID]Copy
 }
 
 // LastEpoch returns the epoch of the last promotion, 0 if there was none.

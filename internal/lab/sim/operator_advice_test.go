@@ -125,5 +125,12 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 	case !stopped && o.running(id).Orders.PendingPermit() != nil: // another permit would replace that one
 	case desperate && (says("`aiondb-ha failover --to #`") || says("permit a failover")):
 		o.run("failover", id)
+	case desperate:
+		for _, other := range o.nodes() {
+			if says(fmt.Sprintf("`aiondb-ha failover --to %s`. Of the nodes that answer", other)) {
+				o.run("failover", other)
+				break
+			}
+		}
 	}
 }
