@@ -38,9 +38,12 @@ func FuzzOpen(f *testing.F) {
 	f.Add([]byte("{\"index\":1,\"term\":1,\"command\":\"Noop\"}"))
 	f.Add([]byte("\x00\x00\x00\n{\"index\":5"))
 	f.Add(bytes.Repeat([]byte("["), 20_000))
+	f.Add([]byte(savedWithCR))
 	f.Fuzz(func(t *testing.T, log []byte) {
 		fs := memfs.New()
-		fs.Put(memLog, log)
+		if fs.Put(memLog, log); refusesForm(t, fs, WithMaxEntrySize(fuzzMaxEntry)) {
+			return
+		}
 		before := fs.Files()
 		s, err := Open(memDir, onMem(fs), WithMaxEntrySize(fuzzMaxEntry))
 		r, verifyErr := Verify(memDir, onMem(fs), WithMaxEntrySize(fuzzMaxEntry))
@@ -106,6 +109,9 @@ func FuzzState(f *testing.F) {
 		if other := checkStateText(t, twin); other != nil && !other.Foreign && len(twin) == len(text) &&
 			(st == nil || st.Foreign) {
 			st = other
+		}
+		if st == nil {
+			st = resavedState(t, text)
 		}
 		fs := memWith(map[string][]byte{memLog: nil, memState: text, memTwin: twin})
 		before := fs.Files()
@@ -214,5 +220,7 @@ func checkParts(t *testing.T, one, index, two []byte, second uint8, open []byte,
 	if second > 1 && len(two) > 0 {
 		files[logfile.PartPath(memDir, uint64(second))] = two
 	}
-	checkAgreement(t, memWith(files), "parts", WithMaxEntrySize(fuzzMaxEntry))
+	if fs := memWith(files); !refusesForm(t, fs, WithMaxEntrySize(fuzzMaxEntry)) {
+		checkAgreement(t, fs, "parts", WithMaxEntrySize(fuzzMaxEntry))
+	}
 }

@@ -315,13 +315,15 @@ func (s *Scanner) checkForm() error {
 	n, _ := s.R.ReadAt(front, 0) // the scan reports errors
 	front = front[:n]
 	first, rest, _ := bytes.Cut(codec.TrimBlanks(front), []byte("\n"))
+	entry, _, hasCR := bytes.Cut(first, []byte("\r"))
 	var form, cure string
 	switch order := codec.Utf16Order(front); {
 	case order == binary.LittleEndian:
 		form, cure = "as UTF-16", "iconv -f UTF-16LE -t UTF-8"
 	case order == binary.BigEndian:
 		form, cure = "as UTF-16", "iconv -f UTF-16BE -t UTF-8"
-	case bytes.IndexByte(front, '\n') < 0 && bytes.IndexByte(first, '\r') > 0 && first[0] == '{':
+	case bytes.IndexByte(front, '\n') < 0 && hasCR && first[0] == '{' &&
+		bytes.HasSuffix(codec.TrimBlanks(entry), []byte("}")):
 		form, cure = "with CR as its line end", `tr '\r' '\n'`
 	case string(codec.TrimBlanks(first)) == "{" && bytes.HasPrefix(codec.TrimBlanks(rest), []byte(`"index"`)):
 		form, cure = "as indented JSON", "jq -c ."
