@@ -10,6 +10,8 @@ import (
 // for fewer if Raft's configuration says so. It returns when that is done. Close and Restart end
 // it with raft.ErrRaftShutdown. Calls must not overlap.
 func (c *Consensus) Compact(keep uint64) error {
+	c.compacting.Store(true)
+	defer c.compacting.Store(false)
 	r := c.Raft()
 	usual := r.ReloadableConfig()
 	short := usual

@@ -49,7 +49,8 @@ type Consensus struct {
 	stores    Stores        // set by Start
 	changedAt atomic.Uint64 // index of the last configuration that was committed here
 
-	laterTerm uint64 // the term to start from after Join
+	laterTerm  uint64      // the term to start from after Join
+	compacting atomic.Bool // Compact runs
 
 	proposals *proposals
 	keys      keyLocks

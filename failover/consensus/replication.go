@@ -15,6 +15,7 @@ type replication struct {
 	*host
 	lease    *lease
 	absences absences
+	catchUps catchUps
 	replay   replay // only the inbox uses it
 	fresh    *freshness
 	applied  func() uint64 // see Options.Applied

@@ -112,7 +112,9 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if err := t.mayLead(args.Term); err != nil {
 		return err
 	}
+	end := t.replication.catchUps.begin(id, args)
 	err := t.replication.sendSnapshot(id, target, args, resp, data)
+	end(err == nil && resp.Success)
 	if err != nil {
 		t.replication.awaitReturn(id, args.Term)
 	}
