@@ -165,17 +165,12 @@ func slowCheckpointDisturbsNobody(c *cluster) {
 func stalledReceiversAreNotAwaited(c *cluster) {
 	c.client("replication", "true", "application_name", "backup")
 	c.suspend(1, "application_name = 'backup'")
+	c.untilWay(3, directWay, "") // it has no receiver while it moves
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
 	if took := c.handOver(lastGrace); took >= stopWritesLimit {
 		c.t.Errorf("the shutdown took %v", took)
 	}
-	end := c.position(1)
-	c.until("all WAL on the next primary", func() error {
-		if p := c.position(2); p != end {
-			return fmt.Errorf("it is at %v, the primary at %v", p, end)
-		}
-		return nil
-	})
+	c.untilLevel(2)
 	resume()
 	c.resume()
 	c.client("replication", "true", "application_name", "backup")
@@ -227,4 +222,29 @@ func TestHandoverKeepsTheLastWAL(t *testing.T) {
 		}
 		c.resume()
 	}
+}
+
+// The next primary has given up its stream for a move, and is slow to open the next one.
+func TestHandoverDuringAMove(t *testing.T) {
+	c := workingCluster(t, waySetting+" = relay")
+	c.untilWay(2, relayWay, waySetting)
+	c.untilRows(2, "1")
+	resume := c.suspend(2, "backend_type = 'startup'")
+	c.configure(2, waySetting+" = direct")
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
+	time.AfterFunc(500*time.Millisecond, resume)
+	c.handOver(lastGrace)
+	c.untilLevel(2)
+}
+
+// untilLevel waits until a replica has all WAL of node 1, which has stopped its writes.
+func (c *cluster) untilLevel(id protocol.NodeID) {
+	c.t.Helper()
+	end := c.position(1)
+	c.until("all WAL on the next primary", func() error {
+		if p := c.position(id); p != end {
+			return fmt.Errorf("it is at %v, the primary at %v", p, end)
+		}
+		return nil
+	})
 }

@@ -33,14 +33,15 @@ const (
 
 // planned is what the earlier steps of a handover have told StopWrites.
 type planned struct {
-	stays     bool // no other node takes over
+	to        protocol.NodeID // the next primary, if it is known
+	stays     bool            // no other node takes over
 	drainEnds time.Time
 }
 
 // PrepareHandover implements failover.Drainer. It writes checkpoints until they are quick or get no quicker, so that
 // the one of the shutdown is short.
 func (db *DB) PrepareHandover(ctx context.Context, h failover.Handover) error {
-	db.update(func() { db.planned = planned{stays: h.To == protocol.NoNode} })
+	db.update(func() { db.planned = planned{to: h.To, stays: h.To == protocol.NoNode} })
 	db.holdWAL(ctx)
 	h.Progress("writing a checkpoint")
 	for last := forever; ; {
@@ -77,6 +78,7 @@ func (db *DB) StopWrites(ctx context.Context) error {
 			db.led = 0
 		}
 	})
+	db.awaitMove(ctx, now.primacy.Quorum, now.planned.to)
 	senders := db.endSessions(ctx, now.primacy.Quorum, now.planned.drainEnds)
 	watching, stop := context.WithCancel(db.ctx)
 	var watcher sync.WaitGroup
@@ -90,6 +92,17 @@ func (db *DB) StopWrites(ctx context.Context) error {
 		return errors.New("the primacy ended meanwhile")
 	}
 	return nil
+}
+
+// awaitMove waits until a node that is moving its stream has the next one, while clients go on. A server that shuts
+// down accepts no stream, so that node would lack the last WAL. No move begins in the phase handingOver.
+func (db *DB) awaitMove(ctx context.Context, q protocol.WriteQuorum, id protocol.NodeID) {
+	for name := db.usher.Expected(id); name != ""; name = db.usher.Expected(id) {
+		all, err := listSenders(ctx, db.quick, q)
+		if err == nil && all.beat(name).Written != 0 || sleep(ctx, senderPoll) != nil {
+			return
+		}
+	}
 }
 
 // hurryShutdown keeps a shutdown from waiting for a receiver of WAL or an archive that has stalled, until ctx ends.

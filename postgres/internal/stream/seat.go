@@ -111,6 +111,7 @@ func (u *Usher) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Start
 		_, _ = node.Write(fatal(code, err.Error())) // the node may have gone
 		return nil
 	}
+	defer u.expectRelay(receiver)
 	own := &seat{node: node, direct: name, beats: make(chan Beat, 1)}
 	leave, err := u.seat(ctx, receiver, own)
 	if err != nil {
@@ -144,17 +145,37 @@ func (u *Usher) offer(receiver, epochText string) (string, error) {
 	if err != nil || badEpoch != nil || receiver != NodeName(id) {
 		return "", fmt.Errorf("%.40q in the epoch %.40q is no replica", receiver, epochText)
 	}
+	u.offering.Lock()
+	defer u.offering.Unlock()
 	name, err := u.host.Offer(id, protocol.Epoch(epoch))
 	if err != nil {
 		return "", err
 	}
-	u.mu.Lock()
-	defer u.mu.Unlock()
 	if time.Since(u.moved) < moveTurn {
 		return "", ErrNotItsTurn
 	}
-	u.moved = time.Now()
+	u.moved, u.mover, u.expected = time.Now(), receiver, name
 	return name, nil
+}
+
+// expectRelay notes that a direct stream is over, so the next sender of its receiver is one for the relay.
+func (u *Usher) expectRelay(receiver string) {
+	u.offering.Lock()
+	defer u.offering.Unlock()
+	if u.mover == receiver {
+		u.expected = MemberPrefix + receiver
+	}
+}
+
+// Expected returns the name of the next WAL sender of a node that has just given up its stream for a move, or "".
+// The answer includes every offer that the host has made before the call.
+func (u *Usher) Expected(id protocol.NodeID) string {
+	u.offering.Lock()
+	defer u.offering.Unlock()
+	if u.mover != NodeName(id) || time.Since(u.moved) >= moveTimeout {
+		return ""
+	}
+	return u.expected
 }
 
 // Tell sends each direct stream the beat for its name. It does not wait for the network.

@@ -34,7 +34,11 @@ type Usher struct {
 	mu      sync.Mutex
 	senders map[string]*seat  // by the name of the receiver
 	direct  map[string]string // the last name that each receiver has got for a direct stream
-	moved   time.Time         // when the last one has
+
+	offering sync.Mutex // held while the host makes an offer; it guards the rest
+	moved    time.Time  // when the last receiver has got a name
+	mover    string     // that receiver
+	expected string     // the name of its next WAL sender
 }
 
 // seat is the place of one node in the write quorum.
