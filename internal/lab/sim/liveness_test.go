@@ -155,10 +155,6 @@ func TestStalledNodeMakesWay(t *testing.T) {
 			"8.333s isolate p 146ms; 9.6145s ail p 2 forever; 12.8835s ail 3 1 forever",
 		"the best successor is slow to take over": "nodes=3 seed=1798301146361 snapshots limited replog joining; " +
 			"3.305s cut 3 1 1.348s; 3.473s crash f 6.916s; 5.425s crash g 11ms; 5.609s deaf 1 2 forever",
-		"snapshots take longer than the leader keeps its log": "nodes=3 seed=1798321200784 snapshots limited witness " +
-			"joining; 833ms slow 3 47ms 5.302s; 932ms cutone 2 p 1.415s; 2.647s isolate 2 24ms; 2.831s slow p 47ms 2.262s; " +
-			"3.539s crash p 206ms; 4.389s switch 1; 4.717s full 2 1 forever; 4.742s switch 0; 5.274s cut p f 2s; " +
-			"6.191s cut p g 1s; 6.191s crash g 23ms",
 		"a firewall and a distant replica": "nodes=5 seed=1; 1s switch 1; 2s crash 2 1s; 2s crash 3 1s; " +
 			"2.5s deaf 1 1 forever; 5s lag 4 300ms forever; 8s pause 5 1ms",
 	} {
@@ -174,6 +170,21 @@ func TestStalledNodeMakesWay(t *testing.T) {
 				t.Errorf("%+v: %v", r.Liveness, r)
 			}
 		})
+	}
+}
+
+// The only node that may become primary needs a snapshot, which takes longer than the leader keeps its log.
+func TestSuccessorGetsASlowSnapshot(t *testing.T) {
+	withoutRaceDetector(t)
+	s, err := ParseScript("nodes=3 seed=1798321200784 snapshots limited witness joining; 833ms slow 3 47ms 5.302s; " +
+		"932ms cutone 2 p 1.415s; 2.647s isolate 2 24ms; 2.831s slow p 47ms 2.262s; 3.539s crash p 206ms; " +
+		"4.389s switch 1; 4.717s full 2 1 forever; 4.742s switch 0; 5.274s cut p f 2s; 6.191s cut p g 1s; " +
+		"6.191s crash g 23ms")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := Run(t, s, Options{transfer: longestTransfer}); len(r.Violations) > 0 || !r.Liveness.Judged {
+		t.Errorf("%+v: %v", r.Liveness, r)
 	}
 }
 
