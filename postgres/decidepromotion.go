@@ -8,6 +8,7 @@ const (
 	stopServer step = "stop"    // stop a replica that needs other settings or files
 	promote    step = "promote" // tell the server to promote itself
 	giveUp     step = "give up"
+	abandon    step = "abandon" // leave the role to another node, because the server hangs
 )
 
 // promotionState is all that decides the next step of a promotion.
@@ -18,6 +19,7 @@ type promotionState struct {
 	asking  bool // it asks for WAL, so it has replayed all that it has
 	told    bool // it was told to promote itself
 	primary bool // it has promoted itself
+	stuck   bool // the process that replays WAL has long done nothing
 
 	failures int  // servers that have ended, or have not started, in this promotion
 	standby  bool // the next server would start as a replica without help, so none has begun the new timeline
@@ -36,6 +38,8 @@ func decidePromotion(o promotionState) step {
 		return rest
 	case !o.told && (o.ready || o.asking): // earlier, it would take a reserved timeline for its target
 		return promote
+	case o.stuck:
+		return abandon
 	}
 	return await
 }

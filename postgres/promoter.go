@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -21,6 +23,7 @@ type promoter struct {
 	empty    []protocol.Epoch // timelines without records, which the next start removes
 	server   *process.Postmaster[launch]
 	unfit    bool // see promotionState
+	replay   replayWatch
 	failures int
 	failure  error            // the last one
 	unused   []protocol.Epoch // the epochs before this one that have no timeline
@@ -32,7 +35,7 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 	if p.empty, err = s.wal().TimelinesAfter(p.at.Timeline); err != nil {
 		return nil, err
 	}
-	p.launch = launch{quorum: quorum}
+	p.launch, p.replay = launch{quorum: quorum}, replayWatch{looked: time.Now()}
 	if p.server = s.postmaster.Current(); p.server != nil {
 		p.launch.lowering = p.server.Launch.lowerable
 		p.unfit = p.launch.lowering || len(p.empty) > 0 || !p.server.Launch.counts(quorum)
@@ -43,6 +46,7 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 	defer cancel()
 	helping.Go(func() {
 		for u := (unblocker{}); sleep(ctx, unblockEvery) == nil; {
+			s.endSlotSync()
 			u.unblock(ctx, p.db.quick)
 		}
 	})
@@ -52,6 +56,8 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 			return p.unused, nil
 		case giveUp:
 			err = p.failure
+		case abandon:
+			err = fmt.Errorf("the promotion of PostgreSQL has stood still for %s: see %s", replayPatience, s.path(logFile))
 		case stopServer:
 			p.stop()
 		case start:
@@ -70,11 +76,13 @@ func (p *promoter) observe() promotionState {
 	if p.server != nil && p.server != s.postmaster.Current() {
 		p.fail(cmp.Or(p.db.look().crash, errors.New("PostgreSQL was stopped")))
 	}
+	p.replay.observe(time.Now(), 0, p.server != nil, func() string { return process.ReplayWork(s.path(dataDir)) },
+		func() bool { return false })
 	if p.server == nil {
 		return promotionState{failures: p.failures, standby: files.Exists(s.dataPath(standbyFile))}
 	}
 	o := promotionState{running: true, unfit: p.unfit, told: p.server.Promoted.Load(),
-		asking: p.db.relay.Progress().Asking}
+		asking: p.db.relay.Progress().Asking, stuck: p.replay.still > replayPatience}
 	o.primary = o.told && s.inProduction()
 	o.ready = s.postmaster.Status(p.server) == "ready"
 	return o

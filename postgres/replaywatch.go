@@ -6,8 +6,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// replayPatience is how long the replay may stand still without a known cause before the server is restarted. Tests
-// change it.
+// replayPatience is how long the replay may stand still without a known cause before the server is restarted, or
+// its promotion abandoned. Tests change it.
 var replayPatience = 20 * time.Second
 
 // replayCause has a row if the replay waits for something that an operator or a client has chosen.

@@ -147,9 +147,7 @@ func TestPrimaryHasItsOwnTimers(t *testing.T) {
 // The process that replays WAL hangs while the stream works. The node says so, and restarts the server. A replay that
 // waits for a query is left alone.
 func TestReplayThatStandsStill(t *testing.T) {
-	patience := replayPatience
-	t.Cleanup(func() { replayPatience = patience }) // after the nodes have been closed
-	replayPatience = 3 * time.Second
+	setReplayPatience(t, 3*time.Second)
 	c := workingCluster(t, "max_standby_streaming_delay = -1")
 	query := c.hold(3, "BEGIN; SELECT * FROM t")
 	s := c.nodes[1].server

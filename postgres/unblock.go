@@ -27,6 +27,14 @@ type unblocker struct {
 	blind time.Time // since when the server has not said what it waits for
 }
 
+// endSlotSync ends the worker that copies logical slots, for which a promotion waits. The worker can miss PostgreSQL's
+// own request to stop, and wait for a lock of the former primary that only the end of the promotion releases.
+func (s *server) endSlotSync() {
+	if p := s.postmaster.Current(); p != nil && p.Promoted.Load() && p.Launch.syncsSlots() {
+		process.SignalAll(process.OfSlotSync(s.path(dataDir)), syscall.SIGTERM)
+	}
+}
+
 // unblock ends the transactions that the replay waits for. If the server does not say whether there
 // are any, signals end all sessions.
 func (u *unblocker) unblock(ctx context.Context, quick *session) {

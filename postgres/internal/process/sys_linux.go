@@ -64,10 +64,15 @@ func Serves(pid int, dir string) bool {
 }
 
 // OfServer returns the processes of PostgreSQL on the data in dir.
-func OfServer(dir string) (pids []int) {
+func OfServer(dir string) []int {
+	return matching(func(pid int) bool { return Serves(pid, dir) })
+}
+
+// matching returns the processes of this machine that meet a condition.
+func matching(meets func(pid int) bool) (pids []int) {
 	entries, _ := os.ReadDir("/proc") // without it, PostgreSQL's own locks remain
 	for _, e := range entries {
-		if pid, err := strconv.Atoi(e.Name()); err == nil && Serves(pid, dir) {
+		if pid, err := strconv.Atoi(e.Name()); err == nil && meets(pid) {
 			pids = append(pids, pid)
 		}
 	}
@@ -85,26 +90,57 @@ func OfClients(dir string) []int {
 	})
 }
 
+// OfSlotSync returns the worker that copies logical slots to the data in dir.
+func OfSlotSync(dir string) []int { return titled(dir, slotSyncTitle) }
+
 // ReplayWork returns a text that changes while the process that replays WAL on the data in dir computes, reads or
-// writes. It is "" if there is no such process, or if that waits for a disk.
+// writes. It is "" if there is no such process, or if that waits for a disk or for a command.
 func ReplayWork(dir string) string {
-	const stateAt, userTimeAt, systemTimeAt = 0, 11, 12 // in /proc/PID/stat, after the name
-	for _, pid := range OfServer(dir) {
-		proc := "/proc/" + strconv.Itoa(pid)
-		if title, _ := os.ReadFile(proc + "/cmdline"); !replayTitle.Match(title) {
-			continue
-		}
-		fields := stat(pid)
-		if len(fields) <= systemTimeAt || fields[stateAt] == "D" {
-			return ""
-		}
-		counts, _ := os.ReadFile(proc + "/io") // not every kernel has them
-		return fields[userTimeAt] + " " + fields[systemTimeAt] + " " + string(counts)
+	const (
+		stateAt, userTimeAt, systemTimeAt = 0, 11, 12 // in /proc/PID/stat, after the name
+		// workTicks is the CPU time that counts as work, in hundredths of a second. To wait by polling takes 1 in 5 s.
+		workTicks = 20
+		// workBytes is the traffic that counts as work: a page. To take a signal, as from a timer, reads 128 bytes.
+		workBytes = 8192
+	)
+	pids := titled(dir, replayTitle)
+	if len(pids) == 0 {
+		return ""
 	}
-	return ""
+	fields := stat(pids[0])
+	if len(fields) <= systemTimeAt || fields[stateAt] == "D" || hasChild(pids[0]) {
+		return ""
+	}
+	user, _ := strconv.Atoi(fields[userTimeAt]) // the kernel prints numbers
+	system, _ := strconv.Atoi(fields[systemTimeAt])
+	var read, written uint64
+	if counts, err := os.ReadFile("/proc/" + strconv.Itoa(pids[0]) + "/io"); err == nil { // not every kernel has them
+		_, _ = fmt.Sscanf(string(counts), "rchar: %d\nwchar: %d", &read, &written)
+	}
+	return fmt.Sprint((user+system)/workTicks, (read+written)/workBytes)
 }
 
-var replayTitle = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
+var (
+	replayTitle   = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
+	slotSyncTitle = regexp.MustCompile(`^postgres: (\w+: )?slotsync worker[ \x00]`)
+)
+
+// titled returns the processes on the data in dir that have a title.
+func titled(dir string, title *regexp.Regexp) []int {
+	return slices.DeleteFunc(OfServer(dir), func(pid int) bool {
+		has, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline") // it may have ended
+		return !title.Match(has)
+	})
+}
+
+// hasChild reports whether a process runs another one.
+func hasChild(parent int) bool {
+	const parentAt = 1 // in /proc/PID/stat, after the name
+	return len(matching(func(pid int) bool {
+		fields := stat(pid)
+		return len(fields) > parentAt && fields[parentAt] == strconv.Itoa(parent)
+	})) > 0
+}
 
 // Sleeps reports whether a process waits for an event, and is neither stopped nor waiting for a disk.
 func Sleeps(pid int) bool {

@@ -41,6 +41,9 @@ func OfServer(dir string) []int {
 // OfClients returns nothing, see OfServer.
 func OfClients(string) []int { return nil }
 
+// OfSlotSync returns nothing, see OfServer.
+func OfSlotSync(string) []int { return nil }
+
 // ReplayWork returns nothing, see OfServer.
 func ReplayWork(string) string { return "" }
 
