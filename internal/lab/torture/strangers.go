@@ -35,6 +35,8 @@ const (
 	maxUnanswered = 0.1
 	// writeTimeout limits a write on a node that says it is primary.
 	writeTimeout = 5 * time.Second
+	// lockTimedOut ends PostgreSQL's error after a lock_timeout.
+	lockTimedOut = "(SQLSTATE 55P03)"
 )
 
 // nuisances are what strangers send to the API. They complete no request, and read no answer.
@@ -165,12 +167,26 @@ func (j *injector) askPrimary(n localcluster.Node) probe {
 	p.answered = true
 	ctx, cancel := context.WithTimeout(context.Background(), writeTimeout)
 	defer cancel()
-	if err := j.cluster.Write(ctx, n.ID, "bystander", "here"); err != nil {
+	if err := j.bystanderWrites(ctx, n.ID); err != nil {
 		if _, again := knock(n.APIAddr); again == epoch {
 			p.lied = fmt.Sprintf("a write failed: %v", err)
 		}
 	}
 	return p
+}
+
+// bystanderWrites waits for the locks of other clients until ctx ends. Its session has no lock_timeout, but a login has
+// that of the server, so the bystander logs in again.
+func (j *injector) bystanderWrites(ctx context.Context, id protocol.NodeID) error {
+	for {
+		err := j.cluster.Write(ctx, id, "bystander", "here")
+		if err == nil || !strings.HasSuffix(err.Error(), lockTimedOut) {
+			return err
+		}
+		if hold(ctx, probeEvery); ctx.Err() != nil {
+			return err
+		}
+	}
 }
 
 // knock asks a node whether it is primary, on a connection of its own, as a load balancer does. It
