@@ -54,8 +54,8 @@
 //
 // After Start, the owner passes the messages of other nodes to HandleMessage.
 //
-// Close reverses this order. Upkeep ends. The driver hands the primacy over, closes the
-// guard for good and demotes the database. Raft ends and closes Config.Wire. The disk is
+// Close reverses this order. Upkeep ends. The driver hands the primacy over, closes the guard
+// for good and demotes the database. Meanwhile Raft ends and closes Config.Wire. The disk is
 // no longer probed. HandleMessage works for as long as possible: if its predecessor says
 // that its guard is closed, a new primary need not wait for the lease. The owner then
 // closes what it has passed in Config.

@@ -35,3 +35,17 @@ func TestPrimaryDrainsBeforeItRestartsRaft(t *testing.T) {
 		}
 	})
 }
+
+// Abort is what is left of Close when the handover has used up its time.
+func TestClosingNodeWithAHungDatabaseDoesNotLead(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.primary.demotion.store(time.Minute)
+		closed := make(chan error, 1)
+		go func() { closed <- r.primary.Abort() }()
+		time.Sleep(2 * time.Second)
+		if next := r.serving(); next == nil || next == r.primary {
+			r.Errorf("no other node serves: %+v", r.replica.Driver.Status())
+		}
+		r.refused(<-closed, "a call of the database has not returned")
+	})
+}

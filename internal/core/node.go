@@ -216,7 +216,10 @@ func (n *Node) shutDown(resign func()) error {
 		n.tasks.Wait()
 		resign()
 		n.FSM.Updates().End(failover.ErrClosed)
-		n.closeErr = errors.Join(n.Driver.Close(), n.Consensus.Close(), n.Disk.stop())
+		// The driver may wait long for the database. If Raft led meanwhile, no node could become primary.
+		raftClosed := make(chan error, 1)
+		go func() { raftClosed <- n.Consensus.Close() }()
+		n.closeErr = errors.Join(n.Driver.Close(), <-raftClosed, n.Disk.stop())
 	})
 	return n.closeErr
 }

@@ -49,6 +49,7 @@ type host struct {
 	contents atomic.Pointer[failover.Contents]
 	reports  shared[failover.Condition]
 	promoted shared[func(failover.Promotion)] // called with each promotion; nil: nothing
+	demotion shared[time.Duration]            // how long Demote takes
 	hangs    atomic.Bool                      // messages to the node get no answer
 	walled   atomic.Bool                      // the node accepts no new connections
 	full     atomic.Bool                      // the identity cannot be stored
@@ -216,10 +217,14 @@ func (h *host) Expected() bool                    { return h.twin }
 func (h *host) Claimant() string                  { return "" }
 func (h *host) Twin(context.Context, string) bool { return h.twin }
 
-func (h *host) Fence(context.Context, protocol.Epoch) error     { return nil }
-func (h *host) Demote(context.Context, failover.Demotion) error { return nil }
-func (h *host) Contents() failover.Contents                     { return *h.contents.Load() }
-func (h *host) Discard(context.Context) error                   { h.discards++; return nil }
+func (h *host) Fence(context.Context, protocol.Epoch) error { return nil }
+func (h *host) Contents() failover.Contents                 { return *h.contents.Load() }
+func (h *host) Discard(context.Context) error               { h.discards++; return nil }
+
+func (h *host) Demote(context.Context, failover.Demotion) error {
+	time.Sleep(h.demotion.load())
+	return nil
+}
 
 func (h *host) Condition() failover.Condition { return h.reports.load() }
 

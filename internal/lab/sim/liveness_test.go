@@ -155,6 +155,9 @@ func TestStalledNodeMakesWay(t *testing.T) {
 			"8.333s isolate p 146ms; 9.6145s ail p 2 forever; 12.8835s ail 3 1 forever",
 		"the best successor is slow to take over": "nodes=3 seed=1798301146361 snapshots limited replog joining; " +
 			"3.305s cut 3 1 1.348s; 3.473s crash f 6.916s; 5.425s crash g 11ms; 5.609s deaf 1 2 forever",
+		"a shutdown with a hung database": "nodes=5 seed=1798355982737 rates=881,1119,1000,1000,1119 snapshots joining; " +
+			"1.024s crash p 3.395s; 2.288s switch 5; 2.648s isolate p 311ms; 3.384s pause 4 2.7s; 3.875s stop p 0s; " +
+			"4.1555s ail p 2 forever",
 		"a firewall and a distant replica": "nodes=5 seed=1; 1s switch 1; 2s crash 2 1s; 2s crash 3 1s; " +
 			"2.5s deaf 1 1 forever; 5s lag 4 300ms forever; 8s pause 5 1ms",
 	} {
