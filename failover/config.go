@@ -55,7 +55,8 @@ type Timeouts struct {
 	Stall  time.Duration
 	Commit time.Duration // one commit by Raft; 0: DefaultCommitTimeout
 	// Handover bounds each of the two phases of a switchover: until the target has caught
-	// up, and from then until it is primary. 0: DefaultHandoverTimeout.
+	// up, and from then until it is primary. In a failover, the last candidate gets that
+	// long for a snapshot of Raft's log. 0: DefaultHandoverTimeout.
 	Handover time.Duration
 	// Drain is how long proxies and open transactions may delay a planned end of the sessions. 0:
 	// DefaultDrainTimeout.

@@ -83,7 +83,7 @@ func (d *Driver) perform(action machine.Action) {
 			return machine.TokenAcquired{Attempt: a.Attempt}, d.acquire(a.Epoch)
 		})
 	case machine.OfferLeadership:
-		d.attempt(d.times.Load().StepDownTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {
+		d.attempt(d.offerTimeout(), a.Attempt, func(ctx context.Context) (machine.Input, error) {
 			to := a.To
 			if to == protocol.NoNode {
 				var err error

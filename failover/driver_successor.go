@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -67,13 +68,50 @@ func (d *Driver) offerable(previous protocol.NodeID) []protocol.NodeID {
 // transfer offers leadership to a node, which counts as having declined until another node asks for a ballot. A
 // transfer without an error proves nothing: a node that opens no connections deposes this one with its new term, and
 // never wins the election.
+//
+// The last candidate gets time for a snapshot. Under a leader that does not reach it, it would fall behind again
+// before every offer.
 func (d *Driver) transfer(ctx context.Context, to protocol.NodeID) error {
 	d.mu.Lock()
-	if !slices.Contains(d.declined, to) {
+	declined := d.declined
+	if !slices.Contains(declined, to) {
 		d.declined = append(d.declined, to)
 	}
 	d.mu.Unlock()
-	return d.cfg.Raft.Transfer(ctx, to)
+	for {
+		err := d.cfg.Raft.Transfer(ctx, to)
+		if _, lags := errors.AsType[catchingUp](err); !lags || ctx.Err() != nil || !d.isLastCandidate(to, declined) {
+			return err
+		}
+	}
+}
+
+// catchingUp is the error of a transfer whose target is being sent a snapshot.
+type catchingUp interface {
+	error
+	CatchesUp()
+}
+
+// isLastCandidate reports whether some node has declined, and id is the only reachable candidate that has not.
+func (d *Driver) isLastCandidate(id protocol.NodeID, declined []protocol.NodeID) bool {
+	return len(declined) > 0 && slices.Equal(remaining(d.candidates(), declined, d.reachable()), []protocol.NodeID{id})
+}
+
+// remaining returns the candidates that are reachable and have not declined.
+func remaining(candidates, declined, reachable []protocol.NodeID) []protocol.NodeID {
+	return slices.DeleteFunc(slices.Clone(candidates), func(id protocol.NodeID) bool {
+		return slices.Contains(declined, id) || !slices.Contains(reachable, id)
+	})
+}
+
+// offerTimeout bounds an offer of leadership. After a node has declined, it includes the time for a snapshot.
+func (d *Driver) offerTimeout() time.Duration {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.declined) > 0 {
+		return d.times.Load().StepDownTimeout + d.cfg.Timeouts.Handover
+	}
+	return d.times.Load().StepDownTimeout
 }
 
 // takenOver notes that another node leads.
@@ -101,9 +139,7 @@ func (d *Driver) untried(candidates []protocol.NodeID) []protocol.NodeID {
 	reachable := d.reachable()
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	left := slices.DeleteFunc(slices.Clone(candidates), func(id protocol.NodeID) bool {
-		return slices.Contains(d.declined, id) || !slices.Contains(reachable, id)
-	})
+	left := remaining(candidates, d.declined, reachable)
 	if len(d.declined) == 0 || len(left) == 0 {
 		d.declined = nil
 		return candidates

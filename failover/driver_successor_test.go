@@ -1,6 +1,8 @@
 package failover
 
 import (
+	"context"
+	"errors"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -31,5 +33,38 @@ func TestOffersTakeTurnsUntilABallot(t *testing.T) {
 		offer(2)
 		_, _ = b.driver.HandleMessage(b.t.Context(), 2, protocol.BallotRequest{Epoch: 9, CandidateID: 2})
 		offer(2)
+	})
+}
+
+type snapshotError struct{ error }
+
+func (snapshotError) CatchesUp() {}
+
+// snapshotRaft fails as many transfers as a snapshot takes.
+type snapshotRaft struct {
+	Consensus
+	left int
+}
+
+func (r *snapshotRaft) Transfer(context.Context, protocol.NodeID) error {
+	if r.left--; r.left >= 0 {
+		return snapshotError{errors.New("it needs a snapshot")}
+	}
+	return nil
+}
+
+func TestOnlyTheLastCandidateGetsTimeForASnapshot(t *testing.T) {
+	withBench(t, func(b *bench) {
+		raft := &snapshotRaft{Consensus: b.driver.cfg.Raft}
+		b.driver.cfg.Health, b.driver.cfg.Raft = allReachable{}, raft
+		for i, offer := range []struct {
+			to    protocol.NodeID
+			waits bool
+		}{{2, false}, {2, false}, {3, true}, {3, false}} {
+			raft.left = 3
+			if err := b.driver.transfer(b.t.Context(), offer.to); (err == nil) != offer.waits {
+				t.Errorf("offer %d, %+v: %v", i, offer, err)
+			}
+		}
 	})
 }

@@ -48,6 +48,13 @@ func (c *catchUps) begin(id raft.ServerID, snapshot *raft.InstallSnapshotRequest
 	}
 }
 
+// has reports whether a node gets a snapshot of the leader of term, or the entries that follow it.
+func (c *catchUps) has(id raft.ServerID, term uint64) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.nodes[id].term == term
+}
+
 // awaitsCatchUp reports whether a new snapshot would delete entries that a node is about to get. It forgets the nodes
 // that have caught up, and those that have got no entry since the previous call.
 func (r *replication) awaitsCatchUp() bool {

@@ -17,6 +17,14 @@ const transferPoll = 2 * time.Millisecond
 // errLag is returned if the target does not have the whole log in time.
 var errLag = errors.New("the target did not catch up in time")
 
+// snapshotLagError is errLag for a target that is being sent a snapshot, so that a later transfer can succeed.
+type snapshotLagError struct{ error }
+
+// CatchesUp marks the error for the failover driver.
+func (snapshotLagError) CatchesUp() {}
+
+func (e snapshotLagError) Unwrap() error { return e.error }
+
 // Transfer moves leadership to a voter, or to the one with the longest log if to is NoNode.
 // A nil error means that this node no longer leads. Transfer takes up to three of Raft's
 // election timeouts: one until all proposals are committed, one until the target has the
@@ -105,6 +113,9 @@ func (c *Consensus) awaitReach(ctx context.Context, patience time.Duration, epoc
 		case <-c.done:
 			return failover.ErrClosed
 		case <-ctx.Done():
+			if c.transport.replication.catchUps.has(ServerID(voter), uint64(epoch)) {
+				return snapshotLagError{fmt.Errorf("%w, because it needs a snapshot: %w", errLag, context.Cause(ctx))}
+			}
 			return fmt.Errorf("%w: %w", errLag, context.Cause(ctx))
 		}
 	}

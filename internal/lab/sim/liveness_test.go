@@ -191,6 +191,21 @@ func TestSuccessorGetsASlowSnapshot(t *testing.T) {
 	}
 }
 
+// A node with a backlog resigns. It does not reach its only successor, which needs a snapshot from the third node.
+func TestLastCandidateGetsASlowSnapshot(t *testing.T) {
+	withoutRaceDetector(t)
+	s, err := ParseScript("nodes=3 seed=1798355982680 rates=1119,1119,1119 snapshots joining; 2.068s stop 2 18ms; " +
+		"2.145s rough 57 50 71ms 1.276s; 3.876s crash f 7.408s; 6.82s backlog p 35s forever; 7.13s cutone p 1 forever")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, transfer := range []time.Duration{time.Second, 2 * time.Second} {
+		if r := Run(t, s, Options{transfer: transfer}); len(r.Violations) > 0 || !r.Liveness.Judged {
+			t.Errorf("a snapshot of %v: %+v: %v", transfer, r.Liveness, r)
+		}
+	}
+}
+
 // The first successor is paused, and the second resignation comes while it wakes up.
 func TestPrimaryResignsUntilAnotherTakesOver(t *testing.T) {
 	withoutRaceDetector(t)
