@@ -74,14 +74,20 @@ func (j *injector) changeTiming(ctx context.Context, s Step, via protocol.NodeID
 	if s.Variant {
 		other.HealthCheckTimeoutMS = usual.HealthCheckTimeoutMS / 2
 	}
-	if _, err := client.SetTiming(limited, other, "torture"); err != nil {
+	set := func(t api.Timing) error {
+		return settle(limited, func() error {
+			_, err := client.SetTiming(limited, t, "torture")
+			return err
+		})
+	}
+	if err := set(other); err != nil {
 		return err
 	}
 	primary, err := j.primary(limited)
 	if err == nil {
 		err = j.pauseFor(ctx, primary.NodeID, s.For)
 	}
-	if _, back := client.SetTiming(limited, usual.Timing, "torture"); err != nil || back != nil {
+	if back := set(usual.Timing); err != nil || back != nil {
 		return errors.Join(err, back)
 	}
 	// The primary hands over once more, which must not look like a failover without a fault.
@@ -89,6 +95,20 @@ func (j *injector) changeTiming(ctx context.Context, s Step, via protocol.NodeID
 		waits := func(s localcluster.Status) bool { return !s.Timing.Adopted || s.Timing.Timing != usual.Timing }
 		return len(statuses) == len(j.cluster.Nodes()) && !slices.ContainsFunc(statuses, waits)
 	})
+}
+
+// settleTries is how often an order is given whose outcome stays unknown.
+const settleTries = 3
+
+// settle gives an order that is safe to repeat, and does so after an unknown outcome, as an operator would. A short
+// timeout can cost the leader its leadership during the commit.
+func settle(ctx context.Context, order func() error) (err error) {
+	for range settleTries {
+		if err = order(); !errors.Is(err, api.ErrOutcomeUnknown) || ctx.Err() != nil {
+			break
+		}
+	}
+	return err
 }
 
 // restartWith restarts a node with these settings besides the usual ones, and waits until it is
