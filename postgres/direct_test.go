@@ -286,7 +286,7 @@ func TestChooseWay(t *testing.T) {
 		{"its turn, but the replay lags", func() { o.turn, o.keepsUp = true, false }, rest, ""},
 		{"it keeps up again", func() { o.keepsUp = true }, goBack, waySetting},
 		{"its disk is slow", func() { o.setting, o.Behind, o.onDisk = directWay, math.MaxInt64, true }, rest, ""},
-		{"the network is", func() { o.onDisk = false }, goBack, "stood still"},
+		{"the network is", func() { o.onDisk = false }, fallBack, "stood still"},
 	} {
 		c.change()
 		if next, reason := chooseWay(o); next != c.want || !strings.Contains(reason, c.reason) {

@@ -18,6 +18,8 @@ const (
 	// renewalTurn is how long each replica has for a restart in advance. They take turns, so that the
 	// others can confirm writes.
 	renewalTurn = 10 * time.Second
+	// renewalRetry is the time until a replica asks again for such a restart.
+	renewalRetry = time.Second
 	// shutdownLimit is how long a replica may take to shut down.
 	shutdownLimit = 10 * time.Second
 )
@@ -33,6 +35,7 @@ type follower struct {
 	worked       time.Time       // when the replica last worked, or got a remedy
 	tried        attempts
 	limitedSince time.Time
+	refused      time.Time // when the primary last did not allow a restart in advance
 	unblocker    unblocker
 	following    bool
 	stuckAt      protocol.LSN
@@ -215,7 +218,7 @@ func (f *follower) observeServer(r *round) {
 	// If a write needs all replicas, a restart would hold up writes now, and there may be no failover.
 	needed := r.limited || !p.Launch.counts(q) && q.Copies < len(q.Nodes)
 	turn := time.Duration(1+slices.Index(q.Nodes, s.cfg.NodeID)) * renewalTurn
-	r.renewDue = needed && r.established && time.Since(since) >= turn
+	r.renewDue = needed && r.established && time.Since(since) >= turn && time.Since(f.refused) >= renewalRetry
 }
 
 // object records why this node keeps its data, if there is a reason, and reports whether there is.

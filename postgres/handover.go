@@ -78,7 +78,7 @@ func (db *DB) StopWrites(ctx context.Context) error {
 			db.led = 0
 		}
 	})
-	db.awaitMove(ctx, now.primacy.Quorum, now.planned.to)
+	db.awaitStreams(ctx, now.primacy.Quorum, now.planned.to)
 	senders := db.endSessions(ctx, now.primacy.Quorum, now.planned.drainEnds)
 	watching, stop := context.WithCancel(db.ctx)
 	var watcher sync.WaitGroup
@@ -92,17 +92,6 @@ func (db *DB) StopWrites(ctx context.Context) error {
 		return errors.New("the primacy ended meanwhile")
 	}
 	return nil
-}
-
-// awaitMove waits until a node that is moving its stream has the next one, while clients go on. A server that shuts
-// down accepts no stream, so that node would lack the last WAL. No move begins in the phase handingOver.
-func (db *DB) awaitMove(ctx context.Context, q protocol.WriteQuorum, id protocol.NodeID) {
-	for name := db.usher.Expected(id); name != ""; name = db.usher.Expected(id) {
-		all, err := listSenders(ctx, db.quick, q)
-		if err == nil && all.beat(name).Written != 0 || sleep(ctx, senderPoll) != nil {
-			return
-		}
-	}
 }
 
 // hurryShutdown keeps a shutdown from waiting for a receiver of WAL or an archive that has stalled, until ctx ends.

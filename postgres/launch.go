@@ -34,11 +34,12 @@ var limits = []struct{ name, field string }{
 
 // launch describes one start of the server.
 type launch struct {
-	quorum    protocol.WriteQuorum
-	primary   bool     // it continues its own timeline
-	lowering  bool     // it is about to be promoted, and uses limits that were lowered
-	undelayed bool     // it ignores recovery_min_apply_delay
-	catchUp   *catchUp // not nil: the data is a restored backup
+	quorum     protocol.WriteQuorum
+	primary    bool     // it continues its own timeline
+	lowering   bool     // it is about to be promoted, and uses limits that were lowered
+	keepsSlots bool     // it is about to be promoted, and has just run as a replica
+	undelayed  bool     // it ignores recovery_min_apply_delay
+	catchUp    *catchUp // not nil: the data is a restored backup
 
 	// Filled in by start:
 	names      stream.Names // of the senders that it counts
@@ -72,7 +73,7 @@ func (s *server) start(ctx context.Context, l launch) (err error) {
 		s.cfg.Logger.Warn("cannot add the user of this node to pg_ident.conf", "error", err)
 	}
 	if !l.primary {
-		if err := s.prepareReplica(); err != nil {
+		if err := s.prepareReplica(l); err != nil {
 			return err
 		}
 	}
@@ -84,7 +85,7 @@ func (s *server) start(ctx context.Context, l launch) (err error) {
 }
 
 // prepareReplica makes the next start one of a replica.
-func (s *server) prepareReplica() error {
+func (s *server) prepareReplica(l launch) error {
 	if !files.Exists(s.dataPath(standbyFile)) {
 		if err := s.noteLeftSlots(); err != nil {
 			return err
@@ -93,7 +94,12 @@ func (s *server) prepareReplica() error {
 			return err
 		}
 	}
-	return errors.Join(files.Remove(s.dataPath("recovery.signal")), s.wal().DropReserved(), s.removeMemberSlots(),
+	if !l.keepsSlots {
+		if err := s.removeMemberSlots(); err != nil {
+			return err
+		}
+	}
+	return errors.Join(files.Remove(s.dataPath("recovery.signal")), s.wal().DropReserved(),
 		s.save(signalFile, s.signalTime()))
 }
 

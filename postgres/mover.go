@@ -56,6 +56,11 @@ func (m *mover) tend(ctx context.Context) {
 	next, reason := chooseWay(m.observe(ctx, now))
 	switch next {
 	case goBack:
+		if m.db.server.askLeave(t) != nil { // the next decision asks again
+			return
+		}
+		fallthrough
+	case fallBack:
 		m.db.log.Info("returning to the relay", "reason", reason)
 		m.db.relay.Leave(reason)
 	case goDirect:

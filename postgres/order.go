@@ -182,6 +182,9 @@ func (db *DB) restartServer(ctx context.Context) error {
 		return db.restartPrimary(ctx, p)
 	}
 	_, _ = db.chores.query(ctx, forever, "CHECKPOINT") // so that the one of the shutdown is short
+	if err := db.awaitLeave(ctx); err != nil {
+		return err
+	}
 	if err := db.lock(ctx); err != nil {
 		return err
 	}

@@ -37,7 +37,7 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 	}
 	p.launch, p.replay = launch{quorum: quorum}, replayWatch{looked: time.Now()}
 	if p.server = s.postmaster.Current(); p.server != nil {
-		p.launch.lowering = p.server.Launch.lowerable
+		p.launch.lowering, p.launch.keepsSlots = p.server.Launch.lowerable, true
 		p.unfit = p.launch.lowering || len(p.empty) > 0 || !p.server.Launch.counts(quorum)
 	}
 	var helping sync.WaitGroup

@@ -3,7 +3,6 @@ package postgres
 import (
 	"context"
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
@@ -99,8 +98,11 @@ func (all senders) mayMove(id protocol.NodeID, q protocol.WriteQuorum, fileSize 
 func (db *DB) offer(id protocol.NodeID, epoch protocol.Epoch) (string, error) {
 	// The names come first. Those of a later server must not be given for this epoch.
 	names, now, v := db.server.names(), db.look(), db.monitor.look()
-	if now.primacy == nil || now.primacy.Epoch != epoch || now.phase != serving || len(v.senders) == 0 {
-		return "", fmt.Errorf("the primary's node does not serve epoch %d now", epoch)
+	if err := now.serves(epoch); err != nil {
+		return "", err
+	}
+	if len(v.senders) == 0 {
+		return "", errors.New("the primary's node has not seen its WAL senders yet")
 	}
 	if names.Node(now.primacy.Quorum, names.Direct(id)) != id {
 		return "", errors.New("the write quorum does not include this replica")

@@ -24,6 +24,8 @@ const (
 	// defaultSlotLimit is how much WAL the slot of an absent member, or one that was left on a former
 	// primary, may keep. The setting aiondb_ha.slot_limit changes it.
 	defaultSlotLimit = 2 << 30
+	// replicaMargin is how much replayed WAL a replica keeps, for members that are behind it when it is promoted.
+	replicaMargin = 64 << 20
 	// spareSlots is how many slots the node leaves free, for pg_basebackup and for users.
 	spareSlots = 2
 )
@@ -127,7 +129,7 @@ func (m *monitor) tendSlots(ctx context.Context, now standing, l launch) ([]stri
 	if err := askSlots(ctx, chores, &v); err != nil {
 		return nil, err
 	}
-	reached := func(protocol.NodeID) protocol.LSN { return v.end } // a replica has them for its promotion
+	reached := func(protocol.NodeID) protocol.LSN { return v.end - min(v.end, replicaMargin) }
 	if v.primary {
 		all, err := listSenders(ctx, chores, now.quorum)
 		if err != nil {

@@ -38,7 +38,8 @@ func (f *follower) act(next step, r round) error {
 		if !r.limited { // a replay that has stopped has no new checkpoint
 			_, _ = f.chores.query(t.current, shutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
 		}
-		if !t.named() {
+		if f.server.askLeave(t) != nil || !t.named() {
+			f.refused = time.Now()
 			return nil
 		}
 		fallthrough

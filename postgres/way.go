@@ -29,6 +29,7 @@ const (
 const (
 	goDirect step = "move to a direct stream"
 	goBack   step = "return to the relay"
+	fallBack step = "give up a direct stream that does not work"
 )
 
 // wayState is all that decides which way a replica's WAL takes.
@@ -58,7 +59,7 @@ func chooseWay(o wayState) (_ step, reason string) {
 	}
 	switch {
 	case o.Direct && o.Behind >= stream.StandstillAfter && !o.onDisk:
-		return goBack, "the direct stream stood still"
+		return fallBack, "the direct stream stood still"
 	case o.Direct && keepRelay && o.keepsUp && o.turn:
 		return goBack, reason
 	case o.Direct:

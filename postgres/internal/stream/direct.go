@@ -53,7 +53,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	if m.seat, err = r.connect(primary, m.change); err != nil {
 		return fmt.Errorf("connect to the primary's node: %w", err)
 	}
-	name, err := askSeat(ctx, m.seat, node, epoch)
+	name, err := ask(ctx, m.seat, seatOrder, node, epoch)
 	if err != nil {
 		return err
 	}

@@ -146,3 +146,34 @@ func TestNoReceiverIsRedirectedWhileTheFileLeadsOn(t *testing.T) {
 		t.Error("the service file is not repaired")
 	}
 }
+
+func TestAskLeave(t *testing.T) {
+	var refusal error
+	u := &Usher{host: Host{Serves: func(protocol.Epoch) error { return refusal }}}
+	askWith := func(answer func(io.Writer, pgwire.Startup)) error {
+		node, usher := net.Pipe()
+		go func() {
+			hello, _ := pgwire.ReadStartup(usher)
+			answer(usher, hello)
+		}()
+		return AskLeave(t.Context(), node, 2, 3)
+	}
+	if err := askWith(func(w io.Writer, _ pgwire.Startup) { AnswerOrder(w, errors.New("unknown order")) }); err != nil {
+		t.Errorf("a primary of an earlier release: %v", err)
+	}
+	refusal = errors.New("not now")
+	err := askWith(u.serveLeave)
+	if _, expected := u.Expected(2); err == nil || expected {
+		t.Errorf("a refusal ends with %v, and the node is expected: %t", err, expected)
+	}
+	refusal = nil
+	err = askWith(u.serveLeave)
+	u.expectRelay(NodeName(2), directStream)
+	if name, expected := u.Expected(2); err != nil || name != "" || !expected {
+		t.Errorf("a leave ends with %v, and %q is expected: %t", err, name, expected)
+	}
+	u.expectRelay(NodeName(2), "")
+	if name, _ := u.Expected(2); name != MemberName(2) {
+		t.Errorf("after the next login, %q is expected", name)
+	}
+}

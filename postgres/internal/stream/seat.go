@@ -42,12 +42,12 @@ type Beat struct {
 	Written, Flushed protocol.LSN // by the replica; 0: there is no sender
 }
 
-// askSeat asks an usher for the seat of a node, and returns the name of the stream.
-func askSeat(ctx context.Context, usher net.Conn, node protocol.NodeID, epoch protocol.Epoch) (string, error) {
+// ask gives an usher an order about the next stream of a node, and returns the name of that stream.
+func ask(ctx context.Context, usher net.Conn, order string, node protocol.NodeID, epoch protocol.Epoch) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = usher.Close() })()
-	hello := pgwire.NewStartup(OrderParameter, seatOrder, "application_name", NodeName(node), epochParameter,
+	hello := pgwire.NewStartup(OrderParameter, order, "application_name", NodeName(node), epochParameter,
 		strconv.FormatUint(uint64(epoch), 10))
 	if _, err := usher.Write(hello.Bytes()); err != nil {
 		return "", fmt.Errorf("ask the primary's node: %w", err)
@@ -111,7 +111,7 @@ func (u *Usher) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Start
 		_, _ = node.Write(fatal(code, err.Error())) // the node may have gone
 		return nil
 	}
-	defer u.expectRelay(receiver)
+	defer u.expectRelay(receiver, name)
 	own := &seat{node: node, direct: name, beats: make(chan Beat, 1)}
 	leave, err := u.seat(ctx, receiver, own)
 	if err != nil {
@@ -138,44 +138,33 @@ func (u *Usher) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Start
 	}
 }
 
-// offer returns the name for the direct stream of a receiver, if it may move now.
-func (u *Usher) offer(receiver, epochText string) (string, error) {
+// parseAsker reads the parameters that ask has sent.
+func parseAsker(receiver, epochText string) (protocol.NodeID, protocol.Epoch, error) {
 	id, err := protocol.ParseNodeID(strings.TrimPrefix(receiver, "node"))
 	epoch, badEpoch := strconv.ParseUint(epochText, 10, 64)
 	if err != nil || badEpoch != nil || receiver != NodeName(id) {
-		return "", fmt.Errorf("%.40q in the epoch %.40q is no replica", receiver, epochText)
+		return 0, 0, fmt.Errorf("%.40q in the epoch %.40q is no replica", receiver, epochText)
+	}
+	return id, protocol.Epoch(epoch), nil
+}
+
+// offer returns the name for the direct stream of a receiver, if it may move now.
+func (u *Usher) offer(receiver, epochText string) (string, error) {
+	id, epoch, err := parseAsker(receiver, epochText)
+	if err != nil {
+		return "", err
 	}
 	u.offering.Lock()
 	defer u.offering.Unlock()
-	name, err := u.host.Offer(id, protocol.Epoch(epoch))
+	name, err := u.host.Offer(id, epoch)
 	if err != nil {
 		return "", err
 	}
 	if time.Since(u.moved) < moveTurn {
 		return "", ErrNotItsTurn
 	}
-	u.moved, u.mover, u.expected = time.Now(), receiver, name
+	u.noteAbsence(receiver, name)
 	return name, nil
-}
-
-// expectRelay notes that a direct stream is over, so the next sender of its receiver is one for the relay.
-func (u *Usher) expectRelay(receiver string) {
-	u.offering.Lock()
-	defer u.offering.Unlock()
-	if u.mover == receiver {
-		u.expected = MemberPrefix + receiver
-	}
-}
-
-// Expected returns the name of the next WAL sender of a node that has just given up its stream for a move, or "".
-// The answer includes every offer that the host has made before the call.
-func (u *Usher) Expected(id protocol.NodeID) string {
-	u.offering.Lock()
-	defer u.offering.Unlock()
-	if u.mover != NodeName(id) || time.Since(u.moved) >= moveTimeout {
-		return ""
-	}
-	return u.expected
 }
 
 // Tell sends each direct stream the beat for its name. It does not wait for the network.

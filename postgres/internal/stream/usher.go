@@ -35,10 +35,9 @@ type Usher struct {
 	senders map[string]*seat  // by the name of the receiver
 	direct  map[string]string // the last name that each receiver has got for a direct stream
 
-	offering sync.Mutex // held while the host makes an offer; it guards the rest
-	moved    time.Time  // when the last receiver has got a name
-	mover    string     // that receiver
-	expected string     // the name of its next WAL sender
+	offering sync.Mutex         // held while the host lets a receiver give up its stream; it guards the rest
+	moved    time.Time          // when it has last done so
+	absent   map[string]absence // by the name of the receiver
 }
 
 // seat is the place of one node in the write quorum.
@@ -60,6 +59,8 @@ type Host struct {
 	Obey func(order string) error
 	// Offer returns the name for the direct stream of a node, or why that node must not move now.
 	Offer func(protocol.NodeID, protocol.Epoch) (string, error)
+	// Serves returns nil if a node may give up its stream of an epoch now.
+	Serves func(protocol.Epoch) error
 	// EndSenders returns nil when no WAL sender with a name can count a second time for its node.
 	EndSenders func(ctx context.Context, name string) error
 	Logger     hclog.Logger
@@ -121,6 +122,10 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	if hello.Get(OrderParameter) == seatOrder && u.host.Obey != nil {
 		return u.serveSeat(login, node, hello, inTime)
 	}
+	if hello.Get(OrderParameter) == leaveOrder && u.host.Obey != nil {
+		u.serveLeave(node, hello)
+		return nil
+	}
 	if order := hello.Get(OrderParameter); order != "" && u.host.Obey != nil && inTime() {
 		AnswerOrder(node, u.host.Obey(order))
 		return nil
@@ -131,6 +136,7 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 			return err
 		}
 		defer leave()
+		u.expectRelay(name, "")
 		hello = hello.With("application_name", MemberPrefix+name, "wal_sender_timeout", SenderTimeout)
 	}
 	server, greeting, err := u.host.Login(login, hello)
