@@ -43,7 +43,8 @@ type Beat struct {
 }
 
 // ask gives an usher an order about the next stream of a node, and returns the name of that stream.
-func ask(ctx context.Context, usher net.Conn, order string, node protocol.NodeID, epoch protocol.Epoch) (string, error) {
+func ask(ctx context.Context, usher net.Conn, order string, node protocol.NodeID,
+	epoch protocol.Epoch) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = usher.Close() })()
