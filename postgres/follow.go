@@ -38,6 +38,7 @@ type follower struct {
 	refused      time.Time // when the primary last did not allow a restart in advance
 	unblocker    unblocker
 	following    bool
+	recorded     protocol.WriteQuorum
 	stuckAt      protocol.LSN
 	stuckBefore  int
 	reported     error // the last crash that was counted
@@ -87,7 +88,22 @@ func (f *follower) run() {
 	}
 }
 
+// recordQuorum keeps the quorumFile current. With an old one, a node that starts again would have to restart its server
+// for a promotion, and take that much longer.
+func (f *follower) recordQuorum() {
+	q := f.look().quorum
+	if q.Copies == f.recorded.Copies && slices.Equal(q.Nodes, f.recorded.Nodes) {
+		return
+	}
+	if f.recorded = q; len(q.Nodes) > 0 {
+		if err := f.server.save(quorumFile, q); err != nil {
+			f.log.Warn("cannot record the write quorum", "error", err)
+		}
+	}
+}
+
 func (f *follower) takeStep() (step, error) {
+	f.recordQuorum()
 	if f.look().primacy != nil {
 		return rest, nil
 	}

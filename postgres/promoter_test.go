@@ -104,3 +104,20 @@ func TestPromotionWaitsForACommand(t *testing.T) {
 		t.Error("the command has not run to its end")
 	}
 }
+
+// A node starts again before its turn to restart for a new write quorum. Its promotion needs no second start.
+func TestServerStartsWithTheLastQuorum(t *testing.T) {
+	c := workingCluster(t, "")
+	prepared := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil)
+	db := c.nodes[1]
+	db.PrepareQuorum(prepared)
+	check(t, db.lock(c.within()))
+	_, err := db.follower.takeStep()
+	db.unlock()
+	check(t, err)
+	db = c.reopen(2)
+	c.untilRows(2, "1")
+	if l := db.server.postmaster.Current().Launch; !l.counts(prepared) {
+		t.Errorf("the server counts by %v", l.quorum)
+	}
+}

@@ -113,7 +113,7 @@ func (st *store) reload() error {
 // startReplica starts the server as a replica. It first removes the files of timelines without records
 // that are not wanted.
 func (st *store) startReplica(ctx context.Context, l launch, unwanted []protocol.Epoch) error {
-	if err := errors.Join(st.postmaster.StopLeftover(), st.save(quorumFile, l.quorum)); err != nil {
+	if err := st.postmaster.StopLeftover(); err != nil {
 		return err
 	}
 	if st.look().rejoin == nil {
