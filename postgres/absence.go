@@ -14,7 +14,7 @@ import (
 // last commits. So a replica asks the primary's node before it gives up a stream that works. That node refuses during a
 // handover, and begins one only when the replicas that it needs are back.
 
-// leavePatience is how long an operator's restart waits for that.
+// leavePatience is how long an operator's restart of a replica waits for the end of a handover.
 const leavePatience = 10 * time.Second
 
 // askLeave returns nil if this replica may give up its stream from t now.
