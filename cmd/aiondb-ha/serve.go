@@ -28,6 +28,8 @@ func (a *app) nodeCommands() []*cobra.Command {
 		}, setupServe),
 		a.command(&cobra.Command{Use: torture.NodeCommand, Hidden: true,
 			Short: "run a node whose database misbehaves on request"}, setupTortureNode),
+		a.command(&cobra.Command{Use: torture.CrowdCommand, Hidden: true, Short: "run the strangers of a torture"},
+			simple(func(a *app, _ *input) error { return torture.Crowd(a.stdin, a.stdout) })),
 		a.proxyCommand(),
 		a.tokenCommand(),
 		a.certCommand(),

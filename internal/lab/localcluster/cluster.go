@@ -94,6 +94,9 @@ type Config struct {
 	Spares int
 	// Host returns the address that the nodes of a machine listen on; nil means 127.0.0.1 for all.
 	Host func(machine int) string
+	// OwnSessions starts each node in a session of its own, as a service manager does. Linux divides processor time
+	// among sessions first, and each PostgreSQL backend has one: in one session, all nodes get the share of one backend.
+	OwnSessions bool
 	// Around is called for every start of a node and must call start. nil calls start
 	// directly. Around runs on a thread that no other goroutine uses, so it may enter
 	// another namespace meanwhile.

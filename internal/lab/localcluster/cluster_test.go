@@ -13,6 +13,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -182,6 +184,21 @@ func TestPausedNodeIsKilledByShutdownAndKeepsDir(t *testing.T) {
 	}
 	if _, err := New(Config{Dir: dir}); !errors.Is(err, ErrDirNotEmpty) {
 		t.Errorf("a directory that is not empty: %v", err)
+	}
+}
+
+func TestOwnSessions(t *testing.T) {
+	for _, own := range []bool{false, true} {
+		c := newFake(t, "deaf", Config{Nodes: 1, OwnSessions: own})
+		if err := c.StartAll(); err != nil {
+			t.Fatal(err)
+		}
+		if session, err := unix.Getsid(c.PID(1)); err != nil || (session == c.PID(1)) != own {
+			t.Errorf("OwnSessions is %t, and process %d is in session %d: %v", own, c.PID(1), session, err)
+		}
+		if err := c.Kill(1); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

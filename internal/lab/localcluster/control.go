@@ -31,7 +31,7 @@ func (c *Cluster) Start(id protocol.NodeID) error {
 		machine := c.Node(id).Machine
 		fork = func(start func() error) error { return c.fork.do(func() error { return around(machine, start) }) }
 	}
-	p, err := startProcess(fork, c.cfg.Binary, c.cfg.Args, c.Environ(id), c.Node(id).LogPath)
+	p, err := startProcess(fork, c.cfg, c.Environ(id), c.Node(id).LogPath)
 	if err != nil {
 		return fmt.Errorf("start node %d: %w", id, err)
 	}

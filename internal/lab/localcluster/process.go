@@ -21,10 +21,9 @@ type process struct {
 	err     error // why it ended; valid after done
 }
 
-// startProcess runs a program, and appends its output to the file logPath. fork must call
+// startProcess runs the program of cfg, and appends its output to the file logPath. fork must call
 // its argument, which starts the process.
-func startProcess(fork func(start func() error) error, binary string, args, env []string, logPath string) (*process,
-	error) {
+func startProcess(fork func(start func() error) error, cfg Config, env []string, logPath string) (*process, error) {
 	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -37,9 +36,12 @@ func startProcess(fork func(start func() error) error, binary string, args, env 
 	defer in.Close()
 
 	p := &process{stdin: hold, done: make(chan struct{})}
-	p.cmd = exec.Command(binary, args...)
+	p.cmd = exec.Command(cfg.Binary, cfg.Args...)
 	p.cmd.Env, p.cmd.Stdin, p.cmd.Stdout, p.cmd.Stderr = env, in, log, log
 	p.cmd.SysProcAttr = childAttr()
+	if cfg.OwnSessions {
+		p.cmd.SysProcAttr.Setpgid, p.cmd.SysProcAttr.Setsid = false, true // a session begins with a new group
+	}
 	p.started = time.Now()
 	if err := fork(p.cmd.Start); err != nil {
 		_ = hold.Close()

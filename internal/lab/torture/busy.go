@@ -34,6 +34,7 @@ func startBusy(n int, dir string) (stop func(), err error) {
 				cmd = exec.Command("sh", "-c", busyDisk, filepath.Join(dir, fmt.Sprintf("busy-%d", i)))
 			}
 			cmd.SysProcAttr = busyAttr()
+			cmd.SysProcAttr.Setpgid, cmd.SysProcAttr.Setsid = false, true // for the same share of time as a node
 			err := cmd.Start()
 			started <- err
 			if err != nil {

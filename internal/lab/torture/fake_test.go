@@ -27,8 +27,14 @@ const (
 	fakeTimeoutMS = 500
 )
 
-// TestMain runs the tests, or a fake node in a process that a test has started.
+// TestMain runs the tests, or a fake node or the strangers in a process that a test has started.
 func TestMain(m *testing.M) {
+	if len(os.Args) == 2 && os.Args[1] == CrowdCommand {
+		if err := Crowd(os.Stdin, os.Stdout); err != nil {
+			panic(err)
+		}
+		return
+	}
 	if how := os.Getenv(fakeEnv); how != "" {
 		os.Exit(fakeNode(how))
 	}

@@ -320,7 +320,7 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	cfg := localcluster.Config{
 		Nodes: r.cfg.Nodes, Spares: spareMachines, Binary: r.cfg.Binary, Args: []string{NodeCommand},
 		Dir: filepath.Join(r.dir.path, "cluster"), Env: slices.Concat(r.engine.Stress, r.cfg.Env), Engine: r.engine,
-		Host: r.sandbox.Host, Around: r.sandbox.Around,
+		Host: r.sandbox.Host, Around: r.sandbox.Around, OwnSessions: true,
 		NodeEnv: func(n localcluster.Node) []string { return r.settings[n.ID] },
 	}
 	if r.cfg.Database != "" {

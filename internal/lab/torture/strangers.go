@@ -2,11 +2,8 @@ package torture
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -17,13 +14,6 @@ import (
 )
 
 const (
-	// apiStrangers is how many strangers use the API of a node. That is more than it has places.
-	// portStrangers is how many use each of its ports for other nodes.
-	apiStrangers, portStrangers = 300, 30
-	// strangerPause is how long a stranger waits before it connects again. The strangers take
-	// places and not processor time, which they share with the nodes here.
-	strangerPause = time.Second
-
 	// probeEvery is the time between two probes of a node, and probeTimeout how long a load
 	// balancer waits.
 	probeEvery   = 25 * time.Millisecond
@@ -39,39 +29,17 @@ const (
 	lockTimedOut = "(SQLSTATE 55P03)"
 )
 
-// nuisances are what strangers send to the API. They complete no request, and read no answer.
-var nuisances = []string{
-	"",
-	"POST /v1/session HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n{",
-	"PUT /v1/kv/stranger HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100000\r\n\r\nvalue",
-	"GET /v1/kv?limit=1000 HTTP/1.1\r\nHost: localhost\r\n\r\n",
-	"GET /v1/events HTTP/1.1\r\nHost: localhost\r\n\r\n",
-	"GET /primary HTTP/1.1\r\nHost: ",
-}
-
-// scans are what strangers send to the ports for other nodes.
-var scans = []string{
-	"", "GET / HTTP/1.1\r\n\r\n", "\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03", strings.Repeat("x", 4096),
-}
-
 // strangers misuses every public port of all nodes, while a bystander asks them which one is
 // primary. The answers must come in time, and a write on that node must succeed.
 func (j *injector) strangers(ctx context.Context, s Step) error {
-	strangers, leave := context.WithCancel(ctx)
-	var all sync.WaitGroup
-	come := func(number int, addr string, texts []string) {
-		for i := range number {
-			all.Go(func() { bother(strangers, addr, texts[i%len(texts)]) })
-		}
-	}
-	for _, n := range j.cluster.Nodes() {
-		come(apiStrangers, n.APIAddr, nuisances)
-		come(portStrangers, n.Addr, scans)
-		come(portStrangers, n.WALAddr, scans)
+	leave, err := gatherCrowd(j.binary, j.cluster.Nodes())
+	if err != nil {
+		return fmt.Errorf("start the strangers: %w", err)
 	}
 	seen := j.bystand(ctx, s.For)
-	leave()
-	all.Wait()
+	if err := leave(); err != nil {
+		return fmt.Errorf("the strangers have failed: %w", err)
+	}
 	unanswered := 0
 	for _, p := range seen {
 		if !p.answered {
@@ -90,39 +58,6 @@ func (j *injector) strangers(ctx context.Context, s Step) error {
 			len(seen), probeTimeout)
 	}
 	return nil
-}
-
-// bother connects to a port, sends text, and reads nothing. It does that again whenever the
-// node has closed the connection.
-func bother(ctx context.Context, addr, text string) {
-	var d net.Dialer
-	hold(ctx, rand.N(strangerPause)) // they do not all come at once
-	for ctx.Err() == nil {
-		if conn, err := d.DialContext(ctx, "tcp", addr); err == nil {
-			_, _ = io.WriteString(conn, text)
-			awaitClosed(ctx, conn)
-			_ = conn.Close()
-		}
-		hold(ctx, strangerPause)
-	}
-}
-
-// awaitClosed waits until the other side has closed a connection. It reads one byte at a time, so
-// that an answer stays in the buffers.
-func awaitClosed(ctx context.Context, conn net.Conn) {
-	var one [1]byte
-	for ctx.Err() == nil {
-		_ = conn.SetReadDeadline(time.Now().Add(strangerPause))
-		if _, err := conn.Read(one[:]); err != nil && !isTimeout(err) {
-			return
-		}
-		hold(ctx, strangerPause)
-	}
-}
-
-func isTimeout(err error) bool {
-	timeout, is := errors.AsType[net.Error](err)
-	return is && timeout.Timeout()
 }
 
 // probe is one question of the bystander.
