@@ -8,11 +8,16 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// Probe implements httpapi.Backend.
+// Probe implements httpapi.Backend. Anybody may ask, at any rate, so it does not build the node's whole Status.
 func (b backend) Probe(name string) api.Probe {
-	s := b.Status()
+	s, self := b.core.Driver.Status(), b.config.NodeID
+	leader, _ := b.core.Consensus.Leader()
+	halted := ""
+	if err := b.core.FSM.Halted(); err != nil {
+		halted = err.Error()
+	}
 	primary := nodeOrNone("the primary is", s.Primary)
-	fault := databaseFault(s.NodeID, s.Condition)
+	fault := databaseFault(self, b.condition())
 	epoch, open := b.Guard().Epoch()
 	leased := open && b.Guard().Check(epoch) == nil
 	switch name {
@@ -22,20 +27,20 @@ func (b backend) Probe(name string) api.Probe {
 		}
 		return api.Probe{Reason: primary}
 	case api.ProbeReplica:
-		follows := s.Role == protocol.RoleReplica && s.Primary != protocol.NoNode && s.Primary != s.NodeID
+		follows := s.Role == protocol.RoleReplica && s.Primary != protocol.NoNode && s.Primary != self
 		return api.Probe{OK: follows && fault == "", Reason: cmp.Or(fault, primary)}
 	case api.ProbeLeader:
-		return api.Probe{OK: s.Leader == s.NodeID, Reason: nodeOrNone("the Raft leader is", s.Leader)}
+		return api.Probe{OK: leader == self, Reason: nodeOrNone("the Raft leader is", leader)}
 	case api.ProbeReady:
-		if why := cmp.Or(s.Halted, b.core.Disk.Full(), b.logFault(), fault); why != "" {
+		if why := cmp.Or(halted, b.core.Disk.Full(), b.logFault(), fault); why != "" {
 			return api.Probe{Reason: why}
 		}
-		if s.Primary == s.NodeID && !leased {
+		if s.Primary == self && !leased {
 			return api.Probe{Reason: "this primary has no valid lease, so it refuses clients"}
 		}
-		return api.Probe{OK: s.Leader != protocol.NoNode && s.Primary != protocol.NoNode, Reason: primary}
+		return api.Probe{OK: leader != protocol.NoNode && s.Primary != protocol.NoNode, Reason: primary}
 	case api.ProbeHealth:
-		return api.Probe{OK: s.Halted == "", Reason: s.Halted}
+		return api.Probe{OK: halted == "", Reason: halted}
 	}
 	return api.Probe{Reason: "unknown probe"}
 }
