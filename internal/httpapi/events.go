@@ -3,9 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
 	"maps"
 	"net/http"
 	"slices"
@@ -99,13 +97,11 @@ func (s *service) stream(w http.ResponseWriter, r *http.Request, after uint64) {
 	}
 	last := uint64(0)
 	replay := func(after uint64) error {
-		for _, record := range s.backend.Journal(after) {
-			if err := s.event(out, record); err != nil {
-				return err
-			}
-			last = max(last, record.Seq)
+		records := s.backend.Journal(after)
+		if len(records) > 0 {
+			last = max(last, records[len(records)-1].Seq)
 		}
-		return nil
+		return s.send(out, records...)
 	}
 	if replay(after) != nil {
 		return
@@ -126,7 +122,7 @@ func (s *service) stream(w http.ResponseWriter, r *http.Request, after uint64) {
 				err = replay(last) // the client was too slow; the journal still has them
 			case record.Seq > last:
 				last = record.Seq
-				err = s.event(out, record)
+				err = s.send(out, record)
 			}
 			if err != nil {
 				return
@@ -139,12 +135,25 @@ func (s *service) stream(w http.ResponseWriter, r *http.Request, after uint64) {
 	}
 }
 
-func (s *service) event(out *eventWriter, record failover.Record) error {
-	document, err := json.Marshal(api.Event(record))
-	if err != nil {
-		return err
+// sendLen is the length of text from which send writes, although more events follow.
+const sendLen = 32 << 10
+
+// send writes events, in few writes.
+func (s *service) send(out *eventWriter, records ...failover.Record) error {
+	var texts []byte
+	for i, record := range records {
+		text, err := s.texts.of(s.boot, record)
+		if err != nil {
+			return err
+		}
+		if texts = append(texts, text...); len(texts) >= sendLen || i == len(records)-1 {
+			if err := out.write(texts); err != nil {
+				return err
+			}
+			texts = texts[:0]
+		}
 	}
-	return out.raw(fmt.Sprintf("id: %s-%d\ndata: %s\n\n", s.boot, record.Seq, document))
+	return nil
 }
 
 // events takes the text of complete events.
@@ -208,7 +217,7 @@ func (j *jointEvents) copy(out *eventWriter) {
 		j.room.Broadcast()
 		j.mu.Unlock()
 		if len(text) > 0 {
-			if err := out.raw(string(text)); err != nil {
+			if err := out.write(text); err != nil {
 				j.end(err)
 				return
 			}
@@ -231,12 +240,14 @@ func newEventWriter(w http.ResponseWriter) *eventWriter {
 	return &eventWriter{w: w, control: http.NewResponseController(w)}
 }
 
-func (e *eventWriter) raw(text string) error {
+func (e *eventWriter) raw(text string) error { return e.write([]byte(text)) }
+
+func (e *eventWriter) write(text []byte) error {
 	err := e.control.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
 	if err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}
-	if _, err := e.w.Write([]byte(text)); err != nil {
+	if _, err := e.w.Write(text); err != nil {
 		return err
 	}
 	return e.control.Flush()

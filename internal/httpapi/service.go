@@ -102,6 +102,7 @@ type service struct {
 	page      page
 	boot      string        // distinguishes the event numbers of this process from earlier ones
 	heartbeat time.Duration // see heartbeatInterval
+	texts     eventTexts
 	streams   places
 	watching  places
 	inFlight  places
