@@ -26,7 +26,10 @@ const (
 )
 
 // router takes requests to the Raft leader, and decides whether one that has failed may be repeated.
-type router struct{ *env }
+type router struct {
+	*env
+	reads *sharedReads
+}
 
 // request is something that only the Raft leader can do.
 type request struct {
@@ -107,9 +110,17 @@ func (l router) askLeader(ctx context.Context, r request) error {
 	if err := checkLeaderKnows(ctx, l.cfg.Peers, leader, r.forward); err != nil {
 		return err
 	}
-	answer, err := l.callLeader(ctx, leader, timed(ctx, r.forward))
+	isRead := r.forward.Kind == protocol.ForwardReadIndex
+	ask := func() (protocol.Message, error) { return l.callLeader(ctx, leader, timed(ctx, r.forward)) }
+	var answer protocol.Message
+	var err error
+	if isRead {
+		answer, err = l.reads.answerFor(ctx, ask)
+	} else {
+		answer, err = ask()
+	}
 	if err != nil {
-		if r.forward.Kind == protocol.ForwardReadIndex || errors.Is(err, failover.ErrNotSent) {
+		if isRead || errors.Is(err, failover.ErrNotSent) {
 			return fmt.Errorf("%w: %w", &failover.NotLeaderError{Leader: leader}, err)
 		}
 		return fmt.Errorf("%w: node %s received the request and did not answer: %w", failover.ErrOutcomeUnknown, leader, err)

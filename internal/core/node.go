@@ -104,7 +104,7 @@ func Construct(cfg Config) *Parts {
 		WriteTime:     n.Disk.writeTime,
 	})
 	n.Consensus = consensus.New(transport)
-	e.raft, e.guard, e.health, e.leader = n.Consensus, n.Guard, n.Health, router{e}
+	e.raft, e.guard, e.health, e.leader = n.Consensus, n.Guard, n.Health, router{e, newSharedReads()}
 	return &Parts{node: n, Driver: failover.DriverConfig{
 		Local:          cfg.Local,
 		Raft:           n.Consensus,
