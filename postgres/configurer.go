@@ -188,6 +188,7 @@ func (c *configurer) noteExit(l launch, err error) {
 	if exit := (*exec.ExitError)(nil); !errors.As(err, &exit) || exit.ExitCode() != refusedToStart {
 		return
 	}
+	c.server.forgetShown()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failure = nil

@@ -3,16 +3,13 @@ package postgres
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
-	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -146,46 +143,6 @@ func (s *server) limited(ctx context.Context, l launch) bool {
 func number(text string) int {
 	n, _ := strconv.Atoi(text)
 	return n
-}
-
-// configured returns the settings in the configuration files that the command line depends on.
-func (s *server) configured(ctx context.Context) (map[string]string, error) {
-	text, err := conf.ReadSettings(s.path(dataDir), func(string) {})
-	if err != nil {
-		return nil, fmt.Errorf("read the configuration of PostgreSQL: %w", err)
-	}
-	return s.settings.get(text, func() (map[string]string, error) {
-		var names []string
-		for _, limit := range limits {
-			names = append(names, limit.name)
-		}
-		for _, name := range []string{"shared_preload_libraries", "sync_replication_slots", "archive_mode"} {
-			if conf.Setting(text, name) != "" {
-				names = append(names, name)
-			}
-		}
-		values, err := s.show(ctx, names...)
-		for name := range replicaTimers {
-			if err == nil {
-				values[name] = conf.Setting(text, name)
-			}
-		}
-		return values, err
-	})
-}
-
-// show lets PostgreSQL read settings from the configuration files.
-func (s *server) show(ctx context.Context, names ...string) (map[string]string, error) {
-	values := map[string]string{}
-	for _, name := range names {
-		args := slices.Concat([]string{"-C", name}, ownFiles(s.path(dataDir)), options(noRecoveryTarget))
-		out, err := s.programs.Command(ctx, "postgres", args...).Output()
-		if err != nil {
-			return nil, fmt.Errorf("PostgreSQL rejects its configuration: %w", process.CommandError(nil, err))
-		}
-		values[name] = strings.TrimSpace(string(out))
-	}
-	return values, nil
 }
 
 // memo keeps the output of a program for as long as its input is the same.

@@ -52,7 +52,8 @@ type server struct {
 	host       string
 	port       int
 
-	controls, settings memo
+	controls memo
+	showing  sync.Mutex // see showOnce
 
 	access   sync.Mutex // held while the rules for authentication are edited
 	repaired time.Time
