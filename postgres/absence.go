@@ -1,9 +1,12 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
@@ -14,22 +17,38 @@ import (
 // last commits. So a replica asks the primary's node before it gives up a stream that works. That node refuses during a
 // handover, and begins one only when the replicas that it needs are back.
 
-// leavePatience is how long an operator's restart of a replica waits for the end of a handover.
-const leavePatience = 10 * time.Second
+const (
+	// leavePatience is how long an operator's restart of a replica waits for the end of a handover.
+	leavePatience = 10 * time.Second
+	// sparePatience is how long the other replicas may take to show that commits can do without one.
+	sparePatience = 500 * time.Millisecond
+)
 
 // askLeave returns nil if this replica may give up its stream from t now.
 func (s *server) askLeave(t target) error {
 	if !s.cfg.TrustListener { // such nodes take no orders
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(t.current, stream.DialTimeout)
+	return s.askUsher(t, stream.AskLeave)
+}
+
+// askSpare is askLeave for a replica that should stay if commits need it, or if another one is away.
+func (s *server) askSpare(t target) error {
+	if !s.cfg.TrustListener {
+		return stream.ErrCannotTell
+	}
+	return s.askUsher(t, stream.AskSpare)
+}
+
+func (s *server) askUsher(t target, ask func(context.Context, net.Conn, protocol.NodeID, protocol.Epoch) error) error {
+	ctx, cancel := context.WithTimeout(t.current, stream.DialTimeout+sparePatience)
 	defer cancel()
 	usher, err := s.dialPeer(ctx, t.peer())
 	if err != nil {
 		return err
 	}
 	defer usher.Close()
-	return stream.AskLeave(ctx, usher, s.cfg.NodeID, t.epoch())
+	return ask(ctx, usher, s.cfg.NodeID, t.epoch())
 }
 
 // awaitLeave waits until this replica may give up its stream, or has none that works. After leavePatience it returns
@@ -51,16 +70,51 @@ func (now standing) serves(epoch protocol.Epoch) error {
 	return nil
 }
 
+// spare returns nil if commits go on without a replica, and all that have given up their streams are back.
+func (db *DB) spare(ctx context.Context, id protocol.NodeID) error {
+	now := db.look()
+	p := db.server.postmaster.Current()
+	if now.primacy == nil || p == nil || len(now.quorum.Nodes) > 0 && !p.Launch.counts(now.quorum) {
+		return errors.New("the primary has to restart first")
+	}
+	q, absent := now.primacy.Quorum, db.absentees(now.primacy.Quorum)
+	delete(absent, id)
+	if len(absent) > 0 {
+		if all, err := listSenders(ctx, db.quick, q); err != nil || len(all.stillAbsent(absent)) > 0 {
+			return cmp.Or(err, stream.ErrNotItsTurn)
+		}
+	}
+	return db.awaitQuorum(ctx, q, func(all senders, other protocol.NodeID) protocol.LSN {
+		if other == id {
+			return 0
+		}
+		return all.flushed(other)
+	}, time.Now().Add(sparePatience))
+}
+
+// absentees returns the nodes that have just given up their streams by choice, with the names of their next senders.
+func (db *DB) absentees(q protocol.WriteQuorum) map[protocol.NodeID]string {
+	absent := map[protocol.NodeID]string{}
+	for _, id := range q.Nodes {
+		if name, expected := db.usher.Expected(id); expected {
+			absent[id] = name
+		}
+	}
+	return absent
+}
+
+// stillAbsent returns the absentees whose next senders do not work yet.
+func (all senders) stillAbsent(absent map[protocol.NodeID]string) map[protocol.NodeID]string {
+	absent = maps.Clone(absent)
+	maps.DeleteFunc(absent, func(_ protocol.NodeID, name string) bool { return name != "" && all.beat(name).Written != 0 })
+	return absent
+}
+
 // awaitStreams waits for the nodes that have given up their streams by choice, if the next primary is among them or
 // commits need them. Clients go on meanwhile.
 func (db *DB) awaitStreams(ctx context.Context, q protocol.WriteQuorum, to protocol.NodeID) {
 	for {
-		absent := map[protocol.NodeID]string{}
-		for _, id := range q.Nodes {
-			if name, expected := db.usher.Expected(id); expected {
-				absent[id] = name
-			}
-		}
+		absent := db.absentees(q)
 		if len(absent) == 0 {
 			return
 		}
@@ -76,8 +130,7 @@ func (db *DB) awaitStreams(ctx context.Context, q protocol.WriteQuorum, to proto
 
 // canSpare reports whether a handover need not wait for absent nodes, which have the names of their next senders.
 func (all senders) canSpare(absent map[protocol.NodeID]string, q protocol.WriteQuorum, to protocol.NodeID) bool {
-	absent = maps.Clone(absent)
-	maps.DeleteFunc(absent, func(_ protocol.NodeID, name string) bool { return name != "" && all.beat(name).Written != 0 })
+	absent = all.stillAbsent(absent)
 	_, lacksTarget := absent[to]
 	return len(absent) == 0 || !lacksTarget && q.Durable(func(id protocol.NodeID) protocol.LSN {
 		if _, is := absent[id]; is {

@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
@@ -25,12 +26,43 @@ func (c *cluster) handOverWithout(id protocol.NodeID, resume func()) {
 	c.untilLevel(id)
 }
 
+// stallMove makes node 2 give up its stream for another way, and keeps it from opening the next one until resume. A
+// replica does not move with WAL that it has not replayed, so this begins again if the primary has written some.
+func (c *cluster) stallMove(from, to string) (resume func()) {
+	c.t.Helper()
+	for {
+		c.untilWay(2, from, "")
+		resume = c.suspend(2, "backend_type = 'startup'")
+		c.configure(2, waySetting+" = "+to)
+		var lags bool
+		c.until("node 2 to give up its stream", func() error {
+			if c.must(1, "SELECT count(*) FROM pg_stat_replication")[0][0] == "1" {
+				return nil
+			}
+			if lags = c.must(2, "SELECT pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()")[0][0] == "t"; lags {
+				return nil
+			}
+			return errors.New("it still streams")
+		})
+		if !lags {
+			return resume
+		}
+		c.configure(2, waySetting+" = "+from)
+		c.untilAnswer(2, "SHOW "+waySetting, from)
+		c.until("node 2 to see the setting", func() error {
+			if way := c.nodes[1].monitor.look().way; way != from {
+				return errors.New("it has " + way)
+			}
+			return nil
+		})
+		resume()
+	}
+}
+
 func TestHandoverDuringAReturnToTheRelay(t *testing.T) {
 	c := directCluster(t, "")
 	c.untilRows(2, "1")
-	resume := c.suspend(2, "backend_type = 'startup'")
-	c.configure(2, waySetting+" = relay")
-	c.handOverWithout(2, resume)
+	c.handOverWithout(2, c.stallMove(directWay, relayWay))
 }
 
 func TestHandoverDuringARestartInAdvance(t *testing.T) {
@@ -72,6 +104,60 @@ func TestReplicaKeepsItsStreamDuringAHandover(t *testing.T) {
 	}
 	primary.update(func() { primary.phase = serving })
 	c.untilAnswer(2, "SELECT current_setting('synchronous_standby_names') LIKE '%node4%'", "t")
+}
+
+// A failover takes much longer while the replicas count by an old quorum, and commits must not wait for the cure.
+func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
+	c := workingCluster(t, waySetting+" = relay")
+	primary, replica := c.nodes[0], c.nodes[1]
+	renews := func() bool {
+		check(t, replica.lock(c.within()))
+		defer replica.unlock()
+		replica.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
+		replica.update(func() {
+			replica.outdated = replica.outdated.Add(-renewAfter)
+			replica.target.since = replica.target.since.Add(-renewAfter)
+		})
+		defer replica.PrepareQuorum(c.quorum())
+		server := replica.server.postmaster.Current()
+		replica.follower.refused = time.Time{}
+		if next, err := replica.follower.takeStep(); next != renew || err != nil {
+			t.Fatalf("the step %q ends with %v", next, err)
+		}
+		return replica.server.postmaster.Current() != server
+	}
+	c.untilWay(2, relayWay, waySetting)
+
+	resume := c.suspend(3, "backend_type = 'walreceiver'")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	if renews() {
+		t.Fatal("the only replica that confirms commits has restarted")
+	}
+	resume()
+	c.untilRows(3, "2")
+
+	primary.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
+	if renews() {
+		t.Fatal("it has restarted before the primary")
+	}
+	primary.PrepareQuorum(c.quorum())
+
+	c.until("the restart", func() error {
+		if !renews() {
+			return errors.New("the primary's node refuses it")
+		}
+		return nil
+	})
+}
+
+func TestOneReplicaAtATimeIsSpared(t *testing.T) {
+	c := workingCluster(t, waySetting+" = relay")
+	ask := func(id protocol.NodeID) error { return c.nodes[id-1].server.askSpare(c.nodes[id-1].look().target) }
+	c.until("a turn for node 2", func() error { return ask(2) })
+	err := ask(3)
+	if _, absent := c.nodes[0].usher.Expected(2); absent && err == nil {
+		t.Error("both replicas may leave")
+	}
 }
 
 func TestCanSpare(t *testing.T) {

@@ -690,8 +690,9 @@ func TestNewWriteQuorum(t *testing.T) {
 	for _, id := range others(first) {
 		db := c.nodes[id-1]
 		c.demote(id, 2, first) // a quorum has the timeline now
+		changed := time.Now()
 		db.PrepareQuorum(prepared)
-		if c.observe(id).renewDue {
+		if c.observe(id).renewDue && time.Since(changed) < renewAfter {
 			t.Errorf("node %d does not wait for its turn", id)
 		}
 		db.mu.Lock()

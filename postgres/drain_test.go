@@ -229,10 +229,7 @@ func TestHandoverDuringAMove(t *testing.T) {
 	c := workingCluster(t, waySetting+" = relay")
 	c.untilWay(2, relayWay, waySetting)
 	c.untilRows(2, "1")
-	resume := c.suspend(2, "backend_type = 'startup'")
-	c.configure(2, waySetting+" = direct")
-	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
-	time.AfterFunc(500*time.Millisecond, resume)
+	time.AfterFunc(500*time.Millisecond, c.stallMove(relayWay, directWay))
 	c.handOver(lastGrace)
 	c.untilLevel(2)
 }

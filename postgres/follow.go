@@ -15,8 +15,9 @@ const (
 	retryMin, retryMax = 100 * time.Millisecond, 5 * time.Second
 	// lookEvery is the time between two looks at a replica that needs nothing.
 	lookEvery = 250 * time.Millisecond
-	// renewalTurn is how long each replica has for a restart in advance. They take turns, so that the
-	// others can confirm writes.
+	// renewAfter is how long a write quorum and a primary must have lasted before the first restart in advance.
+	renewAfter = time.Second
+	// renewalTurn is how long each replica has for such a restart if the primary's node does not give the turns.
 	renewalTurn = 10 * time.Second
 	// renewalRetry is the time until a replica asks again for such a restart.
 	renewalRetry = time.Second
@@ -50,6 +51,7 @@ type round struct {
 	standing standing
 	end      wal.End          // zero unless the data is usable and counts
 	unwanted []protocol.Epoch // see misled
+	ownTurn  bool             // see renewalTurn
 }
 
 func (f *follower) poke() {
@@ -233,8 +235,11 @@ func (f *follower) observeServer(r *round) {
 	}
 	// If a write needs all replicas, a restart would hold up writes now, and there may be no failover.
 	needed := r.limited || !p.Launch.counts(q) && q.Copies < len(q.Nodes)
-	turn := time.Duration(1+slices.Index(q.Nodes, s.cfg.NodeID)) * renewalTurn
-	r.renewDue = needed && r.established && time.Since(since) >= turn && time.Since(f.refused) >= renewalRetry
+	t := r.standing.target
+	r.ownTurn = time.Since(since) >= time.Duration(1+slices.Index(q.Nodes, s.cfg.NodeID))*renewalTurn
+	steady := min(time.Since(since), time.Since(t.since))
+	early := !r.limited && steady >= renewAfter+turnOf(s.cfg.NodeID, t.Primary, q.Nodes)
+	r.renewDue = needed && r.established && (r.ownTurn || early) && time.Since(f.refused) >= renewalRetry
 }
 
 // object records why this node keeps its data, if there is a reason, and reports whether there is.

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -35,10 +36,7 @@ func (f *follower) act(next step, r round) error {
 	case unblock:
 		f.continueReplay(r)
 	case renew:
-		if !r.limited { // a replay that has stopped has no new checkpoint
-			_, _ = f.chores.query(t.current, shutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
-		}
-		if f.server.askLeave(t) != nil || !t.named() {
+		if f.prepareRenewal(r) != nil || !t.named() {
 			f.refused = time.Now()
 			return nil
 		}
@@ -57,6 +55,19 @@ func (f *follower) act(next step, r round) error {
 		return f.start(r, r.delayed && next == restart)
 	case rewind, copyAgain:
 		return f.replace(next, r)
+	}
+	return nil
+}
+
+// prepareRenewal returns nil if the server may restart in advance now.
+func (f *follower) prepareRenewal(r round) error {
+	t := r.standing.target
+	if r.limited { // its WAL piles up, so it restarts even if commits wait
+		return f.server.askLeave(t)
+	}
+	_, _ = f.chores.query(t.current, shutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
+	if err := f.server.askSpare(t); !errors.Is(err, stream.ErrCannotTell) || !r.ownTurn {
+		return err
 	}
 	return nil
 }

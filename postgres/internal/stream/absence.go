@@ -15,6 +15,12 @@ import (
 // that to a seatOrder, with the name of that next stream.
 const leaveOrder = "leave"
 
+// spareOrder is a leaveOrder that is granted to one node at a time, and only if commits can do without it.
+const spareOrder = "spare"
+
+// ErrCannotTell is the error of AskSpare with a primary of an earlier release.
+var ErrCannotTell = errors.New("the primary's node cannot tell whether commits need this replica")
+
 // absence is the time in which a node has given up its stream by choice.
 type absence struct {
 	began time.Time
@@ -29,23 +35,40 @@ func AskLeave(ctx context.Context, usher net.Conn, node protocol.NodeID, epoch p
 	return nil
 }
 
-// serveLeave answers a leaveOrder.
-func (u *Usher) serveLeave(node io.Writer, hello pgwire.Startup) {
+// AskSpare returns nil if a node may give up its stream now, and no commit will wait for it.
+func AskSpare(ctx context.Context, usher net.Conn, node protocol.NodeID, epoch protocol.Epoch) error {
+	if _, err := ask(ctx, usher, spareOrder, node, epoch); !errors.Is(err, errOldPrimary) {
+		return err
+	}
+	return ErrCannotTell
+}
+
+// serveLeave answers a leaveOrder or a spareOrder.
+func (u *Usher) serveLeave(ctx context.Context, node io.Writer, hello pgwire.Startup) {
 	receiver := hello.Get("application_name")
 	answer := pgwire.Message(seatMessage, []byte(MemberPrefix+receiver))
-	if err := u.grantLeave(receiver, hello.Get(epochParameter)); err != nil {
+	if err := u.grantLeave(ctx, receiver, hello.Get(epochParameter), hello.Get(OrderParameter) == spareOrder); err != nil {
 		answer = fatal(seatRefused, err.Error())
 	}
 	_, _ = node.Write(answer) // the node may have gone
 }
 
-func (u *Usher) grantLeave(receiver, epochText string) error {
-	_, epoch, err := parseAsker(receiver, epochText)
+func (u *Usher) grantLeave(ctx context.Context, receiver, epochText string, ifSpare bool) error {
+	id, epoch, err := parseAsker(receiver, epochText)
 	if err != nil {
 		return err
 	}
+	asked := time.Now()
+	if ifSpare {
+		if err := u.host.CanSpare(ctx, id); err != nil {
+			return err
+		}
+	}
 	u.offering.Lock()
 	defer u.offering.Unlock()
+	if ifSpare && !u.moved.Before(asked) { // the host has counted on a node that has left meanwhile
+		return ErrNotItsTurn
+	}
 	if err := u.host.Serves(epoch); err != nil {
 		return err
 	}

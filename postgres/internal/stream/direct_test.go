@@ -2,6 +2,7 @@ package stream
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -161,13 +162,14 @@ func TestAskLeave(t *testing.T) {
 	if err := askWith(func(w io.Writer, _ pgwire.Startup) { AnswerOrder(w, errors.New("unknown order")) }); err != nil {
 		t.Errorf("a primary of an earlier release: %v", err)
 	}
+	serve := func(w io.Writer, hello pgwire.Startup) { u.serveLeave(t.Context(), w, hello) }
 	refusal = errors.New("not now")
-	err := askWith(u.serveLeave)
+	err := askWith(serve)
 	if _, expected := u.Expected(2); err == nil || expected {
 		t.Errorf("a refusal ends with %v, and the node is expected: %t", err, expected)
 	}
 	refusal = nil
-	err = askWith(u.serveLeave)
+	err = askWith(serve)
 	u.expectRelay(NodeName(2), directStream)
 	if name, expected := u.Expected(2); err != nil || name != "" || !expected {
 		t.Errorf("a leave ends with %v, and %q is expected: %t", err, name, expected)
@@ -175,5 +177,38 @@ func TestAskLeave(t *testing.T) {
 	u.expectRelay(NodeName(2), "")
 	if name, _ := u.Expected(2); name != MemberName(2) {
 		t.Errorf("after the next login, %q is expected", name)
+	}
+}
+
+func TestAskSpare(t *testing.T) {
+	u := &Usher{host: Host{Serves: func(protocol.Epoch) error { return nil }}}
+	ask := func(answer func(context.Context, io.Writer, pgwire.Startup)) error {
+		node, usher := net.Pipe()
+		go func() {
+			hello, _ := pgwire.ReadStartup(usher)
+			answer(t.Context(), usher, hello)
+		}()
+		return AskSpare(t.Context(), node, 2, 3)
+	}
+	old := func(_ context.Context, w io.Writer, _ pgwire.Startup) { AnswerOrder(w, errors.New("unknown order")) }
+	if err := ask(old); !errors.Is(err, ErrCannotTell) {
+		t.Errorf("a primary of an earlier release: %v", err)
+	}
+	for name, canSpare := range map[string]func(context.Context, protocol.NodeID) error{
+		"commits need it": func(context.Context, protocol.NodeID) error { return errors.New("no") },
+		"another node leaves meanwhile": func(ctx context.Context, _ protocol.NodeID) error {
+			return u.grantLeave(ctx, NodeName(3), "3", false)
+		},
+	} {
+		u.host.CanSpare = canSpare
+		err := ask(u.serveLeave)
+		if _, expected := u.Expected(2); err == nil || errors.Is(err, ErrCannotTell) || expected {
+			t.Errorf("%s: the answer is %v, and the node is expected: %t", name, err, expected)
+		}
+	}
+	u.host.CanSpare = func(context.Context, protocol.NodeID) error { return nil }
+	err := ask(u.serveLeave)
+	if _, expected := u.Expected(2); err != nil || !expected {
+		t.Errorf("the answer is %v, and the node is expected: %t", err, expected)
 	}
 }

@@ -61,6 +61,8 @@ type Host struct {
 	Offer func(protocol.NodeID, protocol.Epoch) (string, error)
 	// Serves returns nil if a node may give up its stream of an epoch now.
 	Serves func(protocol.Epoch) error
+	// CanSpare returns nil if commits go on without a node, and no other node has given up its stream.
+	CanSpare func(context.Context, protocol.NodeID) error
 	// EndSenders returns nil when no WAL sender with a name can count a second time for its node.
 	EndSenders func(ctx context.Context, name string) error
 	Logger     hclog.Logger
@@ -122,8 +124,8 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	if hello.Get(OrderParameter) == seatOrder && u.host.Obey != nil {
 		return u.serveSeat(login, node, hello, inTime)
 	}
-	if hello.Get(OrderParameter) == leaveOrder && u.host.Obey != nil {
-		u.serveLeave(node, hello)
+	if order := hello.Get(OrderParameter); (order == leaveOrder || order == spareOrder) && u.host.Obey != nil {
+		u.serveLeave(login, node, hello)
 		return nil
 	}
 	if order := hello.Get(OrderParameter); order != "" && u.host.Obey != nil && inTime() {
