@@ -62,6 +62,7 @@ func (c *Cluster) AionDBConnString(nodes ...Node) string {
 type aiondbRows struct {
 	cluster *Cluster
 	pools   sync.Map // by node ID
+	logins  sync.Map // the turns for them, by node ID
 	inserts sync.Map // that are under way, by node ID and key
 }
 
@@ -95,6 +96,20 @@ func (a *aiondbRows) closeIdle() {
 	}
 }
 
+// login opens one session with a node at a time. The client's half of a login costs as much as that of the server, and
+// on a small machine the first of eight at once would end when the last does.
+func (a *aiondbRows) login(ctx context.Context, node Node) (*pgconn.PgConn, error) {
+	found, _ := a.logins.LoadOrStore(node.ID, make(chan struct{}, 1))
+	turn := found.(chan struct{})
+	select {
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case turn <- struct{}{}:
+		defer func() { <-turn }()
+		return pgconn.Connect(ctx, a.cluster.AionDBConnString(node))
+	}
+}
+
 // sending is when, and in which epoch, a statement was sent.
 type sending struct {
 	at    time.Time
@@ -112,7 +127,7 @@ func (a *aiondbRows) query(ctx context.Context, node Node, table, sql string) (_
 	case conn = <-pool:
 		defer func() { pool <- conn }()
 		if conn == nil || conn.IsClosed() || closeIfEnded(conn.Conn()) {
-			conn, err = pgconn.Connect(ctx, a.cluster.AionDBConnString(node))
+			conn, err = a.login(ctx, node)
 		}
 	}
 	if err != nil {
@@ -181,8 +196,13 @@ func (a *aiondbRows) overwrite(ctx context.Context, node Node, key, value, inser
 	return sent, err
 }
 
+// UncachedValue is an expression for the column value whose result AionDB does not cache. A lone server can answer a
+// lookup of the plain column with a row from before the last write; see TestLoneServerCachesOldRows.
+const UncachedValue = "value || ''"
+
 func (a *aiondbRows) get(ctx context.Context, node Node, key string, out io.Writer) error {
-	found, _, err := a.query(ctx, node, tableOf(key), "SELECT value FROM "+tableOf(key)+" WHERE key = "+sqlText(key))
+	table := tableOf(key)
+	found, _, err := a.query(ctx, node, table, "SELECT "+UncachedValue+" FROM "+table+" WHERE key = "+sqlText(key))
 	if err != nil {
 		return err
 	}

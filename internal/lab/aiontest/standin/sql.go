@@ -13,7 +13,8 @@ import (
 // statements has the forms that the stand-in knows, by name.
 var statements = map[string]*regexp.Regexp{
 	"insert": regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)$`),
-	"select": regexp.MustCompile(`^SELECT ([\w, ]+) FROM (?:public\.)?(\w+)(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
+	"select": regexp.MustCompile(`^SELECT ([\w, ]+?)(?: \|\| '')? FROM (?:public\.)?(\w+)` +
+		`(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
 	"update": regexp.MustCompile(`^UPDATE (\w+) SET value = (.*) WHERE key = (.*)$`),
 	"create": regexp.MustCompile(`^CREATE TABLE (IF NOT EXISTS )?(\w+) \((.*)\)$`),
 	"alter":  regexp.MustCompile(`^ALTER TABLE (\w+) (ADD|DROP) COLUMN (\w+)`),
