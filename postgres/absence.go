@@ -22,6 +22,8 @@ const (
 	leavePatience = 10 * time.Second
 	// sparePatience is how long the other replicas may take to show that commits can do without one.
 	sparePatience = 500 * time.Millisecond
+	// sparePoll is the time between two looks at them. A replica may ask in vain for as long as another is dead.
+	sparePoll = 100 * time.Millisecond
 )
 
 // askLeave returns nil if this replica may give up its stream from t now.
@@ -79,17 +81,22 @@ func (db *DB) spare(ctx context.Context, id protocol.NodeID) error {
 	}
 	q, absent := now.primacy.Quorum, db.absentees(now.primacy.Quorum)
 	delete(absent, id)
-	if len(absent) > 0 {
-		if all, err := listSenders(ctx, db.quick, q); err != nil || len(all.stillAbsent(absent)) > 0 {
-			return cmp.Or(err, stream.ErrNotItsTurn)
+	for wanted, began := protocol.LSN(0), time.Now(); time.Since(began) < sparePatience; {
+		all, err := listSenders(ctx, db.quick, q)
+		if err != nil {
+			return err
+		}
+		if len(all.stillAbsent(absent)) > 0 {
+			return stream.ErrNotItsTurn
+		}
+		if wanted = cmp.Or(wanted, all.own()); all.durableWithout(id, q) >= wanted {
+			return nil
+		}
+		if err := sleep(ctx, sparePoll); err != nil {
+			return err
 		}
 	}
-	return db.awaitQuorum(ctx, q, func(all senders, other protocol.NodeID) protocol.LSN {
-		if other == id {
-			return 0
-		}
-		return all.flushed(other)
-	}, time.Now().Add(sparePatience))
+	return errors.New("commits need this replica")
 }
 
 // absentees returns the nodes that have just given up their streams by choice, with the names of their next senders.

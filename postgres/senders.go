@@ -82,15 +82,20 @@ func (all senders) beat(name string) stream.Beat {
 	return b
 }
 
-// mayMove reports whether commits can do without a node for the time of its move, or that time is short. A new stream
-// begins at the start of the last WAL file. idle means that no commit has come lately.
-func (all senders) mayMove(id protocol.NodeID, q protocol.WriteQuorum, fileSize uint64, idle bool) bool {
-	without := q.Durable(func(other protocol.NodeID) protocol.LSN {
+// durableWithout returns how far a quorum has flushed that does not include a node, or 0.
+func (all senders) durableWithout(id protocol.NodeID, q protocol.WriteQuorum) protocol.LSN {
+	return q.Durable(func(other protocol.NodeID) protocol.LSN {
 		if other == id {
 			return 0
 		}
 		return all.flushed(other)
 	})
+}
+
+// mayMove reports whether commits can do without a node for the time of its move, or that time is short. A new stream
+// begins at the start of the last WAL file. idle means that no commit has come lately.
+func (all senders) mayMove(id protocol.NodeID, q protocol.WriteQuorum, fileSize uint64, idle bool) bool {
+	without := all.durableWithout(id, q)
 	return without != 0 && without+cheapMove >= all.own() || idle || uint64(all.own())%fileSize <= cheapMove
 }
 
