@@ -9,6 +9,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -68,6 +69,19 @@ func (db *DB) awaitLeave(ctx context.Context) (err error) {
 func (now standing) serves(epoch protocol.Epoch) error {
 	if now.primacy == nil || now.primacy.Epoch != epoch || now.phase != serving {
 		return fmt.Errorf("the primary's node does not serve epoch %d now", epoch)
+	}
+	return nil
+}
+
+// mayLeave returns nil unless a lock would keep a replica from coming back, or ifSpare is set and spare objects.
+func (db *DB) mayLeave(ctx context.Context, id protocol.NodeID, ifSpare bool) error {
+	if ifSpare {
+		if err := db.spare(ctx, id); err != nil {
+			return err
+		}
+	}
+	if _, err := db.quick.query(ctx, sampleEvery, tryLoginLocks); pgwire.Code(err) == lockNotAvailable {
+		return errors.New("a lock on a system catalog would keep the next stream from logging in")
 	}
 	return nil
 }

@@ -142,6 +142,15 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	}
 	primary.PrepareQuorum(c.quorum())
 
+	holder := c.hold(1, "BEGIN; LOCK pg_authid")
+	if renews() {
+		t.Fatal("it has given up its stream although the next one cannot log in")
+	}
+	if replica.server.askLeave(replica.look().target) == nil {
+		t.Fatal("it may give up its stream for another reason")
+	}
+	check(t, holder.Close())
+
 	c.until("the restart", func() error {
 		if !renews() {
 			return errors.New("the primary's node refuses it")

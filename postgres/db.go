@@ -111,7 +111,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.mover, db.applier = &mover{db: db}, &applier{db: db, wake: make(chan struct{}, 1)}
 	db.target = db.target.replace(db.ctx, failover.Demotion{})
 	host := stream.Host{Ready: s.postmaster.Ready, Login: s.login, Offer: db.offer, EndSenders: db.endSenders,
-		Serves: func(epoch protocol.Epoch) error { return db.look().serves(epoch) }, CanSpare: db.spare, Logger: db.log}
+		Serves: func(epoch protocol.Epoch) error { return db.look().serves(epoch) }, MayLeave: db.mayLeave, Logger: db.log}
 	if cfg.TrustListener {
 		host.Obey = db.obey
 	}

@@ -59,10 +59,8 @@ func (u *Usher) grantLeave(ctx context.Context, receiver, epochText string, ifSp
 		return err
 	}
 	asked := time.Now()
-	if ifSpare {
-		if err := u.host.CanSpare(ctx, id); err != nil {
-			return err
-		}
+	if err := u.host.MayLeave(ctx, id, ifSpare); err != nil {
+		return err
 	}
 	u.offering.Lock()
 	defer u.offering.Unlock()

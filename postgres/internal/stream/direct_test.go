@@ -150,7 +150,8 @@ func TestNoReceiverIsRedirectedWhileTheFileLeadsOn(t *testing.T) {
 
 func TestAskLeave(t *testing.T) {
 	var refusal error
-	u := &Usher{host: Host{Serves: func(protocol.Epoch) error { return refusal }}}
+	u := &Usher{host: Host{Serves: func(protocol.Epoch) error { return refusal },
+		MayLeave: func(context.Context, protocol.NodeID, bool) error { return nil }}}
 	askWith := func(answer func(io.Writer, pgwire.Startup)) error {
 		node, usher := net.Pipe()
 		go func() {
@@ -194,19 +195,22 @@ func TestAskSpare(t *testing.T) {
 	if err := ask(old); !errors.Is(err, ErrCannotTell) {
 		t.Errorf("a primary of an earlier release: %v", err)
 	}
-	for name, canSpare := range map[string]func(context.Context, protocol.NodeID) error{
-		"commits need it": func(context.Context, protocol.NodeID) error { return errors.New("no") },
-		"another node leaves meanwhile": func(ctx context.Context, _ protocol.NodeID) error {
+	for name, mayLeave := range map[string]func(context.Context, protocol.NodeID, bool) error{
+		"commits need it": func(context.Context, protocol.NodeID, bool) error { return errors.New("no") },
+		"another node leaves meanwhile": func(ctx context.Context, _ protocol.NodeID, ifSpare bool) error {
+			if !ifSpare {
+				return nil
+			}
 			return u.grantLeave(ctx, NodeName(3), "3", false)
 		},
 	} {
-		u.host.CanSpare = canSpare
+		u.host.MayLeave = mayLeave
 		err := ask(u.serveLeave)
 		if _, expected := u.Expected(2); err == nil || errors.Is(err, ErrCannotTell) || expected {
 			t.Errorf("%s: the answer is %v, and the node is expected: %t", name, err, expected)
 		}
 	}
-	u.host.CanSpare = func(context.Context, protocol.NodeID) error { return nil }
+	u.host.MayLeave = func(context.Context, protocol.NodeID, bool) error { return nil }
 	err := ask(u.serveLeave)
 	if _, expected := u.Expected(2); err != nil || !expected {
 		t.Errorf("the answer is %v, and the node is expected: %t", err, expected)

@@ -61,8 +61,9 @@ type Host struct {
 	Offer func(protocol.NodeID, protocol.Epoch) (string, error)
 	// Serves returns nil if a node may give up its stream of an epoch now.
 	Serves func(protocol.Epoch) error
-	// CanSpare returns nil if commits go on without a node, and no other node has given up its stream.
-	CanSpare func(context.Context, protocol.NodeID) error
+	// MayLeave returns nil if a node could open its next stream. With ifSpare, commits must also go on without it, and
+	// no other node may have given up its stream.
+	MayLeave func(ctx context.Context, id protocol.NodeID, ifSpare bool) error
 	// EndSenders returns nil when no WAL sender with a name can count a second time for its node.
 	EndSenders func(ctx context.Context, name string) error
 	Logger     hclog.Logger
