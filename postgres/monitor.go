@@ -52,7 +52,8 @@ type monitor struct {
 	delayed atomic.Bool // recovery_min_apply_delay is set
 
 	// Owned by sample:
-	flowed    time.Time // when commits or WAL last got through
+	flowed    time.Time                   // when commits or WAL last got through
+	streamed  *process.Postmaster[launch] // the server that has had a working stream since it became ready
 	answered  time.Time
 	confirmed protocol.LSN
 	received  protocol.LSN
@@ -87,6 +88,7 @@ type vitals struct {
 	deaf        bool          // the postmaster has not answered the last connection attempt
 	mute        time.Duration // since a new session would last have got an answer, be it a refusal
 	still       time.Duration // since commits or WAL last got through
+	unfed       bool          // the replica has had no working stream since it became ready
 	walHangs    bool          // see flushWatch
 	refusal     *pgwire.Error // of the primary
 	replayLag   uint64
@@ -170,6 +172,8 @@ func diagnose(now standing, data holding, v vitals) string {
 		return faultNoQuorum
 	case v.still > faultAfter:
 		return faultNoWAL + because
+	case v.unfed && now.primacy == nil: // its data may be of any age
+		return faultNoWAL + cmp.Or(because, " yet")
 	}
 	return ""
 }
@@ -210,6 +214,12 @@ func (m *monitor) sample(ctx context.Context) {
 	if !rests && !errors.Is(err, context.DeadlineExceeded) && pgwire.Code(err) != lockNotAvailable || m.answered.IsZero() {
 		m.answered = at
 	}
+	if !v.ready {
+		m.streamed = nil
+	} else if at.Sub(fed) <= faultAfter {
+		m.streamed = p
+	}
+	v.unfed = m.streamed != p
 	v.still, v.mute = at.Sub(m.flowed), at.Sub(m.answered)
 	m.mu.Lock()
 	defer m.mu.Unlock()

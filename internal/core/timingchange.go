@@ -51,9 +51,22 @@ func (k *Timekeeper) survey(ctx context.Context) timingSurvey {
 	return timingSurvey{trips, max(committed, k.times.Load().revision)}
 }
 
-// measureFor asks all voters for their round trips. It also returns the latest revision of the timing that any
-// of them knows. A node of an older version does not measure, but is measured.
+// measureFor measures for a change, and does so again if a round trip rules it out: one busy second can take up
+// all samples.
 func (k *Timekeeper) measureFor(ctx context.Context, t fsm.Timing) (c plan.TimingChange, revision uint64) {
+	if c, revision = k.measureOnce(ctx, t); !c.TooFar() {
+		return c, revision
+	}
+	again, later := k.measureOnce(ctx, t)
+	if again.RoundTrip < c.RoundTrip && len(again.Missing) == 0 { // a missing voter may be the far one
+		c = again
+	}
+	return c, max(revision, later)
+}
+
+// measureOnce asks all voters for their round trips. It also returns the latest revision of the timing that any
+// of them knows. A node of an older version does not measure, but is measured.
+func (k *Timekeeper) measureOnce(ctx context.Context, t fsm.Timing) (c plan.TimingChange, revision uint64) {
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, min(2*measureTimeout, time.Until(deadline)/2))
 	defer cancel()

@@ -145,3 +145,14 @@ func TestFailedPromotionsBackOff(t *testing.T) {
 		}
 	})
 }
+
+// A second in which every answer is slow does not rule out a timing.
+func TestTimingAfterABusyMoment(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
+		first = s.changeTiming(first, 2*time.Second)
+		s.net.distance.Store(int64(200 * time.Millisecond))
+		calm := time.AfterFunc(1200*time.Millisecond, func() { s.net.distance.Store(0) })
+		defer calm.Stop()
+		s.changeTiming(first, time.Second)
+	})
+}
