@@ -10,6 +10,7 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -65,7 +66,7 @@ func (s *Messenger) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 			return fail(addr, sent, err)
 		}
 	}
-	c, err := s.connect(ctx, to, addrs)
+	c, err := s.connectForPool(ctx, p, to, addrs)
 	if err != nil {
 		return fail(addr, false, err)
 	}
@@ -75,6 +76,41 @@ func (s *Messenger) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 	}
 	p.keep(c, s.mux.Identity())
 	return answer, nil
+}
+
+// connectForPool is connect, except that one attempt for each peer goes on after ctx has ended, for a later call.
+// Otherwise hasty callers on a slow link or a busy machine would begin one handshake after another, and finish none.
+func (s *Messenger) connectForPool(ctx context.Context, p *peer, to protocol.NodeID,
+	addrs []string) (*callConn, error) {
+	if !p.connecting.CompareAndSwap(false, true) {
+		return s.connect(ctx, to, addrs)
+	}
+	var c *callConn
+	done := make(chan error)
+	s.mu.Lock()
+	if s.closed {
+		s.mu.Unlock()
+		return nil, ErrClosed
+	}
+	s.wg.Go(func() {
+		var err error
+		c, err = s.connect(s.ctx, to, addrs)
+		p.connecting.Store(false)
+		select {
+		case done <- err:
+		case <-ctx.Done():
+			if err == nil {
+				p.keep(c, s.mux.Identity())
+			}
+		}
+	})
+	s.mu.Unlock()
+	select {
+	case err := <-done:
+		return c, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
 }
 
 // Dial opens a new connection to a node as Call would, and closes it.
@@ -100,7 +136,8 @@ func repeatable(m protocol.Message) bool {
 
 // peer has the calls and connections of a Messenger to one node.
 type peer struct {
-	calls chan struct{} // a slot for each running call
+	calls      chan struct{} // a slot for each running call
+	connecting atomic.Bool   // see connectForPool
 
 	mu   sync.Mutex
 	idle []*callConn // the newest is last
@@ -136,8 +173,7 @@ func (p *peer) take(addrs []string, id *Identity) *callConn {
 }
 
 // keep returns a connection to the pool, or closes it if it has another identity.
-// An idle connection is closed after clientIdle. There are at most maxCallsPerPeer,
-// because each call returns at most one.
+// An idle connection is closed after clientIdle. There are at most maxCallsPerPeer.
 func (p *peer) keep(c *callConn, id *Identity) {
 	if c.isDead() {
 		return
