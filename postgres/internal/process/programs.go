@@ -75,7 +75,7 @@ func environment(own []string, a files.Account) []string {
 // Version returns the version of the server in the directory bin. A version that has not been
 // released, such as 19beta1, counts as 19.0.
 func Version(bin string) (major, minor int, err error) {
-	out, err := exec.Command(filepath.Join(bin, "postgres"), "--version").Output()
+	out, err := versions.ask(filepath.Join(bin, "postgres"))
 	if err != nil {
 		return 0, 0, fmt.Errorf("run %s/postgres --version: %w", bin, err)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"regexp"
 	"sync"
@@ -19,8 +20,9 @@ const (
 	relayRetry = 5 * time.Millisecond
 	// relayRetryMax is that time after many failures.
 	relayRetryMax = 200 * time.Millisecond
-	// slotRetryMin and slotRetryMax bound how long a receiver streams without its slot before it asks again.
-	slotRetryMin, slotRetryMax = time.Second, 10 * time.Minute
+	// slotRetryMin and slotRetryMax bound how long a receiver streams without its slot before it asks again. It
+	// waits up to twice as long: commits would stop if all replicas of a new primary ended their streams together.
+	slotRetryMin, slotRetryMax = 3 * time.Second, 10 * time.Minute
 	// SenderTimeout is the wal_sender_timeout for the streams of nodes. Copies and other receivers have the server's.
 	SenderTimeout = "5s"
 	// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
@@ -237,7 +239,7 @@ func (r *Relay) editCommand(s *stream, command []byte) []byte {
 	}
 	s.slotless = true
 	r.slotRetry = min(max(2*r.slotRetry, slotRetryMin), slotRetryMax)
-	due := time.After(r.slotRetry)
+	due := time.After(r.slotRetry + rand.N(r.slotRetry)) //nolint:gosec // G404: no secret
 	r.running.Go(func() {
 		select {
 		case <-due:
