@@ -32,9 +32,9 @@ const (
 	// It is shorter than the time after which a silent primary is replaced, because a server that
 	// was stopped delivers answers to earlier commits when it continues.
 	sqlValid = 250 * time.Millisecond
-	// lockedOut is the SQLSTATE of a login that lock_timeout has ended, and lockedOutFor the time until the next one at
+	// LockedOut is the SQLSTATE of a login that lock_timeout has ended, and LockedOutFor the time until the next one at
 	// that server. Each costs a process, and without a pause they take the CPU from the servers on this machine.
-	lockedOut, lockedOutFor = "55P03", 100 * time.Millisecond
+	LockedOut, LockedOutFor = "55P03", 250 * time.Millisecond
 )
 
 // PostgresDir is the directory of the PostgreSQL server of a node. Its socket is there.
@@ -81,7 +81,7 @@ type sqlTransport struct {
 
 	mu        sync.Mutex
 	idle      map[protocol.NodeID][]*pgwire.Conn
-	nextLogin map[protocol.NodeID]time.Time // see lockedOut
+	nextLogin map[protocol.NodeID]time.Time // see LockedOut
 }
 
 func newSQLTransport(next *http.Transport, nodes func() []Node) *sqlTransport {
@@ -276,14 +276,14 @@ func (t *sqlTransport) take(ctx context.Context, node Node) (*pgwire.Conn, error
 	due := t.nextLogin[node.ID]
 	t.mu.Unlock()
 	if time.Now().Before(due) {
-		return nil, refusal(&pgwire.Error{Code: lockedOut, Message: "a lock has held up the last login"})
+		return nil, refusal(&pgwire.Error{Code: LockedOut, Message: "a lock has held up the last login"})
 	}
 	conn, err := node.ConnectPostgres(ctx)
 	var reported *pgwire.Error
 	if errors.As(err, &reported) {
-		if reported.Code == lockedOut {
+		if reported.Code == LockedOut {
 			t.mu.Lock()
-			t.nextLogin[node.ID] = time.Now().Add(lockedOutFor)
+			t.nextLogin[node.ID] = time.Now().Add(LockedOutFor)
 			t.mu.Unlock()
 		}
 		return nil, refusal(reported) // it is starting or stopping

@@ -30,7 +30,7 @@ func TestClientsPauseAfterALockedOutLogin(t *testing.T) {
 		for conn, err := l.Accept(); err == nil; conn, err = l.Accept() {
 			logins.Add(1)
 			pgwire.ReadStartup(conn)
-			conn.Write(pgwire.Message('E', []byte("SFATAL\x00C"+lockedOut+"\x00Mlock timeout\x00\x00")))
+			conn.Write(pgwire.Message('E', []byte("SFATAL\x00C"+LockedOut+"\x00Mlock timeout\x00\x00")))
 			conn.Close()
 		}
 	}()
@@ -41,7 +41,7 @@ func TestClientsPauseAfterALockedOutLogin(t *testing.T) {
 		}
 	}
 	before := logins.Load()
-	if most := 1 + int64(time.Since(began)/lockedOutFor); before > most {
+	if most := 1 + int64(time.Since(began)/LockedOutFor); before > most {
 		t.Errorf("%d logins, want at most %d", before, most)
 	}
 	transport.nextLogin[node.ID] = time.Now()

@@ -70,6 +70,7 @@ func gatherCrowd(binary string, nodes []localcluster.Node) (leave func() error, 
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
+	localcluster.FavorSession(cmd.Process.Pid)
 	leave = func() error {
 		_ = in.Close()
 		if err := cmd.Wait(); err != nil {

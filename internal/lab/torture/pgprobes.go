@@ -88,7 +88,11 @@ func (w *probeWatch) try(ctx context.Context, n localcluster.Node, seen *nodeWat
 	var had string
 	for ; ctx.Err() == nil && slices.Contains(w.members(), n.ID); hold(ctx, trialEvery) {
 		if conn == nil {
-			if conn, _ = n.ConnectPostgres(ctx); conn == nil {
+			var err error
+			if conn, err = n.ConnectPostgres(ctx); err != nil {
+				if pgwire.Code(err) == localcluster.LockedOut {
+					hold(ctx, localcluster.LockedOutFor-trialEvery)
+				}
 				continue
 			}
 		}
