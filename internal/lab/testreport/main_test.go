@@ -37,8 +37,8 @@ func TestTwoRunsOfGoTest(t *testing.T) {
 		t.Fatal(err)
 	}
 	var summary bytes.Buffer
-	if all.list(&summary); !strings.Contains(summary.String(), "loud") {
-		t.Errorf("the list does not say why a test has failed:\n%s", &summary)
+	if all.list(&summary); !strings.HasSuffix(summary.String(), "loud\n") {
+		t.Errorf("the end of the list does not say why a test has failed:\n%s", &summary)
 	}
 	all.list(&shown)
 	for text, want := range map[string]bool{"loud": true, "last words": true, "no tool": true, "the real server": true,

@@ -42,12 +42,7 @@ func (all results) list(out io.Writer) {
 	const maxNames = 3
 	counts, tests := map[string]int{}, map[string][]string{}
 	for _, r := range all {
-		if counts[r.Action]++; r.Action == "fail" {
-			fmt.Fprintln(out, "FAILED:", r.Package, r.Test)
-		}
-		for _, line := range r.Logged {
-			fmt.Fprintf(out, "    %.300s\n", line)
-		}
+		counts[r.Action]++
 		for _, reason := range r.Reasons {
 			tests[reason] = append(tests[reason], r.Test)
 		}
@@ -59,6 +54,14 @@ func (all results) list(out io.Writer) {
 			names = append(names[:maxNames], fmt.Sprintf("and %d more", more))
 		}
 		fmt.Fprintf(out, "  %s\n      %s\n", reason, strings.Join(names, ", "))
+	}
+	for _, r := range all { // last, because CI may show only the end of a run
+		if r.Action == "fail" {
+			fmt.Fprintln(out, "FAILED:", r.Package, r.Test)
+		}
+		for _, line := range r.Logged {
+			fmt.Fprintf(out, "    %.300s\n", line)
+		}
 	}
 }
 
