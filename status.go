@@ -84,14 +84,14 @@ func (n *Node) Status() Status {
 		}
 	}
 	s.Warnings = []string{} // in JSON an empty list, not null
+	nodes, readiness := n.Nodes(), n.readiness()
 	for _, w := range warnings {
-		s.Warnings = append(s.Warnings, w.texts(n, s)...)
+		s.Warnings = append(s.Warnings, w.texts(n, survey{s, nodes, readiness, lost})...)
 	}
-	nodes := n.Nodes()
 	s.Versions, s.Streams = versions(nodes), streams(nodes)
 	s.RestartRisk, s.RestartRiskOf = restartRisk(s, nodes, lost)
 	if s.RestartRisk == "" || s.RestartRiskOf != protocol.NoNode {
-		if risk := reportedRisk(n.readiness(), s.Primary); risk != "" {
+		if risk := reportedRisk(readiness, s.Primary); risk != "" {
 			s.RestartRisk, s.RestartRiskOf = risk, protocol.NoNode
 		}
 	}

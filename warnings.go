@@ -15,60 +15,66 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// survey is a Status without its warnings, and what several of them need.
+type survey struct {
+	Status
+	nodes     []NodeInfo
+	readiness []core.Readiness
+	lost      []protocol.NodeID // see core.Roster.LostVoters
+}
+
 // warnings has all conditions that need the attention of an operator although the node works. The table in
 // docs/warnings.md has a row for each.
 var warnings = []struct {
 	rows  []string // how the texts begin; … stands for what varies
-	texts func(n *Node, s Status) []string
+	texts func(n *Node, s survey) []string
 }{
 	{[]string{"the database of node … does not serve", "the database of node … warns"},
-		func(n *Node, _ Status) []string { return conditionWarnings(n.Nodes()) }},
+		func(_ *Node, s survey) []string { return conditionWarnings(s.nodes) }},
 	{[]string{"the primary will not resign"},
-		func(n *Node, _ Status) []string { return some(resignationWarning(n.readiness())) }},
+		func(_ *Node, s survey) []string { return some(resignationWarning(s.readiness)) }},
 	{[]string{"node … warns", "node … is … entries behind in Raft's log"},
-		func(n *Node, s Status) []string {
-			return reportedWarnings(s.NodeID, n.readiness(), n.core.Roster.LostVoters())
-		}},
+		func(_ *Node, s survey) []string { return reportedWarnings(s.NodeID, s.readiness, s.lost) }},
 	{[]string{"node … accepts no new connection from node …"},
-		func(n *Node, _ Status) []string { return linkWarnings(n.readiness()) }},
+		func(_ *Node, s survey) []string { return linkWarnings(s.readiness) }},
 	{[]string{"node … does not answer", "no UDP packet arrives from node …"},
-		func(n *Node, _ Status) []string {
-			return gossipWarnings(time.Now(), n.core.Consensus.Voters(), n.gossip.Members(), n.readiness())
+		func(n *Node, s survey) []string {
+			return gossipWarnings(time.Now(), n.core.Consensus.Voters(), n.gossip.Members(), s.readiness)
 		}},
-	{[]string{"the disk takes up to …"}, func(n *Node, _ Status) []string { return some(n.core.Disk.SpeedWarning()) }},
+	{[]string{"the disk takes up to …"}, func(n *Node, _ survey) []string { return some(n.core.Disk.SpeedWarning()) }},
 	{[]string{"the leader was silent for …"},
-		func(n *Node, _ Status) []string { return some(n.core.Timing.SilenceWarning()) }},
+		func(n *Node, _ survey) []string { return some(n.core.Timing.SilenceWarning()) }},
 	{[]string{"the disk of the state directory takes no more data"},
-		func(n *Node, _ Status) []string { return some(n.core.Disk.Full()) }},
-	{[]string{"another program has changed the files …"}, func(n *Node, _ Status) []string { return some(n.logFault()) }},
-	{[]string{"the state directory has …"}, func(n *Node, _ Status) []string { return some(n.core.Disk.SizeWarning()) }},
-	{[]string{"the list of cluster nodes has …"}, func(n *Node, _ Status) []string { return some(n.listWarning()) }},
-	{[]string{"the role command failed …"}, func(n *Node, _ Status) []string { // or what another embedder warns of
+		func(n *Node, _ survey) []string { return some(n.core.Disk.Full()) }},
+	{[]string{"another program has changed the files …"}, func(n *Node, _ survey) []string { return some(n.logFault()) }},
+	{[]string{"the state directory has …"}, func(n *Node, _ survey) []string { return some(n.core.Disk.SizeWarning()) }},
+	{[]string{"the list of cluster nodes has …"}, func(n *Node, _ survey) []string { return some(n.listWarning()) }},
+	{[]string{"the role command failed …"}, func(n *Node, _ survey) []string { // or what another embedder warns of
 		if own := n.warning.Load(); own != nil {
 			return some(*own)
 		}
 		return nil
 	}},
 	{[]string{"the new secrets or certificates are unusable", "… certificate expires on …", "… certificate expired on …"},
-		func(_ *Node, s Status) []string { return credentialWarnings(s.Credentials) }},
+		func(_ *Node, s survey) []string { return credentialWarnings(s.Credentials) }},
 	{[]string{"this node still uses a health check timeout of …", "the settings of this node have …"},
-		func(n *Node, _ Status) []string { return n.timingWarnings() }},
+		func(n *Node, _ survey) []string { return n.timingWarnings() }},
 	{[]string{"the timing may prevent a primary"},
-		func(n *Node, s Status) []string {
-			return some(unfitTiming(s, n.Nodes(), n.core.Timing.Settings().CheckTimeout, n.core.Reports.AdvisedTimeout()))
+		func(n *Node, s survey) []string {
+			return some(unfitTiming(s.Status, s.nodes, n.core.Timing.Settings().CheckTimeout, n.core.Reports.AdvisedTimeout()))
 		}},
 	{[]string{"node … has no vote yet", "node … is being removed"},
-		func(n *Node, _ Status) []string { return n.core.Members.Pending() }},
+		func(n *Node, _ survey) []string { return n.core.Members.Pending() }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
-		"node … cannot become primary"}, func(n *Node, _ Status) []string { return n.core.Custodian.Troubles() }},
+		"node … cannot become primary"}, func(n *Node, _ survey) []string { return n.core.Custodian.Troubles() }},
 	{[]string{"node … runs a version that is too old"},
-		func(n *Node, _ Status) []string { return n.core.Roster.Downgraded() }},
-	{[]string{"this node was built with …"}, func(*Node, Status) []string { return some(raftversion.Warning()) }},
-	{[]string{"a permit lets node … become primary"}, func(n *Node, _ Status) []string { return some(n.permitWarning()) }},
+		func(n *Node, _ survey) []string { return n.core.Roster.Downgraded() }},
+	{[]string{"this node was built with …"}, func(*Node, survey) []string { return some(raftversion.Warning()) }},
+	{[]string{"a permit lets node … become primary"}, func(n *Node, _ survey) []string { return some(n.permitWarning()) }},
 	{[]string{"node … has lost its state directory"},
-		func(n *Node, s Status) []string { return lostWarnings(s.Quorum, n.core.Roster.LostVoters()) }},
+		func(_ *Node, s survey) []string { return lostWarnings(s.Quorum, s.lost) }},
 	{[]string{"failover is paused", "too few voters with data answer", "no write can reach a quorum"},
-		func(_ *Node, s Status) []string { return ruleWarnings(s) }},
+		func(_ *Node, s survey) []string { return ruleWarnings(s.Status) }},
 }
 
 // some returns a warning as a list, which is empty if the text is.

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/json"
+	"slices"
 
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -29,7 +30,9 @@ type MemberChange struct {
 }
 
 // MemberChanges returns the latest change of every node that had one, by node.
-func (s *State) MemberChanges() []MemberChange {
+func (s *State) MemberChanges() []MemberChange { return slices.Clone(s.decoded().changes) }
+
+func (s *State) decodeMemberChanges() []MemberChange {
 	var all []MemberChange
 	for _, e := range s.KVList([]byte(memberPrefix), MaxKVList) {
 		var c MemberChange

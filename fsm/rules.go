@@ -3,6 +3,7 @@ package fsm
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -71,6 +72,16 @@ type Rules struct {
 
 // Rules returns the rules in force.
 func (s *State) Rules() Rules {
+	r := s.decoded().rules
+	r.Maintenance, r.Witnesses = slices.Clone(r.Maintenance), slices.Clone(r.Witnesses)
+	r.Pause, r.Permit, r.WriteSet = copyOf(r.Pause), copyOf(r.Permit), copyOf(r.WriteSet)
+	if set := r.WriteSet; set != nil {
+		set.Nodes, set.Complete = slices.Clone(set.Nodes), slices.Clone(set.Complete)
+	}
+	return r
+}
+
+func (s *State) decodeRules() Rules {
 	r := Rules{Maintenance: []NodeMark{}, Witnesses: []NodeMark{}} // [] in JSON, not null
 	for _, e := range s.KVList([]byte(rulesPrefix), MaxKVList) {
 		var mark Mark

@@ -45,6 +45,7 @@ type State struct {
 	reservedSize int              // counted as for MaxReservedSize
 	index, term  uint64           // of the last applied command
 	revisions    revisions
+	cache        *decoded
 }
 
 type shardKey struct {
@@ -66,6 +67,7 @@ func NewState() *State {
 		}},
 		settings: tree[string, string]{compare: strings.Compare},
 		kv:       tree[string, kvValue]{compare: strings.Compare},
+		cache:    new(decoded),
 	}
 }
 
@@ -237,6 +239,7 @@ func (s *State) kvWrite(c command.KvWrite) Result {
 	if c.Delete && !ok || !c.Delete && ok && bytes.Equal(old.data, c.Value) {
 		return Result{}
 	}
+	s.forgetDecoded(key)
 	account, limit, revision := &s.dataSize, MaxDataSize, s.Revision()
 	if strings.HasPrefix(key, ReservedPrefix) {
 		account, limit, revision = &s.reservedSize, MaxReservedSize, s.index

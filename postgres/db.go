@@ -112,6 +112,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.target = db.target.replace(db.ctx, failover.Demotion{})
 	host := stream.Host{Ready: s.postmaster.Ready, Login: s.login, Offer: db.offer, EndSenders: db.endSenders,
 		Serves: func(epoch protocol.Epoch) error { return db.look().serves(epoch) }, MayLeave: db.mayLeave, Logger: db.log}
+	host.Starting = func() bool { now := db.look(); return now.primacy != nil && now.phase != handingOver }
 	if cfg.TrustListener {
 		host.Obey = db.obey
 	}

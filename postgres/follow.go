@@ -15,6 +15,8 @@ const (
 	retryMin, retryMax = 100 * time.Millisecond, 5 * time.Second
 	// lookEvery is the time between two looks at a replica that needs nothing.
 	lookEvery = 250 * time.Millisecond
+	// idleEvery is that time for one that waits without a stream. Each look searches the files for the end of the WAL.
+	idleEvery = 100 * time.Millisecond
 	// renewAfter is how long a write quorum and a primary must have lasted before the first restart in advance.
 	renewAfter = time.Second
 	// renewalTurn is how long each replica has for such a restart if the primary's node does not give the turns.
@@ -79,6 +81,8 @@ func (f *follower) run() {
 		case next == rest || next == keep:
 			f.update(func() { f.trouble = nil })
 			pause, backoff, logged = f.next(lookEvery), retryMin, ""
+		case next == await && !f.relay.Progress().Open:
+			pause = f.next(idleEvery)
 		case next == await || next == unblock:
 			pause = unblockEvery
 		}

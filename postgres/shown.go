@@ -29,6 +29,7 @@ func (s *server) configured(ctx context.Context) (map[string]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration of PostgreSQL: %w", err)
 	}
+	text = conf.WithoutComments(text)
 	var names []string
 	for _, limit := range limits {
 		names = append(names, limit.name)

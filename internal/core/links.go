@@ -12,7 +12,8 @@ import (
 )
 
 const (
-	// A node opens a new connection to each other voter every dialInterval, and every redialInterval after a failure.
+	// A node opens a new connection to each other voter every dialInterval, and every redialInterval to one that
+	// has not accepted the last.
 	dialInterval   = 2 * time.Second
 	redialInterval = 250 * time.Millisecond
 	// An attempt may take minDialTimeout, which covers one lost packet, or dialRoundTrips on a slow link.
@@ -23,19 +24,26 @@ const (
 // watchLinks finds the voters that live but accept no new connection from this node.
 func (r *Reports) watchLinks() {
 	dials := map[protocol.NodeID]plan.Dials{}
+	var round time.Time // when all were last dialed
 	for wait := dialInterval; r.cfg.Dial != nil && pause(r.life, wait); {
 		living := slices.DeleteFunc(slices.Clone(r.raft.Voters()), func(id protocol.NodeID) bool {
 			return id == r.cfg.Local || time.Since(r.lastSignOfLife(id)) > maxReadinessAge
 		})
 		maps.DeleteFunc(dials, func(id protocol.NodeID, _ plan.Dials) bool { return !slices.Contains(living, id) })
-		connected, _ := askAll(r.cfg.Local, living, func(id protocol.NodeID) (bool, error) {
+		due := slices.Clone(living)
+		if time.Since(round) >= dialInterval {
+			round = time.Now()
+		} else {
+			due = slices.DeleteFunc(due, func(id protocol.NodeID) bool { d := dials[id]; return !d.Failing() })
+		}
+		connected, _ := askAll(r.cfg.Local, due, func(id protocol.NodeID) (bool, error) {
 			ctx, cancel := context.WithTimeout(r.life, r.dialTimeout(id))
 			defer cancel()
 			return true, r.cfg.Dial(ctx, id)
 		})
 		var closed []protocol.NodeID
 		wait = dialInterval
-		for _, id := range living {
+		for _, id := range due { // the others have accepted the last connection
 			d := dials[id]
 			d.Observe(time.Now(), connected[id], r.lastSignOfLife(id))
 			if dials[id] = d; d.Failing() {

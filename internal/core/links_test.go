@@ -12,6 +12,7 @@ import (
 )
 
 func (h *host) dial(ctx context.Context, to protocol.NodeID) error {
+	h.rig.hosts[to].dialed.Add(1)
 	switch other := h.rig.hosts[to]; {
 	case other.walled.Load() || other.hangs.Load():
 		<-ctx.Done()
@@ -61,6 +62,18 @@ func TestNodeIsReadyWhenItsFirewallOpens(t *testing.T) {
 		r.refused(r.primary.switchover(r.replica.id, time.Second), "firewall")
 		r.replica.walled.Store(false)
 		r.must(r.primary.switchover(r.replica.id, 5*time.Second))
+	})
+}
+
+func TestOnlyAFailingLinkIsDialedOften(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.exchange()
+		r.primary.tasks.Go(r.primary.Reports.watchLinks)
+		r.replica.running.Store(nil) // it refuses connections, and has just shown life
+		time.Sleep(2*dialInterval + dialInterval/4)
+		if failing, working := r.replica.dialed.Load(), r.third.dialed.Load(); failing < 8 || working != 2 {
+			t.Errorf("%d connections to the node that refuses them, and %d to the other", failing, working)
+		}
 	})
 }
 

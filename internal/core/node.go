@@ -71,7 +71,8 @@ func Construct(cfg Config) *Parts {
 	n.Disk = &Disk{env: e, Store: cfg.Log, cancel: func() {}}
 	n.ledger = &ledger{env: e, unread: failover.ErrStarting, marks: map[protocol.NodeID]custody.Mark{}}
 	n.Roster = &Roster{env: e, ledger: n.ledger, heard: map[protocol.NodeID]seat{},
-		met: map[protocol.NodeID]introduction{}, strangers: strangers{of: map[protocol.NodeID]string{}}}
+		met: map[protocol.NodeID]introduction{}, silent: map[protocol.NodeID]time.Time{},
+		strangers: strangers{of: map[protocol.NodeID]string{}}}
 	n.proposer = &proposer{env: e, roster: n.Roster}
 	n.Orders = &Orders{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer}
 	n.inspector = &inspector{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer}

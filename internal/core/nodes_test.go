@@ -52,6 +52,7 @@ type host struct {
 	demotion shared[time.Duration]            // how long Demote takes
 	hangs    atomic.Bool                      // messages to the node get no answer
 	walled   atomic.Bool                      // the node accepts no new connections
+	dialed   atomic.Int32                     // the attempts to open one
 	full     atomic.Bool                      // the identity cannot be stored
 	twin     bool                             // what the port reports for Expected and Twin
 	discards int

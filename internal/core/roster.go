@@ -15,6 +15,10 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// removedInterval is how long a removed node is not asked again after it has not answered. It is asked at all because
+// an operator may have recovered the cluster from its directory.
+const removedInterval = 30 * time.Second
+
 // seat is which state directory is a node, by the latest change of that node.
 type seat struct {
 	Identity string `json:"identity"` // "": the node was removed
@@ -49,9 +53,10 @@ type Roster struct {
 	strangers strangers
 	seats     shared[map[protocol.NodeID]seat] // of the replicated state
 
-	mu    sync.Mutex
-	heard map[protocol.NodeID]seat         // the latest of each node that others know
-	met   map[protocol.NodeID]introduction // the last one of each other node
+	mu     sync.Mutex
+	heard  map[protocol.NodeID]seat         // the latest of each node that others know
+	met    map[protocol.NodeID]introduction // the last one of each other node
+	silent map[protocol.NodeID]time.Time    // when each other node last failed to answer
 }
 
 // seats returns the changes of members after which no earlier directory has a vote.
@@ -127,13 +132,27 @@ func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduct
 func (r *Roster) introduce(ctx context.Context, timeout time.Duration) map[protocol.NodeID]introduction {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answers, _ := askAll(r.cfg.Local, r.cfg.Others(), func(id protocol.NodeID) (introduction, error) {
+	answers, failed := askAll(r.cfg.Local, r.worthAsking(), func(id protocol.NodeID) (introduction, error) {
 		return r.introduceTo(ctx, id)
 	})
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	maps.Copy(r.met, answers)
+	for id := range failed {
+		r.silent[id] = time.Now()
+	}
 	return answers
+}
+
+// worthAsking returns the other nodes, without the removed ones that have not answered lately.
+func (r *Roster) worthAsking() []protocol.NodeID {
+	others, known := slices.Clone(r.cfg.Others()), seats(r.state())
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.DeleteFunc(others, func(id protocol.NodeID) bool {
+		s, changed := known[id]
+		return changed && s.Identity == "" && time.Since(r.silent[id]) < removedInterval
+	})
 }
 
 // last returns the last introduction of another node, zero if there was none.

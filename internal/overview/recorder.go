@@ -24,10 +24,12 @@ const (
 	fileName = "failovers.json"
 	// observeEvery is the resolution of the timeline.
 	observeEvery = 100 * time.Millisecond
-	// After a change, a node asks its peers so often and so far apart. A quiet cluster that
-	// nobody watches sends nothing.
-	exchangesPerChange = 6
-	exchangeEvery      = 500 * time.Millisecond
+	// After the last of a series of changes, a node asks its peers so often and so far apart. So it leaves the
+	// processors to a failover that is under way. A quiet cluster that nobody watches sends nothing.
+	exchangesPerChange = 2
+	exchangeEvery      = 1500 * time.Millisecond
+	// saveEvery is how long a failover may be unsaved.
+	saveEvery = 500 * time.Millisecond
 )
 
 // Config connects a Recorder to its node.
@@ -52,6 +54,7 @@ type Recorder struct {
 	history   *history
 	journaled uint64                       // the last record of the journal that history has
 	due       int                          // exchanges that the last change still needs
+	next      time.Time                    // when the first of them is due
 	warnings  map[protocol.NodeID][]string // of the peers that answered last time
 	exchanged time.Time                    // when the last exchange ended
 	running   chan struct{}                // closed at the end of the current exchange; nil: none
@@ -74,10 +77,12 @@ func (r *Recorder) Run(ctx context.Context) {
 	var observing sync.WaitGroup
 	defer observing.Wait()
 	observing.Go(func() { r.every(ctx, observeEvery, func() { r.observe() }) }) // it must not wait for disk or peers
-	r.every(ctx, exchangeEvery, func() {
+	r.every(ctx, saveEvery, func() {
 		r.mu.Lock()
-		due := r.due > 0
-		r.due = max(r.due-1, 0)
+		due := r.due > 0 && !time.Now().Before(r.next)
+		if due {
+			r.due, r.next = r.due-1, time.Now().Add(exchangeEvery)
+		}
 		r.mu.Unlock()
 		if due {
 			r.exchange(ctx)
@@ -107,7 +112,7 @@ func (r *Recorder) observe() []api.NodeInfo {
 	}
 	epoch, nodes := r.cfg.Epoch(), r.cfg.Nodes()
 	if epoch == r.cfg.Epoch() && r.history.observe(time.Now(), nodes, epoch) {
-		r.due = exchangesPerChange
+		r.due, r.next = exchangesPerChange, time.Now().Add(exchangeEvery)
 	}
 	return nodes
 }

@@ -47,9 +47,6 @@ func startProcess(fork func(start func() error) error, cfg Config, env []string,
 		_ = hold.Close()
 		return nil, err
 	}
-	if cfg.OwnSessions {
-		FavorSession(p.cmd.Process.Pid)
-	}
 	go func() {
 		defer close(p.done)
 		p.err = p.cmd.Wait()

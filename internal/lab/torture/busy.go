@@ -5,8 +5,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-
-	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 )
 
 // What busy processes do without a pause: two of three use processor time, and the third one writes
@@ -42,7 +40,6 @@ func startBusy(n int, dir string) (stop func(), err error) {
 			if err != nil {
 				return
 			}
-			localcluster.FavorSession(cmd.Process.Pid)
 			<-done
 			_ = cmd.Process.Kill()
 			_ = cmd.Wait()

@@ -70,7 +70,6 @@ func gatherCrowd(binary string, nodes []localcluster.Node) (leave func() error, 
 	if err := cmd.Start(); err != nil {
 		return nil, err
 	}
-	localcluster.FavorSession(cmd.Process.Pid)
 	leave = func() error {
 		_ = in.Close()
 		if err := cmd.Wait(); err != nil {

@@ -16,7 +16,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
-	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 )
 
 // The network is a bridge in the namespace of this process, and for each machine a
@@ -378,7 +377,6 @@ func Isolate(signals <-chan os.Signal, engine engines.Engine) (code int, killed 
 	cmd.Env = append(os.Environ(), isolatedEnv+"="+isolated)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = os.Stdin, os.Stdout, os.Stderr
 	attr := busyAttr()
-	attr.Setpgid, attr.Setsid = false, true // the clients get the same share of time as a node
 	attr.Cloneflags = syscall.CLONE_NEWNET | syscall.CLONE_NEWNS
 	if os.Geteuid() != 0 { // become root in a user namespace
 		attr.Cloneflags |= syscall.CLONE_NEWUSER
@@ -390,7 +388,6 @@ func Isolate(signals <-chan os.Signal, engine engines.Engine) (code int, killed 
 		_ = os.Setenv(isolatedEnv, fmt.Sprintf("the system does not allow namespaces (%v)", err))
 		return 0, "", false
 	}
-	localcluster.FavorSession(cmd.Process.Pid)
 	ended := make(chan struct{})
 	var relay sync.WaitGroup
 	relay.Go(func() {

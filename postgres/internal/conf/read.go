@@ -28,12 +28,23 @@ func ReadSettings(dir string, visit func(string)) (string, error) {
 // Setting finds the value of a setting in a configuration file. The last one counts.
 func Setting(text, name string) string {
 	line := regexp.MustCompile(`(?mi)^[ \t]*` + name + `\b[ \t]*=?[ \t]*(?:'([^'\n]*)'|([^\s#']+))`)
-	found := line.FindAllStringSubmatch(text, -1)
+	found := line.FindAllStringSubmatch(WithoutComments(text), -1)
 	if len(found) == 0 {
 		return ""
 	}
 	last := found[len(found)-1]
 	return last[1] + last[2]
+}
+
+// WithoutComments returns the lines of a configuration file that may set something.
+func WithoutComments(text string) string {
+	return strings.Join(slices.DeleteFunc(slices.Collect(strings.Lines(text)), isComment), "")
+}
+
+// isComment reports whether a line sets nothing. Most lines are comments, and a pattern takes milliseconds for them.
+func isComment(line string) bool {
+	line = strings.TrimLeft(line, " \t\n")
+	return line == "" || line[0] == '#'
 }
 
 // ReadFile returns a configuration file with the files that it includes in their places.
@@ -47,7 +58,7 @@ func ReadFile(path string, depth int, visit func(string)) (string, error) {
 	}
 	visit(path)
 	var failed error
-	joined := includes.ReplaceAllStringFunc(string(text), func(line string) string {
+	expand := func(line string) string {
 		found := includes.FindStringSubmatch(line)
 		kind, name := strings.ToLower(found[1]), found[2]+found[3]
 		if !filepath.IsAbs(name) {
@@ -68,6 +79,13 @@ func ReadFile(path string, depth int, visit func(string)) (string, error) {
 			all += "\n" + included
 		}
 		return all
-	})
-	return joined, failed
+	}
+	var joined strings.Builder
+	for line := range strings.Lines(string(text)) {
+		if !isComment(line) {
+			line = includes.ReplaceAllStringFunc(line, expand)
+		}
+		joined.WriteString(line)
+	}
+	return joined.String(), failed
 }

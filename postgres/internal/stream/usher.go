@@ -17,8 +17,12 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// LoginTimeout limits the start of a session for another node, and the wait for its last one to end.
-const LoginTimeout = 5 * time.Second
+const (
+	// LoginTimeout limits the start of a session for another node, and the wait for its last one to end.
+	LoginTimeout = 5 * time.Second
+	// holdLimit is how long a connection waits for a server that starts as primary. Its node gives up after DialTimeout.
+	holdLimit = DialTimeout * 3 / 4
+)
 
 // Usher connects other nodes to the server of this one.
 //
@@ -53,6 +57,8 @@ type seat struct {
 type Host struct {
 	// Ready reports whether the server accepts connections.
 	Ready func() bool
+	// Starting reports whether the server is being started as primary. Nil: never.
+	Starting func() bool
 	// Login starts a session, and returns what the server has said so far.
 	Login func(context.Context, pgwire.Startup) (net.Conn, []byte, error)
 	// Obey carries out an order. Nil: the listener does not authenticate nodes, so there are no orders.
@@ -108,8 +114,24 @@ func (u *Usher) run(ctx context.Context, l net.Listener) {
 	}
 }
 
+// awaitServer reports whether the server accepts connections. It waits for one that starts as primary: the replicas
+// would try again at once, and their handshakes would take the processors from that server.
+func (u *Usher) awaitServer(ctx context.Context) bool {
+	for began := time.Now(); !u.host.Ready(); {
+		if u.host.Starting == nil || !u.host.Starting() || time.Since(began) >= holdLimit {
+			return false
+		}
+		select {
+		case <-time.After(relayRetry):
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
 func (u *Usher) serve(ctx context.Context, node net.Conn) error {
-	if !u.host.Ready() {
+	if !u.awaitServer(ctx) {
 		return nil
 	}
 	login, cancel := context.WithTimeout(ctx, LoginTimeout)

@@ -1,0 +1,39 @@
+package fsm
+
+import (
+	"strings"
+	"sync"
+)
+
+// decoded has the rules and the changes of members, which a node reads many times a second. The first reader decodes
+// them. Clones share them until one of their keys is written.
+type decoded struct {
+	once    sync.Once
+	rules   Rules
+	changes []MemberChange
+}
+
+// decoded returns values that the caller must not modify.
+func (s *State) decoded() *decoded {
+	d := s.cache
+	if d == nil { // the zero State
+		d = new(decoded)
+	}
+	d.once.Do(func() { d.rules, d.changes = s.decodeRules(), s.decodeMemberChanges() })
+	return d
+}
+
+// forgetDecoded must be called for each key that is written or deleted.
+func (s *State) forgetDecoded(key string) {
+	if strings.HasPrefix(key, rulesPrefix) || strings.HasPrefix(key, memberPrefix) {
+		s.cache = new(decoded)
+	}
+}
+
+// copyOf returns a pointer to a copy of *p, or nil.
+func copyOf[T any](p *T) *T {
+	if p == nil {
+		return nil
+	}
+	return new(*p)
+}
