@@ -86,8 +86,13 @@ func TestOnePrimaryWhileTimeoutsDiffer(t *testing.T) {
 	const rounds = 6 // now and then the node hears from its successor before it answers
 	for round := range rounds {
 		timing := api.Timing{HealthCheckTimeoutMS: []int64{2000, 250}[round%2]}
-		_, err := n.API(2).SetTiming(within(t, patience), timing, "")
-		n.must(err)
+		await(t, "the timing is set", func() bool {
+			_, err := n.API(2).SetTiming(within(t, patience), timing, "")
+			if err != nil {
+				t.Log(err) // the last change may still move the leader, and a busy machine has long round trips
+			}
+			return err == nil
+		})
 		if stale, reads := readFromReplaced(t, n); stale > 0 {
 			t.Fatalf("%d of %d current reads return an old value", stale, reads)
 		}
@@ -110,9 +115,11 @@ func readFromReplaced(t *testing.T, n *nodes) (stale, reads int) {
 		return err == nil && put(1, "old")
 	})
 	n.must(n.Pause(1))
-	next, err := n.WaitPrimary(within(t, patience), before.Epoch)
-	n.must(err)
-	await(t, "the new value is written", func() bool { return put(next.NodeID, "new") })
+	await(t, "the new value is written", func() bool { // the first successor may hand over too
+		next, err := n.WaitPrimary(within(t, patience), before.Epoch)
+		n.must(err)
+		return put(next.NodeID, "new")
+	})
 
 	for _, r := range n.readWhenResumed(1, "/v1/data/x?timeout=1s", reads) {
 		if !r.counts() {

@@ -26,7 +26,6 @@ const (
 var (
 	quote, unquote = strings.NewReplacer(`\`, `\\`, `'`, `''`), strings.NewReplacer(`\\`, `\`, `''`, `'`)
 
-	included    = regexp.MustCompile(`(?m)^` + regexp.QuoteMeta(include))
 	settingLine = regexp.MustCompile(`(?m)^([\w.]+) = '(.*)'$`)
 	ruleLine    = regexp.MustCompile(`(?m)^(.*)  # (` + regexp.QuoteMeta(RulePrefix) + `\S+?)\r?$`)
 	// rulesBlock also matches after an editor has changed the ends of lines.
@@ -55,7 +54,7 @@ func (v Values) lines() string {
 
 // WithInclude returns the text of MainFile with the line that includes File.
 func WithInclude(text string) string {
-	if included.MatchString(text) {
+	if strings.Contains("\n"+text, "\n"+include) {
 		return text
 	}
 	return text + "\n" + include + "  # keep this last: the cluster's settings\n"
