@@ -4,12 +4,14 @@
  * aiondb_guard keeps a PostgreSQL server from answering clients when its node is not primary.
  *
  * Synchronous replication already keeps a former primary from acknowledging commits, because no
- * quorum follows it. Three cases remain, and this module covers them:
+ * quorum follows it. Four cases remain, and this module covers them:
  *
  *  - Reads. A former primary whose node is stopped would answer them with old data.
  *  - A client or an operator cancels a commit that waits for its quorum. PostgreSQL then reports
  *    success, with a warning.
  *  - A session sets synchronous_commit to a value that does not wait for the quorum.
+ *  - PostgreSQL shows commits that no quorum has: all that it finds at a start or promotion, and
+ *    one whose wait was cancelled. A failover could take back what a client has read of them.
  *
  * The node writes its lease to a file that the server maps into memory; package fencing/leasefile
  * documents each byte. Timeline IDs are the epochs of the cluster, so the server knows its epoch.
@@ -26,15 +28,22 @@
 
 #include "access/xact.h"
 #include "access/xlog.h"
+#include "access/xloginsert.h"
+#include "catalog/catalog.h"
 #include "catalog/objectaccess.h"
 #include "catalog/pg_authid.h"
+#include "catalog/pg_class.h"
+#include "catalog/pg_control.h"
 #include "executor/executor.h"
 #include "fmgr.h"
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "replication/syncrep.h"
 #include "replication/walsender_private.h"
+#include "storage/ipc.h"
+#include "storage/latch.h"
 #include "storage/lwlock.h"
+#include "storage/shmem.h"
 #include "tcop/dest.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
@@ -84,6 +93,14 @@ typedef struct Lease
 #define NS_PER_S		INT64CONST(1000000000)
 #define RENEWAL_NS		NS_PER_S	/* for so long after its end, a lease may still be renewed */
 #define RENEWAL_POLL_US	2000
+#define MAX_POLL_MS		100		/* between two looks at a quorum that is late */
+
+/* Exposure is how far the WAL has commits that sessions see without a wait for the quorum. */
+typedef struct Exposure
+{
+	pg_atomic_uint64 at_start;	/* 0: no session has asked yet */
+	pg_atomic_uint64 cancelled;
+} Exposure;
 
 static char *lease_file = NULL;
 static bool for_node = false;
@@ -91,9 +108,12 @@ static const uint64 *page = NULL;
 static uint64 boot[2];
 static uint64 time_namespace;
 static bool commit_waits = false;	/* PostgreSQL waits for the quorum in the current commit */
+static Exposure *exposure = NULL;	/* in shared memory */
+static XLogRecPtr known_confirmed = InvalidXLogRecPtr;	/* the last result of confirmed() in await_exposed */
 static char *session_listing = NULL;	/* never read: show_session computes the value */
 static bool has_loaded = false; /* this session has run LOAD */
 static bool has_seeded = false; /* this session has called setseed */
+static shmem_startup_hook_type previous_shmem_startup = NULL;
 static object_access_hook_type previous_access = NULL;
 static ExecutorRun_hook_type previous_executor_run = NULL;
 static ExecutorEnd_hook_type previous_executor_end = NULL;
@@ -297,6 +317,108 @@ confirmed(void)
 	return lsn;
 }
 
+/* on_shmem_startup takes the few bytes of the exposure from the reserve that PostgreSQL keeps. */
+static void
+on_shmem_startup(void)
+{
+	bool		found;
+
+	if (previous_shmem_startup != NULL)
+		previous_shmem_startup();
+	exposure = ShmemInitStruct("aiondb_guard", sizeof(Exposure), &found);
+	if (!found)
+	{
+		pg_atomic_init_u64(&exposure->at_start, InvalidXLogRecPtr);
+		pg_atomic_init_u64(&exposure->cancelled, InvalidXLogRecPtr);
+	}
+}
+
+/*
+ * exposed returns the position that a quorum must have before a client reads. The first call on a
+ * server writes an empty record for it. That record is on this timeline, without which an election
+ * can still drop the earlier ones. It also makes a replica report that has everything else.
+ */
+static XLogRecPtr
+exposed(void)
+{
+	if (pg_atomic_read_u64(&exposure->at_start) == InvalidXLogRecPtr)
+	{
+		char		nothing = 0;
+		uint64		unset = InvalidXLogRecPtr;
+		XLogRecPtr	end;
+
+		XLogBeginInsert();
+		XLogRegisterData(&nothing, sizeof(nothing));
+		end = XLogInsert(RM_XLOG_ID, XLOG_NOOP);
+		XLogFlush(end);
+		(void) pg_atomic_compare_exchange_u64(&exposure->at_start, &unset, end);
+	}
+	return Max(pg_atomic_read_u64(&exposure->at_start), pg_atomic_read_u64(&exposure->cancelled));
+}
+
+/* expose notes that sessions see a commit that no quorum has. It is flushed. */
+static void
+expose(void)
+{
+	XLogRecPtr	end = GetFlushRecPtr(NULL);
+	uint64		last = pg_atomic_read_u64(&exposure->cancelled);
+
+	while (last < end && !pg_atomic_compare_exchange_u64(&exposure->cancelled, &last, end))
+		;
+}
+
+/*
+ * await_exposed waits until a quorum has every commit that this session can see. A timeout, a
+ * request to cancel and the loss of the lease end the wait with an error.
+ */
+static void
+await_exposed(void)
+{
+	XLogRecPtr	wanted;
+	long		waited_ms = 0;
+
+	if (!serves_client() || (wanted = exposed()) <= known_confirmed)
+		return;
+	while ((known_confirmed = confirmed()) < wanted)
+	{
+		long		pause_ms = Min(1 + waited_ms / 16, MAX_POLL_MS);
+
+		require_lease();
+		(void) WaitLatch(MyLatch, WL_LATCH_SET | WL_TIMEOUT | WL_EXIT_ON_PM_DEATH, pause_ms, PG_WAIT_EXTENSION);
+		ResetLatch(MyLatch);
+		CHECK_FOR_INTERRUPTS();
+		waited_ms += pause_ms;
+	}
+}
+
+/*
+ * uses_tables reports whether a query uses a table of its database. The others need no quorum, so
+ * that pg_stat_replication can tell an operator why there is none.
+ */
+static bool
+uses_tables(const QueryDesc *query)
+{
+	ListCell   *cell;
+
+	foreach(cell, query->plannedstmt->rtable)
+	{
+		const RangeTblEntry *entry = lfirst(cell);
+
+		if (entry->rtekind == RTE_RELATION && entry->relkind != RELKIND_VIEW && !IsSharedRelation(entry->relid))
+			return true;
+	}
+	return false;
+}
+
+/* require_current raises an error unless the result of a query is current and will last. */
+static void
+require_current(const QueryDesc *query)
+{
+	if (uses_tables(query))
+		await_exposed();
+	require_lease();
+}
+
 /*
  * prepare_confirmed reports whether enough nodes have the record of a PREPARE TRANSACTION. Only
  * its start is still known. Replicas confirm up to the end of a record or of a page, and in the
@@ -333,7 +455,11 @@ after_commit(bool has_quorum)
 	const char *why;
 
 	if (synchronous_commit >= SYNCHRONOUS_COMMIT_REMOTE_FLUSH && !has_quorum)
+	{
+		if (serves_client())
+			expose();
 		answer_nothing("the wait for the quorum was cancelled");
+	}
 	else if (serves_client() && (why = not_primary()) != NULL)
 		answer_nothing(why);
 }
@@ -373,25 +499,33 @@ on_transaction(XactEvent event, void *arg)
 static void
 on_executor_run(QueryDesc *query, ScanDirection direction, uint64 count)
 {
-	require_lease();
+	require_current(query);
 	previous_executor_run(query, direction, count);
 }
 #else
 static void
 on_executor_run(QueryDesc *query, ScanDirection direction, uint64 count, bool once)
 {
-	require_lease();
+	require_current(query);
 	previous_executor_run(query, direction, count, once);
 }
 #endif
 
-/* on_executor_end turns the result of a query into an error if it may be old. */
+/* on_executor_end checks again, because a query that has waited for a lock sees later commits. */
 static void
 on_executor_end(QueryDesc *query)
 {
 	previous_executor_end(query);
 	if (IsTransactionState())
-		require_lease();
+		require_current(query);
+}
+
+/* uses_data reports whether the outcome of a statement without the executor depends on commits. */
+static bool
+uses_data(Node *statement)
+{
+	return IsA(statement, CopyStmt) ||
+		(GetCommandLogLevel(statement) == LOGSTMT_DDL && !IsA(statement, AlterSystemStmt));
 }
 
 /* on_utility covers the statements that read without the executor, or commit without a callback. */
@@ -409,6 +543,8 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only_tree, ProcessUtil
 
 		second_phase = kind == TRANS_STMT_COMMIT_PREPARED || kind == TRANS_STMT_ROLLBACK_PREPARED;
 	}
+	if (second_phase || uses_data(statement))
+		await_exposed();
 	if (second_phase)
 		before_commit();
 	else if (IsA(statement, CopyStmt) || IsA(statement, FetchStmt))
@@ -568,6 +704,8 @@ _PG_init(void)
 	previous_executor_run = ExecutorRun_hook ? ExecutorRun_hook : standard_ExecutorRun;
 	previous_executor_end = ExecutorEnd_hook ? ExecutorEnd_hook : standard_ExecutorEnd;
 	previous_utility = ProcessUtility_hook ? ProcessUtility_hook : standard_ProcessUtility;
+	previous_shmem_startup = shmem_startup_hook;
+	shmem_startup_hook = on_shmem_startup;
 	previous_access = object_access_hook;
 	object_access_hook = on_access;
 	ExecutorRun_hook = on_executor_run;

@@ -7,4 +7,6 @@
 //	FUNCTION TEST [DIRECTORY of the test]
 //	- code that occurs once in the function
 //	+ its replacement; without this line, the code is an expression that becomes false
+//
+// For a function in C, the test finds the changed copy of FILE in the variable MUTANT_OF_FILE.
 package mutants

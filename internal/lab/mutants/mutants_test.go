@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -131,7 +132,32 @@ func bodies(t *testing.T, dir string) map[string][]body {
 			}
 		}
 	}
+	files, err = filepath.Glob(filepath.Join(dir, "*.c"))
+	check(t, err)
+	for _, file := range files {
+		text := read(t, file)
+		for _, at := range cFunction.FindAllStringSubmatchIndex(text, -1) {
+			name := text[at[2]:at[3]]
+			all[name] = append(all[name], body{file: file, text: text[at[4]:at[5]], offset: at[4]})
+		}
+	}
 	return all
+}
+
+// cFunction matches the name and the body of a function in PostgreSQL's style.
+var cFunction = regexp.MustCompile(`(?ms)^(\w+)\([^{};]*\)\n(\{.*?^\})`)
+
+func (b body) inC() bool { return filepath.Ext(b.file) == ".c" }
+
+// environment returns the variable that chooses a mutant.
+func (m mutant) environment(t *testing.T) string {
+	if !m.inC() {
+		return "MUTANT=" + m.name
+	}
+	text, changed := read(t, m.file), filepath.Join(t.TempDir(), filepath.Base(m.file))
+	_, rest, _ := strings.Cut(text[m.offset:], "\n}")
+	check(t, os.WriteFile(changed, []byte(text[:m.offset]+m.text+rest), 0o600))
+	return "MUTANT_OF_" + filepath.Base(m.file) + "=" + changed
 }
 
 // mutant is a function without one condition.
@@ -179,6 +205,9 @@ func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
 	texts := map[string]string{
 		dir + "/mutant.go": "package " + filepath.Base(dir) + `; import "os"; var chosenMutant = os.Getenv("MUTANT")`}
 	for _, m := range slices.SortedFunc(slices.Values(all), func(a, b mutant) int { return b.offset - a.offset }) {
+		if m.inC() {
+			continue
+		}
 		if texts[m.file] == "" {
 			texts[m.file] = read(t, m.file)
 		}
@@ -238,21 +267,22 @@ func TestSafetyConditions(t *testing.T) {
 // kill expects that the test of each mutant passes without it, and fails with it.
 func kill(t *testing.T, dir, testDir string, all []mutant) {
 	program, passes := build(t, dir, testDir, all), map[string]bool{}
-	run := func(test, mutant string) (string, error) {
+	run := func(test, choice string) (string, error) {
 		cmd := exec.CommandContext(t.Context(), program, "-test.timeout=2m", "-test.failfast", "-test.run=^"+test+"$")
-		cmd.Dir, cmd.Env = testDir, append(os.Environ(), "MUTANT="+mutant, "TMPDIR="+filepath.Dir(program))
+		cmd.Dir, cmd.Env = testDir, append(os.Environ(), choice, "TMPDIR="+filepath.Dir(program))
 		out, err := cmd.CombinedOutput()
 		return string(out), err
 	}
 	for _, m := range all {
 		t.Run(m.name, func(t *testing.T) {
 			if !passes[m.test] {
-				if out, err := run(m.test, ""); err != nil {
+				if out, err := run(m.test, "MUTANT="); err != nil {
 					t.Fatalf("%s fails anyway: %v\n%s", m.test, err, out)
 				}
 				passes[m.test] = true
 			}
-			if out, err := run(m.test, m.name); err == nil || strings.Contains(out, "test timed out") {
+			if out, err := run(m.test, m.environment(t)); err == nil || strings.Contains(out, "test timed out") ||
+				strings.Contains(out, "build the guard:") {
 				t.Errorf("%s does not fail without it: %.100s", m.test, out)
 			}
 		})
