@@ -92,9 +92,13 @@ type catchingUp interface {
 	CatchesUp()
 }
 
-// isLastCandidate reports whether some node has declined, and id is the only reachable candidate that has not.
+// isLastCandidate reports whether some node has declined, and id is the only reachable candidate, or the only one
+// that has not declined.
 func (d *Driver) isLastCandidate(id protocol.NodeID, declined []protocol.NodeID) bool {
-	return len(declined) > 0 && slices.Equal(remaining(d.candidates(), declined, d.reachable()), []protocol.NodeID{id})
+	alone := func(without []protocol.NodeID) bool {
+		return slices.Equal(remaining(d.candidates(), without, d.reachable()), []protocol.NodeID{id})
+	}
+	return len(declined) > 0 && (alone(declined) || alone(nil))
 }
 
 // remaining returns the candidates that are reachable and have not declined.
@@ -140,11 +144,13 @@ func (d *Driver) untried(candidates []protocol.NodeID) []protocol.NodeID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	left := remaining(candidates, d.declined, reachable)
-	if len(d.declined) == 0 || len(left) == 0 {
-		d.declined = nil
-		return candidates
+	if len(d.declined) > 0 && len(left) > 0 {
+		return left
 	}
-	return left
+	if len(remaining(candidates, nil, reachable)) != 1 { // a single one has no turns to take
+		d.declined = nil
+	}
+	return candidates
 }
 
 // candidates returns the other voters that may become primary.

@@ -68,3 +68,23 @@ func TestOnlyTheLastCandidateGetsTimeForASnapshot(t *testing.T) {
 		}
 	})
 }
+
+// oneReachable is the Health of a node that hears only node 2.
+type oneReachable struct{ allReachable }
+
+func (oneReachable) Reachable() []protocol.NodeID { return []protocol.NodeID{1, 2} }
+
+// Each promotion that fails here begins a term, and with it the snapshot anew.
+func TestASingleCandidateGetsTimeForASnapshot(t *testing.T) {
+	withBench(t, func(b *bench) {
+		raft := &snapshotRaft{Consensus: b.driver.cfg.Raft}
+		b.driver.cfg.Health, b.driver.cfg.Raft = oneReachable{}, raft
+		for i, waits := range []bool{false, true, true} {
+			raft.left = 3
+			to, _ := b.driver.successor()
+			if err := b.driver.transfer(b.t.Context(), to); to != 2 || (err == nil) != waits {
+				t.Errorf("offer %d, to node %d: %v", i, to, err)
+			}
+		}
+	})
+}
