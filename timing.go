@@ -67,15 +67,17 @@ func (n *Node) ResetTiming(ctx context.Context, t Timing, reason string) (api.Ti
 	return reset, err
 }
 
-// setTimeoutInReset bounds the attempt to do without a reset.
-const setTimeoutInReset = 2 * time.Second
+const (
+	// setTimeoutInReset bounds the attempt to do without a reset.
+	setTimeoutInReset = 2 * time.Second
+	// leaderLookInReset is the time between two looks for the leader in that attempt.
+	leaderLookInReset = 10 * time.Millisecond
+)
 
 // setInsteadOfReset commits a timing if there is a primary, and reports whether it has. It does not while an earlier
 // change has not reached this node, so a second reset is a real one if no primary lasts for the first.
 func (n *Node) setInsteadOfReset(ctx context.Context, wanted fsm.Timing) bool {
-	leader, _ := n.core.Consensus.Leader()
-	if _, _, adopted := n.core.Timing.Committed(); !adopted || leader == protocol.NoNode ||
-		n.core.Driver.Status().Primary != leader {
+	if _, _, adopted := n.core.Timing.Committed(); !adopted {
 		return false
 	}
 	limit := setTimeoutInReset
@@ -84,7 +86,29 @@ func (n *Node) setInsteadOfReset(ctx context.Context, wanted fsm.Timing) bool {
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	return n.core.Timing.Set(ctx, wanted) == nil
+	return n.primaryLasts(ctx) && n.core.Timing.Set(ctx, wanted) == nil
+}
+
+// primaryLasts reports whether the primary of the epoch that this node knows still leads. A node that has just
+// restarted Raft has to hear from it first.
+func (n *Node) primaryLasts(ctx context.Context) bool {
+	look := time.NewTicker(leaderLookInReset)
+	defer look.Stop()
+	for epoch := n.core.Driver.Status().Epoch; ; {
+		leader, _ := n.core.Consensus.Leader()
+		status := n.core.Driver.Status()
+		if status.Epoch != epoch {
+			return false
+		}
+		if leader != protocol.NoNode && status.Primary == leader {
+			return true
+		}
+		select {
+		case <-look.C:
+		case <-ctx.Done():
+			return false
+		}
+	}
 }
 
 // completeTiming derives what t leaves out, and validates the result.
