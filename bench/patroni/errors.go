@@ -40,7 +40,7 @@ func countErrors(ctx context.Context, o options, c *cluster, balancer, password 
 		return err
 	}
 	// A drain waits for every proxy, so this one must not run during the other measurements.
-	proxy, err := sidecar.Start(ctx, o.binary, sidecar.APIs(c.Cluster)...)
+	proxy, err := sidecar.Start(ctx, o.binary, sidecar.APIs(c.Cluster))
 	if err != nil {
 		return err
 	}

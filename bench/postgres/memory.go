@@ -85,14 +85,14 @@ type memoryTable struct {
 func (m memoryTable) row(ctx context.Context, sessions int, server string, apis []string, opened func()) error {
 	ctx, cancel := context.WithTimeout(ctx, rowTimeout)
 	defer cancel()
-	proxy, err := sidecar.Start(ctx, m.binary, apis...)
+	proxy, err := sidecar.Start(ctx, m.binary, apis)
 	if err != nil {
 		return err
 	}
 	defer proxy.Stop()
 	atStart, startErr := turns.MemoryMB(proxy.PID(), "VmRSS")
 	for i := range sessions {
-		conn, err := pgconn.Connect(ctx, fmt.Sprintf(readerURL, m.password, proxy.Address))
+		conn, err := pgconn.Connect(ctx, fmt.Sprintf(readerURL, m.password, proxy.Address, "disable"))
 		if err == nil {
 			defer conn.Conn().Close()
 			err = echo(ctx, conn)

@@ -17,8 +17,8 @@ import (
 
 const (
 	selectClients = 16
-	// readerURL takes the password and the address.
-	readerURL = "postgres://reader:%s@%s/postgres?sslmode=disable"
+	// readerURL takes the password, the address and the sslmode.
+	readerURL = "postgres://reader:%s@%s/postgres?sslmode=%s"
 )
 
 // measureProxy compares the proxy with HAProxy in front of one cluster, and then measures the proxy's memory.
@@ -43,14 +43,17 @@ func measureProxy(ctx context.Context, o options, out, progress io.Writer) error
 		"CREATE ROLE reader LOGIN PASSWORD '"+password+"' IN ROLE pg_read_all_data"); err != nil {
 		return err
 	}
-	if err := compareSelects(ctx, o, c.Cluster, password, out, progress); err != nil {
-		return err
+	for _, sslmode := range []string{"disable", "require"} {
+		if err := compareSelects(ctx, o, c.Cluster, password, sslmode, out, progress); err != nil {
+			return err
+		}
 	}
 	return measureMemory(ctx, o, c, password, out)
 }
 
 // compareSelects prints the rates of pgbench -S. Both programs run all the time, and their clients take turns.
-func compareSelects(ctx context.Context, o options, c *localcluster.Cluster, password string,
+// The server sees sslmode either way: from the proxy, whose clients use no TLS, or from the clients of HAProxy.
+func compareSelects(ctx context.Context, o options, c *localcluster.Cluster, password, sslmode string,
 	out, progress io.Writer) error {
 	var servers []haproxy.Server
 	for _, n := range c.Nodes() {
@@ -61,16 +64,19 @@ func compareSelects(ctx context.Context, o options, c *localcluster.Cluster, pas
 		return err
 	}
 	defer balancer.Stop()
-	proxy, err := sidecar.Start(ctx, o.binary, sidecar.APIs(c)...)
+	proxy, err := sidecar.Start(ctx, o.binary, sidecar.APIs(c), "--server", "sslmode="+sslmode)
 	if err != nil {
 		return err
 	}
 	defer proxy.Stop()
-	names, addresses := [2]string{"proxy", "HAProxy"}, [2]string{proxy.Address, balancer.Primary}
+	names, urls := [2]string{"proxy", "HAProxy"}, [2]string{
+		fmt.Sprintf(readerURL, password, proxy.Address, "disable"),
+		fmt.Sprintf(readerURL, password, balancer.Primary, sslmode),
+	}
 	var rates [2][]float64
 	// The first round is not counted: it fills the caches, and lets HAProxy find the primary.
 	if err := turns.Take(1+o.rounds, names, progress, func(who int) error {
-		rate, err := pgbench.Selects(ctx, o.bin, fmt.Sprintf(readerURL, password, addresses[who]), selectClients, o.length)
+		rate, err := pgbench.Selects(ctx, o.bin, urls[who], selectClients, o.length)
 		rates[who] = append(rates[who], rate)
 		return err
 	}); err != nil {
@@ -82,7 +88,8 @@ func compareSelects(ctx context.Context, o options, c *localcluster.Cluster, pas
 		ratios[i] = ours[i] / theirs[i]
 	}
 	slices.Sort(ratios)
-	fmt.Fprintf(out, "%-22s %10s %10s %7s  (medians, and quartiles of the ratio)\n", "", names[0], names[1], "ratio")
+	fmt.Fprintf(out, "%-22s %10s %10s %7s  (medians, and quartiles of the ratio)\n", "sslmode="+sslmode,
+		names[0], names[1], "ratio")
 	fmt.Fprintf(out, "%-22s %10.0f %10.0f %7.3f  (%.3f-%.3f)\n\n", fmt.Sprintf("pgbench -S -c %d, 1/s", selectClients),
 		turns.Median(ours), turns.Median(theirs), turns.Median(ratios), ratios[o.rounds/4], ratios[o.rounds*3/4])
 	return nil

@@ -1,4 +1,4 @@
-// Package sidecar runs `aiondb-ha proxy` with its defaults as a process on this machine.
+// Package sidecar runs `aiondb-ha proxy` as a process on this machine.
 package sidecar
 
 import (
@@ -40,8 +40,8 @@ func APIs(c *localcluster.Cluster) (addresses []string) {
 	return addresses
 }
 
-// Start runs the proxy of the program binary, and waits until it knows a primary.
-func Start(ctx context.Context, binary string, apis ...string) (*Proxy, error) {
+// Start runs the proxy of the program binary, with further flags, and waits until it knows a primary.
+func Start(ctx context.Context, binary string, apis []string, flags ...string) (*Proxy, error) {
 	ports, err := freeport.Choose(2)
 	if err != nil {
 		return nil, err
@@ -49,7 +49,8 @@ func Start(ctx context.Context, binary string, apis ...string) (*Proxy, error) {
 	p := &Proxy{ports: ports, ended: make(chan struct{}), Address: fmt.Sprint("127.0.0.1:", ports.Ports[0]),
 		metrics: fmt.Sprint("127.0.0.1:", ports.Ports[1])}
 	//nolint:gosec // G204: the user names the program
-	p.cmd = exec.Command(binary, "proxy", "--listen", p.Address, "--metrics", p.metrics, "--api", strings.Join(apis, ","))
+	p.cmd = exec.Command(binary, append([]string{"proxy", "--listen", p.Address, "--metrics", p.metrics,
+		"--api", strings.Join(apis, ",")}, flags...)...)
 	p.cmd.Stderr = &p.log
 	if err := p.cmd.Start(); err != nil {
 		_ = ports.Close()
