@@ -156,7 +156,11 @@ func TestGuard(t *testing.T) {
 			"PREPARE TRANSACTION '"+name+"'")
 	}
 	for _, q := range []string{"NOTIFY news", "INSERT INTO scratch VALUES (1)", "SELECT pg_current_xact_id()"} {
-		c.must(1, "SET synchronous_commit = local; "+q) // the first look at the catalog may write WAL
+		// The first look at the catalog after a checkpoint writes WAL for hint bits, and PostgreSQL then waits. So a
+		// first run sets them, which it can do only when the last asynchronous commit is flushed.
+		c.must(1, "CHECKPOINT")
+		c.must(1, "SET synchronous_commit = local; "+q)
+		c.must(1, "CHECKPOINT") // like that of the promotion, which may come at any time
 		if err := query(q); err != nil {
 			t.Errorf("%s, for which PostgreSQL waits for no replica: %v", q, err)
 		}
