@@ -149,6 +149,9 @@ func (s *session) noteParameter(l *link, body []byte, passed bool) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if l == s.link && l.parameters[status.Name] != status.Value {
+		s.drift.change(inputNamed(status.Name))
+	}
 	if l.parameters[status.Name] = status.Value; passed {
 		s.told[status.Name] = status.Value
 	}

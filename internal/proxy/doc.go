@@ -19,5 +19,6 @@
 //	answers.go, link.go   pass the server's messages on, and ask the proxy's own questions
 //	socket_linux.go       reads and writes with less work for the scheduler
 //	flow.go               knows what is in flight, without I/O
+//	drift.go, sqltext.go  know whether prepared statements would mean the same if they were parsed now, without I/O
 //	snapshot.go, move.go  read the state of a session, and restore it on another server
 package proxy

@@ -30,6 +30,7 @@ const errorPrefix = "aiondb-ha proxy: "
 // sqlError is an error with an SQLSTATE, from a server or for a client.
 type sqlError struct {
 	code, message, detail, hint string
+	routine                     string // the function of the server that has raised it
 	fatal                       bool
 }
 
@@ -52,5 +53,8 @@ func (e *sqlError) announcesEnd() bool { return e.code == codeShutdown || e.code
 
 // transient reports whether one of the proxy's own statements may succeed if it is tried again.
 func (e *sqlError) transient() bool {
-	return e.code == codeCanceled || e.code == codeLocked || e.code == codeReadOnly || e.code == codeConflict
+	if e.code == codeReadOnly { // the guard's refusal passes, but not that of the proxy's read-only transaction
+		return e.routine != "PreventCommandIfReadOnly"
+	}
+	return e.code == codeCanceled || e.code == codeLocked || e.code == codeConflict
 }

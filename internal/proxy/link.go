@@ -86,6 +86,7 @@ type reply struct {
 	rows     [][]string
 	shapes   []byte // the descriptions of parameters and results
 	err      error  // the first one
+	inBlock  bool   // the last ReadyForQuery has reported a transaction
 	complete chan struct{}
 }
 
@@ -137,6 +138,7 @@ func (l *link) collect(r *reply, kind byte, size int) error {
 		r.fail(parseReport(message[headerBytes:]))
 	case 'Z':
 		if r.syncs--; r.syncs == 0 {
+			r.inBlock = string(message[headerBytes:]) != "I"
 			l.reply.Store(nil)
 			close(r.complete)
 		}

@@ -1,9 +1,11 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -22,9 +24,20 @@ const (
  pg_catalog.convert_from(pg_catalog.decode($2, 'hex'), pg_catalog.getdatabaseencoding())) s(n, v)
 where $3 operator(pg_catalog.<>) 'c' or (pg_catalog.current_setting(n, true) operator(pg_catalog.=) v) is not true`
 
-	identitySQL = `select pg_catalog.set_config($1, $2, false)
-where pg_catalog.current_setting($1) operator(pg_catalog.<>) $2`
+	// loadSQL loads the library $1 unless the settings with the prefix $2 exist. Without a library of that name, it loads
+	// those whose names begin so, such as postgis-3. LOAD needs a superuser, but the validator of C functions loads the
+	// library of any function that the user may call, and does not call it.
+	loadSQL = `select fmgr_c_validator(f) from (
+ select f, rank() over (order by library <> $1) from (
+  select substring(probin from '[^/]*$'), min(oid) from pg_proc
+  where prolang = (select oid from pg_language where lanname = 'c') and has_function_privilege(oid, 'execute')
+  group by probin) s(library, f)
+ where starts_with(library, $1) and not exists (select from pg_settings where starts_with(name, $2 || '.'))) s
+where rank = 1`
 )
+
+// libraryOf has the libraries whose settings do not begin with their name.
+var libraryOf = map[string]string{"hnsw": "vector", "ivfflat": "vector"}
 
 // schedule makes the timer tend the session after a delay. The caller holds mu.
 func (s *session) schedule(delay time.Duration) {
@@ -154,7 +167,10 @@ func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) erro
 	if l.lost || s.ended {
 		return errLinkLost
 	}
-	s.link = l
+	s.link, s.gaps = l, state.gaps()
+	if !state.hasUnnamed {
+		s.unnamed = nil
+	}
 	return nil
 }
 
@@ -163,15 +179,15 @@ func (s *session) restore(l *link, state *snapshot) error {
 	if state.fresh {
 		return nil
 	}
-	if _, err := l.run(state.settingMessages()); err != nil {
-		return err
-	}
-	if messages := state.statementMessages(s.unnamed); messages != nil {
-		if _, err := l.run(append(own(nil, limitsSQL), messages...)); err != nil {
+	for _, messages := range [][]byte{state.libraryMessages(), state.settingMessages(), state.statementMessages(s.unnamed)} {
+		if messages == nil {
+			continue
+		}
+		if _, err := l.run(messages); err != nil {
 			return err
 		}
 	}
-	restored, err := s.readState(l, state.unnamed != "")
+	restored, err := s.readState(l, state.hasUnnamed)
 	if err != nil {
 		return err
 	}
@@ -184,28 +200,37 @@ func (s *session) restore(l *link, state *snapshot) error {
 	return nil
 }
 
+// libraryMessages returns the messages that load the libraries. Their settings do not exist without them.
+func (state *snapshot) libraryMessages() []byte {
+	var runs [][]string
+	for _, prefix := range state.libraries {
+		runs = append(runs, []string{cmp.Or(libraryOf[prefix], prefix), prefix})
+	}
+	if runs == nil {
+		return nil
+	}
+	return own(ownAll(limitsSQL, pathSQL), loadSQL, runs...)
+}
+
 // settingMessages returns the messages that restore the settings. The role comes after them, because it may lack the
 // right to make them. statement_timeout is last, because it would limit the others.
-func (state *snapshot) settingMessages() (messages []byte) {
+func (state *snapshot) settingMessages() []byte {
+	arguments := func(kind, name, value string) []string {
+		return []string{hex.EncodeToString([]byte(name)), hex.EncodeToString([]byte(value)), kind}
+	}
 	var settings, timeout [][]string
 	for _, it := range state.items {
-		arguments := []string{hex.EncodeToString([]byte(it.name)), hex.EncodeToString([]byte(it.value)), it.kind}
 		switch {
 		case it.kind != kindSet && it.kind != kindDefined && it.kind != kindCurrent:
 		case it.name == "statement_timeout":
-			timeout = append(timeout, arguments)
+			timeout = append(timeout, arguments(it.kind, it.name, it.value))
 		default:
-			settings = append(settings, arguments)
+			settings = append(settings, arguments(it.kind, it.name, it.value))
 		}
 	}
-	if settings != nil {
-		messages = own(messages, setSQL, settings...)
-	}
-	messages = own(messages, identitySQL, []string{"session_authorization", state.user}, []string{"role", state.role})
-	if timeout != nil {
-		messages = own(messages, setSQL, timeout...)
-	}
-	return messages
+	settings = append(settings, arguments(kindCurrent, "session_authorization", state.user),
+		arguments(kindCurrent, "role", state.role))
+	return own(nil, setSQL, append(settings, timeout...)...)
 }
 
 // statementMessages returns the messages that restore the prepared statements.
@@ -225,8 +250,26 @@ func (state *snapshot) statementMessages(unnamed []byte) (messages []byte) {
 			messages = encode(messages, parse)
 		}
 	}
-	if state.unnamed != "" {
-		messages = append(messages, unnamed...)
+	if !state.hasUnnamed {
+		unnamed = nil
 	}
-	return messages
+	if messages == nil && unnamed == nil {
+		return nil
+	}
+	// Only the unnamed statement is in the client's encoding.
+	return slices.Concat(own(nil, limitsSQL), unnamed, own(nil, verbatimSQL), messages)
+}
+
+// gaps returns the statements that a move with this snapshot does not restore completely.
+func (state *snapshot) gaps() gaps {
+	missing := gaps{}
+	if !state.fresh && !state.hasUnnamed {
+		missing[""] = true
+	}
+	for _, it := range state.items {
+		if it.kind == kindParse && borrowsColumns(it.value) {
+			missing[it.name] = true
+		}
+	}
+	return missing
 }

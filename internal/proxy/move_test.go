@@ -142,7 +142,7 @@ func TestUnnamedStatementMoves(t *testing.T) {
 			t.Fatalf("got %q, %v", text(result), result.Err)
 		}
 	}
-	expectError(t, skipped.ExecPrepared(c.ctx(), "", nil, nil, nil).Read().Err, "26000", "unnamed")
+	expectError(t, skipped.ExecPrepared(c.ctx(), "", nil, nil, nil).Read().Err, codeShutdown, "a prepared statement")
 }
 
 func TestTerminatedSessionStaysEnded(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 
 const (
 	// maxUnnamedBytes limits the unnamed statement that moves with a session. Few clients use that statement again after
-	// their transaction, and they get the server's error if it is missing.
+	// their transaction.
 	maxUnnamedBytes = 1 << 20
 	// holdPoll is the time between two looks whether the client of a held request is still there.
 	holdPoll = 100 * time.Millisecond
@@ -33,13 +33,13 @@ func (s *session) passRequests() error {
 
 // passRequest passes one message on, as soon as the primary may get it.
 func (s *session) passRequest(kind byte, size int) error {
-	// The first byte of Parse, and the first two of Close, tell whether they mean the unnamed statement.
-	head, err := s.in.Peek(min(size, headerBytes+2))
+	head, err := s.in.Peek(min(size, bufferBytes))
 	if err != nil {
 		return err
 	}
-	parsesUnnamed := kind == 'P' && len(head) > headerBytes && head[headerBytes] == 0
-	dropsUnnamed := kind == 'Q' || parsesUnnamed || kind == 'C' && string(head[headerBytes:]) == "S\x00"
+	r := parseRequest(kind, head[headerBytes:])
+	parsesUnnamed := r.isUnnamed('P')
+	dropsUnnamed := kind == 'Q' || parsesUnnamed || r.isUnnamed('C')
 
 	waited := !s.gate.TryLock()
 	if waited {
@@ -47,7 +47,7 @@ func (s *session) passRequest(kind byte, size int) error {
 		s.gate.Lock()
 	}
 	defer s.gate.Unlock()
-	l, mark, err := s.admit(kind, parsesUnnamed, waited)
+	l, mark, err := s.admit(&r, waited)
 	if err != nil {
 		return err
 	}
@@ -99,7 +99,7 @@ func (s *session) setHeld() {
 
 // admit waits until a message may go to the server, and records it. It returns the link for the message, and whether
 // the marker must follow. The caller holds the gate.
-func (s *session) admit(kind byte, parsesUnnamed, waited bool) (l *link, mark bool, err error) {
+func (s *session) admit(r *request, waited bool) (l *link, mark bool, err error) {
 	var hold context.Context
 	for {
 		// A client that has given up must not have its statement run afterwards.
@@ -112,10 +112,15 @@ func (s *session) admit(kind byte, parsesUnnamed, waited bool) (l *link, mark bo
 			s.mu.Unlock()
 			return nil, false, errEnded
 		}
-		if !s.mustHold(kind, v) {
+		if !s.mustHold(r.kind, v) {
 			defer s.mu.Unlock()
-			s.held, s.flow.parseFailed = false, s.flow.parseFailed && !parsesUnnamed
-			if mark = s.flow.request(kind); !s.replication && !s.flow.idle() {
+			if len(s.gaps) > 0 && s.gaps.meets(r) {
+				s.interrupt("the session has moved to another primary, and needs a prepared statement that could not", "")
+				return nil, false, errEnded
+			}
+			s.drift.request(r, s.flow.idle())
+			s.held, s.flow.parseFailed = false, s.flow.parseFailed && !r.isUnnamed('P')
+			if mark = s.flow.request(r.kind); !s.replication && !s.flow.idle() {
 				s.snapshot = nil
 			}
 			return s.link, mark, nil

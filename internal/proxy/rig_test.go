@@ -120,6 +120,7 @@ type rig struct {
 	machine *machine
 	stop    func()
 	logged  syncBuffer
+	admin   *client // see rigFor
 }
 
 type syncBuffer struct {

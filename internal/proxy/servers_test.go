@@ -42,7 +42,7 @@ var (
 
 type serverPair struct{ guarded, plain string }
 
-// password is that of the roles app and admin. The role trusted needs none.
+// password is that of the roles app and admin. The role trusted and its members need none.
 const password = `it's a p\ss wörd`
 
 const setupSQL = `create role app login password $$` + password + `$$; create role admin superuser login password $$` +
@@ -83,7 +83,7 @@ func startServers() (pair serverPair, err error) {
 	}
 	cleanups = append(cleanups, func() { lease.Close() })
 	lease.Publish(1, clock.Boot()+24*time.Hour)
-	hba := "host all postgres,trusted 127.0.0.1/32 trust\nhost all,replication all 127.0.0.1/32 scram-sha-256\n"
+	hba := "host all postgres,+trusted 127.0.0.1/32 trust\nhost all,replication all 127.0.0.1/32 scram-sha-256\n"
 	if err := errors.Join(os.WriteFile(home+"/hba", []byte(hba), 0o644), writeCertificate(home+"/server")); err != nil {
 		return pair, err
 	}

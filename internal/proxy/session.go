@@ -42,6 +42,7 @@ type session struct {
 
 	gate    sync.Mutex // the right to write to the server, and to replace the link
 	unnamed []byte     // the Parse message of the unnamed statement
+	gaps    gaps
 	waiting waitClock
 
 	outMu sync.Mutex
@@ -51,6 +52,7 @@ type session struct {
 	mu       sync.Mutex
 	link     *link
 	flow     flow
+	drift    drift
 	snapshot *snapshot         // nil if a request has come after the last one
 	unread   string            // what has kept the last attempt from taking a snapshot; "": nothing
 	told     map[string]string // the parameters that the client knows

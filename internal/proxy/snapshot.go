@@ -16,6 +16,9 @@ import (
 // ownStatement names the proxy's prepared statement. The unnamed one belongs to the client.
 var ownStatement = "aiondb_ha_proxy_" + strings.ToLower(rand.Text())
 
+// maxRollbacks limits the attempts to end a failed transaction of the proxy. A timeout or a cancel request can meet each.
+const maxRollbacks = 10
+
 // customName matches the name of a custom variable.
 var customName = regexp.MustCompile(`^[\pL_][\pL\d_$]*(\.[\pL_][\pL\d_$]*)+$`)
 
@@ -28,28 +31,59 @@ const (
 	kindCurrent  = "c" // a setting of unknown origin; it is set if it differs
 	kindPrepare  = "q" // a statement from PREPARE
 	kindParse    = "p" // a statement from Parse
+	kindDefault  = "r" // what RESET would make of a setting; it is only compared
+	kindFact     = "f" // something else that is only compared
+	kindLibrary  = "b" // the prefix of the settings of a library that is loaded
 )
 
-// The statements of a snapshot. The session's search_path may lead anywhere, so names have their schema until
-// objectsSQL, which runs under a search_path of its own.
+// The rows that are no items.
 const (
+	rowSettings = "settings"
+	rowIdentity = "identity"
+	rowDefaults = "defaults"
+)
+
+// The statements of a snapshot. The session's search_path may lead anywhere, so names have their schema unless
+// pathSQL comes before them.
+const (
+	// beginSQL overrides the session's defaults, with which a transaction may wait for the end of others.
+	beginSQL = `begin isolation level read committed, read only`
+
 	// settingsSQL reads before it changes anything. A call of set_config also keeps it out of parallel workers.
-	settingsSQL = `select pg_catalog.current_setting('aiondb_guard.session', true), session_user,
- pg_catalog.current_setting('role'), pg_catalog.current_setting('statement_timeout'),
- pg_catalog.set_config('statement_timeout', '0', true)`
+	settingsSQL = `select 'settings', pg_catalog.current_setting('aiondb_guard.session', true),
+ pg_catalog.current_setting('statement_timeout'), pg_catalog.set_config('statement_timeout', '0', true)`
 
 	// declaredSQL stands in for the guard. $1 has the custom variables.
 	declaredSQL = `select k, pg_catalog.encode(pg_catalog.convert_to(n, pg_catalog.getdatabaseencoding()), 'hex'),
  pg_catalog.encode(pg_catalog.convert_to(v, pg_catalog.getdatabaseencoding()), 'hex'), '' from (
  select case when source operator(pg_catalog.=) 'session' then 's' else 'l' end, name, setting
  from pg_catalog.pg_settings where source operator(pg_catalog.~) '^(session|client|database|user|global)'
-  and name operator(pg_catalog.!~) '^(transaction_(isolation|read_only|deferrable)|statement_timeout)$'
+  and name operator(pg_catalog.!~) '^transaction_(isolation|read_only|deferrable)$'
   and (name operator(pg_catalog.!~) '[.]' or name operator(pg_catalog.<>) all (pg_catalog.string_to_array($1, ',')))
  union all select 'c', n, pg_catalog.current_setting(n, true)
  from pg_catalog.unnest(pg_catalog.string_to_array($1, ',')) n) s(k, n, v) where v is not null`
 
+	// limitsSQL keeps the client from waiting behind a lock, and its settings from ending the session.
+	limitsSQL = `select pg_catalog.concat(pg_catalog.set_config('statement_timeout', '0', true),
+ pg_catalog.set_config('lock_timeout', '50', true), pg_catalog.set_config('exit_on_error', 'off', true),
+ case when pg_catalog.current_setting('transaction_timeout', true) is not null
+  then pg_catalog.set_config('transaction_timeout', '0', true) end)`
+
+	// verbatimSQL turns the conversion of texts off, which can lose characters.
+	verbatimSQL = `select pg_catalog.set_config('client_encoding', 'SQL_ASCII', true)`
+
 	pathSQL = `select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true)`
 
+	// identitySQL has OIDs, because a name can pass to another role or database.
+	identitySQL = `select 'identity', current_setting('session_authorization'), current_setting('role'), concat_ws(' ', datid,
+ usesysid, to_regrole(quote_ident(session_user))::oid, to_regrole(quote_ident(current_user))::oid)
+from pg_stat_get_activity(pg_backend_pid())`
+
+	// defaultsSQL follows RESET ROLE and RESET ALL. Its last column keeps it out of parallel workers.
+	defaultsSQL = `select 'defaults', pg_catalog.current_setting('aiondb_guard.session', true),
+ pg_catalog.to_regrole(pg_catalog.quote_ident(current_user))::pg_catalog.oid, pg_catalog.pg_my_temp_schema()`
+
+	// objectsSQL leaves out the libraries that only the start of a server can load.
 	objectsSQL = `select case when from_sql then 'q' else 'p' end, name, statement,
  array_to_string(parameter_types::oid[], ' ') from pg_prepared_statements where name <> $1
 union all select 'x', 'temporary objects', '', '' where pg_my_temp_schema() <> 0 and exists (
@@ -57,16 +91,23 @@ union all select 'x', 'temporary objects', '', '' where pg_my_temp_schema() <> 0
 union all select 'x', 'a cursor WITH HOLD', '', '' where exists (select from pg_cursors where is_holdable)
 union all select 'x', 'a channel from LISTEN', '', '' where exists (select from pg_listening_channels())
 union all select 'x', 'an advisory lock', '', '' where exists (
- select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid())`
-
-	// limitsSQL precedes Describe, which locks the tables of a statement. The client must not wait behind that.
-	limitsSQL = `select pg_catalog.set_config('statement_timeout', '0', true),
- pg_catalog.set_config('lock_timeout', '50', true)`
+ select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid())
+union all select 'b', split_part(name, '.', 1), '', '' from pg_settings where strpos(name, '.') > 0
+ group by 2 having every(context <> 'postmaster')`
 )
 
-// item is one piece of the state of a session. Name and value of a setting are in the server's encoding, those of a
-// statement in the client's.
+// item is one piece of the state of a session, in the server's encoding.
 type item struct{ kind, name, value, types string }
+
+func (it item) isStatement() bool { return it.kind == kindPrepare || it.kind == kindParse }
+
+// label names the item in an error.
+func (it item) label() string {
+	if it.kind == kindDefault {
+		return fmt.Sprintf("the default of %q", it.name)
+	}
+	return fmt.Sprintf("%q", it.name)
+}
 
 // snapshot is the state of an idle session.
 type snapshot struct {
@@ -74,9 +115,13 @@ type snapshot struct {
 	obstacle string // why the session cannot move
 
 	user, role string
-	items      []item // sorted
-	shapes     string // the parameter and result types of the named statements
-	unnamed    string // the same for the unnamed statement; "" if there is none that works
+	identity   string   // the OIDs of the database and the roles
+	items      []item   // sorted
+	libraries  []string // see kindLibrary
+	shapes     string   // the parameter and result types of the named statements
+
+	hasUnnamed bool   // the unnamed statement moves
+	unnamed    string // its types
 }
 
 // own returns the messages that run one of the proxy's statements, once for each list of arguments.
@@ -95,9 +140,30 @@ func own(buf []byte, sql string, runs ...[]string) []byte {
 	return encode(buf, &pgproto3.Close{ObjectType: 'S', Name: ownStatement})
 }
 
-// run sends messages as one transaction. It closes the proxy's statement even if they fail.
+// ownAll returns the messages that run statements of the proxy without arguments.
+func ownAll(statements ...string) (messages []byte) {
+	for _, sql := range statements {
+		messages = own(messages, sql)
+	}
+	return messages
+}
+
+// run sends messages as one transaction that cannot write. It leaves the session idle and without the proxy's statement,
+// even if they fail.
 func (l *link) run(messages []byte) (*reply, error) {
-	return l.ask(append(encode(messages, &pgproto3.Sync{}), marker...), 2)
+	ask := func(messages []byte) (*reply, error) {
+		return l.ask(append(encode(messages, &pgproto3.Sync{}), marker...), 2)
+	}
+	r, err := ask(own(append(own(nil, beginSQL), messages...), "commit"))
+	for last, tries := r, 0; last != nil && last.inBlock; tries++ {
+		if tries == maxRollbacks {
+			l.cut()
+		}
+		if last, _ = ask(own(nil, "rollback")); last == nil {
+			return nil, errLinkLost
+		}
+	}
+	return r, err
 }
 
 // readState takes the snapshot of the idle session on a link. An error means that there is none yet.
@@ -108,10 +174,12 @@ func (s *session) readState(l *link, hasUnnamed bool) (*snapshot, error) {
 	s.proxy.metrics.snapshots.Inc()
 	state, err := s.readItems(l)
 	if err == nil && state.obstacle == "" {
-		err = state.describe(l, hasUnnamed)
+		err = s.readStatements(l, state, hasUnnamed)
 	}
 	if err != nil && !isTransient(err) {
 		return &snapshot{obstacle: "its state cannot be read (" + err.Error() + ")"}, nil
+	} else if err == nil && state.obstacle != "" {
+		return &snapshot{obstacle: state.obstacle}, nil
 	}
 	return state, err
 }
@@ -122,65 +190,84 @@ func isTransient(err error) bool {
 	return errors.Is(err, errLinkLost) || errors.As(err, &answer) && answer.transient()
 }
 
-// readItems reads settings, identity and prepared statements.
+// readItems reads settings, identity and prepared statements, and then what RESET would make of them.
 func (s *session) readItems(l *link) (*snapshot, error) {
 	declared := s.proxy.cfg.CustomVariables
-	messages := own(nil, settingsSQL)
-	withoutGuard := declared != nil && !l.hasGuard
-	if withoutGuard {
-		messages = own(messages, declaredSQL, []string{strings.Join(declared, ",")})
+	var standIn []byte
+	if declared != nil && !l.hasGuard {
+		standIn = own(nil, declaredSQL, []string{strings.Join(declared, ",")})
 	}
-	r, err := l.run(own(own(messages, pathSQL), objectsSQL, []string{ownStatement}))
+	r, err := l.run(slices.Concat(own(nil, settingsSQL), standIn,
+		ownAll(limitsSQL, verbatimSQL, pathSQL, identitySQL), own(nil, objectsSQL, []string{ownStatement}),
+		ownAll("savepoint s", "reset role", "reset all", defaultsSQL), standIn, own(nil, "rollback to s")))
 	if err != nil {
 		return nil, err
 	}
-	if len(r.rows) == 0 || len(r.rows[0]) != 5 {
+	rows := slices.DeleteFunc(r.rows, func(row []string) bool { return len(row) != 4 }) // those of set_config
+	defaults := slices.IndexFunc(rows, func(row []string) bool { return row[0] == rowDefaults })
+	if defaults < 0 || rows[0][0] != rowSettings {
 		return nil, errMalformed
 	}
-	listing, timeout := r.rows[0][0], r.rows[0][3]
-	state := &snapshot{user: r.rows[0][1], role: r.rows[0][2]}
-	switch l.hasGuard = listing != ""; {
+	state, reset := new(snapshot), new(snapshot)
+	l.hasGuard = rows[0][1] != ""
+	if err := cmp.Or(state.addRows(rows[:defaults], l.hasGuard), reset.addRows(rows[defaults:], l.hasGuard)); err != nil {
+		return nil, err
+	}
+	switch {
 	case l.hasGuard:
-		if state.items, err = parseListing(listing); err != nil {
-			return nil, err
-		}
-	case !withoutGuard:
+	case standIn == nil:
 		state.obstacle = "the server has no aiondb_guard that lists its settings (see aiondb-ha postgres install-guard)"
 		s.proxy.perUser.Warn("the primary has no aiondb_guard, or an older one, so sessions that have run a statement " +
 			"cannot move: run `aiondb-ha postgres install-guard` on the nodes, or give --custom-variables")
 	case state.role != "none" || state.user != s.startup.parameters["user"]:
 		state.obstacle = "it has changed its role, which can hide settings, and the server has no aiondb_guard"
-	default:
-		state.items = []item{{kind: kindCurrent, name: "statement_timeout", value: timeout}}
+	default: // declaredSQL has seen the value from settingsSQL
+		state.items = slices.DeleteFunc(state.items, func(it item) bool {
+			return it.kind == kindSet && it.name == "statement_timeout"
+		})
+		state.items = append(state.items, item{kind: kindCurrent, name: "statement_timeout", value: rows[0][2]})
 	}
-	return state, state.addRows(r.rows[1:], l.hasGuard)
-}
-
-// addRows adds the rows of declaredSQL and objectsSQL. The guard's listing replaces the former.
-func (state *snapshot) addRows(rows [][]string, hasGuard bool) error {
-	for _, row := range rows {
-		switch {
-		case len(row) == 1: // of pathSQL
-		case len(row) != 4:
-			return errMalformed
-		case row[0] == kindPrepare || row[0] == kindParse || row[0] == kindObstacle:
-			state.items = append(state.items, item{row[0], row[1], row[2], row[3]})
-		case !hasGuard:
-			setting, err := parseSetting(row[:3])
-			if err != nil {
-				return err
-			}
-			state.items = append(state.items, setting)
+	state.items = append(state.items, item{kind: kindDefault, name: "role", value: rows[defaults][2]})
+	for _, it := range reset.items {
+		if it.kind == kindLogin || it.kind == kindCurrent {
+			state.items = append(state.items, item{kind: kindDefault, name: it.name, value: it.value})
 		}
 	}
 	slices.SortFunc(state.items, func(a, b item) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name))
 	})
+	return state, nil
+}
+
+// addRows adds the rows of the proxy's statements. The guard's listing replaces those of declaredSQL.
+func (state *snapshot) addRows(rows [][]string, hasGuard bool) error {
+	for _, row := range rows {
+		var items []item
+		var err error
+		switch row[0] {
+		case rowSettings, rowDefaults:
+			if hasGuard {
+				items, err = parseListing(row[1])
+			}
+		case rowIdentity:
+			state.user, state.role, state.identity = row[1], row[2], row[3]
+		case kindLibrary:
+			state.libraries = append(state.libraries, row[1])
+		case kindPrepare, kindParse, kindObstacle:
+			items = []item{{row[0], row[1], row[2], row[3]}}
+		default:
+			if !hasGuard {
+				items = make([]item, 1)
+				items[0], err = parseSetting(row[:3])
+			}
+		}
+		if err != nil {
+			return err
+		}
+		state.items = append(state.items, items...)
+	}
 	if i := slices.IndexFunc(state.items, func(it item) bool { return it.kind == kindObstacle }); i >= 0 {
 		state.obstacle = "it has " + state.items[i].name
-	}
-	if state.obstacle != "" {
-		state.items = nil
 	}
 	return nil
 }
@@ -212,26 +299,53 @@ func parseSetting(parts []string) (item, error) {
 	return item{kind: parts[0], name: string(name), value: string(value)}, errors.Join(badName, badValue)
 }
 
+// readStatements checks that the prepared statements can be prepared again, and adds what their meaning depends on.
+func (s *session) readStatements(l *link, state *snapshot, hasUnnamed bool) error {
+	var unnamed pgproto3.Parse
+	hasUnnamed = hasUnnamed && unnamed.Decode(s.unnamed[headerBytes:]) == nil
+	s.mu.Lock()
+	state.obstacle = s.drift.review(state.items)
+	state.hasUnnamed = hasUnnamed && s.drift.keepsUnnamed(unnamed.Query)
+	needed := s.drift.needed
+	if state.hasUnnamed {
+		needed |= inputsOf(unnamed.Query)
+	}
+	for _, name := range (needed & inReported).names() { // the next server may have another configuration
+		state.items = append(state.items, item{kind: kindFact, name: name, value: l.parameters[name]})
+	}
+	s.mu.Unlock()
+	for _, it := range state.items {
+		if it.kind == kindPrepare && keyword(it.value) != "prepare" {
+			state.obstacle = "one of its PREPARE statements came in a query with multiple commands"
+		}
+	}
+	if state.obstacle != "" { // Describe could make the server parse a statement again
+		return nil
+	}
+	return state.describe(l, state.hasUnnamed && describable(unnamed.Query))
+}
+
 // describe records the types of the prepared statements, because the client may have cached them.
-func (state *snapshot) describe(l *link, hasUnnamed bool) error {
+func (state *snapshot) describe(l *link, withUnnamed bool) error {
 	var messages []byte
 	for _, it := range state.items {
-		if it.kind == kindPrepare || it.kind == kindParse {
+		// The grammar allows only queries after PREPARE.
+		if it.kind == kindPrepare || it.kind == kindParse && describable(it.value) {
 			messages = encode(messages, &pgproto3.Describe{ObjectType: 'S', Name: it.name})
 		}
 	}
 	if messages != nil {
-		r, err := l.run(append(own(nil, limitsSQL), messages...))
+		r, err := l.run(append(ownAll(limitsSQL, verbatimSQL), messages...))
 		if err != nil {
 			return fmt.Errorf("a prepared statement, perhaps in the driver's cache, fails outside a transaction: %w", err)
 		}
 		state.shapes = string(r.shapes)
 	}
-	if !hasUnnamed {
+	if !withUnnamed {
 		return nil
 	}
-	r, err := l.run(encode(own(nil, limitsSQL), &pgproto3.Describe{ObjectType: 'S'}))
-	if err == nil {
+	r, err := l.run(encode(ownAll(limitsSQL, verbatimSQL), &pgproto3.Describe{ObjectType: 'S'}))
+	if state.hasUnnamed = err == nil; state.hasUnnamed {
 		state.unnamed = string(r.shapes)
 	} else if isTransient(err) {
 		return err
@@ -241,19 +355,24 @@ func (state *snapshot) describe(l *link, hasUnnamed bool) error {
 
 // difference names something that another snapshot has differently, or returns "".
 func (state *snapshot) difference(other *snapshot) string {
+	if state.user != other.user || state.role != other.role || state.identity != other.identity {
+		return "the name of its role or database belongs to another one"
+	}
 	for _, pair := range [][2][]item{{state.items, other.items}, {other.items, state.items}} {
 		has := make(map[item]bool, len(pair[1]))
 		for _, it := range pair[1] {
 			has[it] = true
 		}
 		if i := slices.IndexFunc(pair[0], func(it item) bool { return !has[it] }); i >= 0 {
-			return fmt.Sprintf("%q differs", pair[0][i].name)
+			return pair[0][i].label() + " differs"
 		}
 	}
-	switch {
-	case state.user != other.user || state.role != other.role:
-		return "the role differs"
-	case state.shapes != other.shapes || state.unnamed != other.unnamed:
+	for _, prefix := range state.libraries {
+		if !slices.Contains(other.libraries, prefix) {
+			return fmt.Sprintf("the library with the settings %q is not loaded", prefix+".*")
+		}
+	}
+	if state.shapes != other.shapes || state.unnamed != other.unnamed {
 		return "a prepared statement has other types"
 	}
 	return ""

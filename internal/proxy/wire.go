@@ -87,6 +87,8 @@ func parseReport(body []byte) *sqlError {
 			report.code = string(value)
 		case 'M':
 			report.message = string(value)
+		case 'R':
+			report.routine = string(value)
 		}
 	}
 	return &report
@@ -99,4 +101,39 @@ func hasMessage(r *bufio.Reader) bool {
 	}
 	_, size, err := peekHeader(r)
 	return err == nil && size <= r.Buffered()
+}
+
+// request is the start of a message of the client.
+type request struct {
+	kind      byte
+	statement []byte // the name in a Parse or Bind, or in a Describe or Close of a statement; otherwise nil
+	text      []byte // of a Parse or Query
+	cut       bool   // the text is longer
+	effects
+}
+
+// parseRequest reads the body of a message, which may be cut off.
+func parseRequest(kind byte, body []byte) request {
+	r, end := request{kind: kind}, []byte{0}
+	first, rest, ended := bytes.Cut(body, end)
+	switch kind {
+	case 'Q':
+		r.text = first
+	case 'P':
+		r.statement = first
+		r.text, _, ended = bytes.Cut(rest, end)
+	case 'B':
+		r.statement, _, _ = bytes.Cut(rest, end)
+	case 'D', 'C':
+		if len(first) > 0 && first[0] == 'S' {
+			r.statement = first[1:]
+		}
+	}
+	r.cut, r.effects = !ended, effectsOf(r.text)
+	return r
+}
+
+// isUnnamed reports whether the request has a type, and means the unnamed statement.
+func (r *request) isUnnamed(kind byte) bool {
+	return r.kind == kind && r.statement != nil && len(r.statement) == 0
 }
