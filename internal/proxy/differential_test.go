@@ -1,0 +1,282 @@
+package proxy
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+var (
+	conversations = flag.Int("differential.seeds", 40, "number of seeded conversations on each server")
+	firstSeed     = flag.Uint64("differential.seed", 1, "first seed, also of the moves among the regression statements")
+	scriptNames   = flag.String("differential.scripts", "", "run only the regression scripts that match this `regexp`")
+)
+
+// vocabulary has the parts of conversations, in the language of play. In each, NAME becomes the name of a statement, SQL a
+// statement, and SETTING a change of a setting. Parts that fail belong to the test too.
+var vocabulary = []struct {
+	weight int
+	parts  []string
+}{
+	{10, []string{"close NAME | parse NAME SQL", "close NAME | parse NAME SQL | run NAME", "parse NAME SQL",
+		"prepare NAME as SQL", "parse _ SQL", "SQL | SQL", "close NAME | parse NAME SQL | describe NAME | run NAME"}},
+	{10, []string{"run NAME", "run NAME | run NAME", "execute NAME", "describe NAME", "run _", "begin\nrun NAME\ncommit"}},
+	{2, []string{"close NAME", "deallocate NAME", "deallocate all", "discard all", "reset all", "reset role",
+		"run missing | parse _ SQL | close NAME"}},
+	{4, []string{"set SETTING", "begin\nset local SETTING\nclose NAME | parse NAME SQL\ncommit",
+		"begin | set SETTING | close NAME | parse NAME SQL | rollback", "begin; set SETTING; select 1 / 0\nrollback",
+		"set SETTING | run NAME", "do 'begin end'", "select set_config('app.' || 'c', 'é', false)"}},
+	// Describe is sent only while the cursor is open, because it would crash the server of the direct session.
+	{3, []string{openCursor + "close f | parse f fetch 2 from c | describe f | run f\ncommit", openCursor + "run f\ncommit",
+		openCursor + "close f | parse f /* ( */ ;Fetch c | close g | parse g execute f | run g\nrollback", "run f", "run g",
+		openCursor + "close k | parse k commit | parse _ fetch all c | run _ | run k\nrest\nselect 1"}},
+	{1, []string{"create temp table x ()", "listen news", "select pg_advisory_lock_shared(7)", "set role USER1",
+		"set role USER1", "declare h cursor with hold for select 1", "select 1; prepare NAME as SQL"}},
+	{1, []string{"admin alter role USER set SETTING", "admin alter role USER reset all", "admin alter role USER set role USER1",
+		"admin alter role USER1 rename to USER3; alter role USER2 rename to USER1; alter role USER3 rename to USER2"}},
+}
+
+var wordsOfParts = map[string][]string{
+	"NAME": {"a", "b", "é"},
+	"SQL": {"select 1", "table USER.t", "(select n from USER.t)", "with w as (select 2) table w", "values (1, 'é')",
+		`select 'a\tb'`, "select date '1/2/2000'", "select extract(epoch from timestamptz '2000-01-01')",
+		"select interval '-1 2:03:04'", "select '{null}'::text[], 1 = null", "select current_user, current_schema",
+		"select current_setting('app.a', true), current_setting('plpgsql.print_strict_params', true)", "show work_mem",
+		"explain (costs off) select 1", "call USER.p(1)", "update USER.t set n = n where false returning n", "",
+		"delete from USER.t where false", "do 'begin end'", "select 'unended", "set app.d = 1"},
+	"SETTING": {"standard_conforming_strings = off", "backslash_quote = off", "datestyle = dmy", "datestyle = german",
+		"timezone = 'Asia/Tokyo'", "intervalstyle = sql_standard", "client_encoding = latin1", "array_nulls = off",
+		"transform_null_equals = on", "search_path = other", "work_mem = '5MB'", "work_mem = '6MB'", "app.a = 1", "app.a = 2",
+		"app.d = x", "statement_timeout = '1h'", "default_transaction_read_only = on", "extra_float_digits = 0"},
+}
+
+var placeholder = regexp.MustCompile(`NAME|SQL|SETTING`)
+
+// nextPart returns the steps of a random part.
+func nextPart(random *rand.Rand, user string) []string {
+	var deck [][]string
+	for _, group := range vocabulary {
+		for range group.weight {
+			deck = append(deck, group.parts)
+		}
+	}
+	pick := func(from []string) string { return from[random.IntN(len(from))] }
+	name := pick(wordsOfParts["NAME"])
+	part := placeholder.ReplaceAllStringFunc(pick(deck[random.IntN(len(deck))]), func(word string) string {
+		if word == "NAME" {
+			return name
+		}
+		return pick(wordsOfParts[word])
+	})
+	return strings.Split(strings.ReplaceAll(part, "USER", user), "\n")
+}
+
+// lastQuestions show what a conversation has left, and what RESET makes of it.
+var lastQuestions = []string{"run a", "run b", "run é", stateSQL, "reset role; reset all", stateSQL, "run a", "run b"}
+
+func TestDifferentialConversations(t *testing.T) {
+	withAndWithoutGuard(t, func(t *testing.T, r *rig) {
+		const parts = 20
+		var moves, closed int
+		for n := range uint64(*conversations) {
+			random, user := rand.New(rand.NewPCG(*firstSeed+n, 51)), r.newUser()
+			r.admin.must(strings.ReplaceAll(`create role USER1; create role USER2; grant USER1, USER2 to USER;
+				create table USER.t as select 1 n; grant all on USER.t to public; grant usage on schema USER to public;
+				create procedure USER.p(inout n int) language sql as 'select n + 1'`, "USER", user))
+			p := r.newTwins(r.server, user)
+			p.log = []string{fmt.Sprint("-differential.seed=", *firstSeed+n)}
+			p.play("select 1", "rest")
+			for i := 0; i <= parts && p.closed == ""; i++ {
+				steps := nextPart(random, user)
+				if i == parts {
+					steps = lastQuestions
+				}
+				moved := i == parts || random.IntN(4) == 0
+				if moved {
+					p.play("move", "close unused")
+					moves++
+				}
+				p.play(steps...)
+				if p.direct.status != 'I' {
+					p.play("rollback")
+				}
+				p.play("rest")
+			}
+			if p.hangUp(); p.closed != "" {
+				closed++
+			}
+		}
+		t.Logf("%d conversations, %d moves, %d closed", *conversations, moves, closed)
+		if *conversations >= 20 && closed > moves/4 {
+			t.Error("too few sessions have moved")
+		}
+	})
+}
+
+// Each statement of PostgreSQL's regression suite is prepared and run, through the proxy on one server and directly on the
+// other. The last few stay prepared, as in the cache of a driver.
+func TestDifferentialRegression(t *testing.T) {
+	source := os.Getenv("AIONDB_TEST_PG_SOURCE")
+	if source == "" {
+		t.Skip("needs the source code of PostgreSQL: make postgres-regress")
+	}
+	suite := filepath.Join(source, "src/test/regress")
+	schedule, err := os.ReadFile(filepath.Join(suite, "parallel_schedule"))
+	check(t, err)
+	for _, names := range [][2]string{{"guarded", "plain"}, {"plain", "guarded"}} {
+		t.Run(names[0], func(t *testing.T) {
+			run := &regression{rig: rigFor(t, names[0]), other: rigFor(t, names[1]), database: "regression_" + names[0],
+				random: rand.New(rand.NewPCG(*firstSeed, 52))}
+			run.admin.must("create database " + run.database)
+			run.other.admin.must("create database " + run.database)
+			for _, line := range regexp.MustCompile(`(?m)^test: (.*)`).FindAllSubmatch(schedule, -1) {
+				for name := range strings.FieldsSeq(string(line[1])) {
+					if name == "test_setup" || regexp.MustCompile(*scriptNames).MatchString(name) {
+						run.script(name, readScript(t, suite, name))
+					}
+				}
+			}
+			t.Logf("%d statements, %d of them compared; %d moves, %d closed", run.statements, run.compared, run.moves, run.closed)
+			if run.compared == 0 || run.closed > run.moves/2 {
+				t.Error("too few sessions have moved")
+			}
+		})
+	}
+}
+
+// regression is a run of the regression statements.
+type regression struct {
+	*rig
+	other    *rig
+	database string
+	random   *rand.Rand
+
+	statements, compared, moves, closed int
+}
+
+var (
+	// unstable matches statements whose answers differ between any two servers, or show the proxy's own statements.
+	unstable = regexp.MustCompile(`(?is)\bpg_stat|pg_backend|pg_prepared_statements|pg_locks|pg_current_|txid_|random|` +
+		`^\s*explain\b.*\banalyze\b`)
+	// sequenceState matches scripts that need what a move is known to lose.
+	sequenceState = regexp.MustCompile(`(?i)currval|lastval`)
+)
+
+func (run *regression) script(name string, statements []statement) {
+	const cached, moveEvery, closeEvery = 3, 25, 1000
+	stays := false
+	for _, s := range statements {
+		stays = stays || sequenceState.MatchString(s.sql)
+	}
+	var p *twins
+	hangUp := func() {
+		p.hangUp()
+		for _, r := range []*rig{run.rig, run.other} { // a backend drops its temporary objects at its end
+			eventually(run.t, "the backend has ended", func() bool {
+				return r.admin.must("select count(*) from pg_stat_activity where datname = '"+run.database+"' and "+
+					"backend_type = 'client backend'") == "0"
+			})
+		}
+		p = nil
+	}
+	rest := func() {
+		if p.direct.status != 'I' || p.closed != "" {
+			return
+		}
+		_, obstacle := p.rest()
+		if !stays && run.random.IntN(map[bool]int{false: moveEvery, true: closeEvery}[obstacle]) == 0 {
+			p.play("move", "close unused")
+			run.moves++
+		}
+	}
+	for i, s := range statements {
+		if p != nil && (s.reconnect || p.closed != "") {
+			hangUp()
+		}
+		if p == nil {
+			p = run.newTwins(run.other.server, "postgres", "dbname="+run.database, "timezone=PST8PDT", "datestyle=Postgres,MDY")
+		}
+		id, old := fmt.Sprint("s", i), fmt.Sprint("s", i-cached)
+		compared := !s.hidden && !unstable.MatchString(s.sql)
+		difference := p.ask("", &pgproto3.Close{ObjectType: 'S', Name: old}, &pgproto3.Parse{Name: id, Query: s.sql},
+			&pgproto3.Describe{ObjectType: 'S', Name: id}, &pgproto3.Sync{})
+		rest()
+		difference += p.ask(s.input, messagesOf("run "+id)...)
+		rest()
+		if run.statements++; p.closed != "" {
+			run.closed++
+		} else if compared {
+			run.compared++
+			if difference != "" {
+				run.t.Errorf("%s: %s", name, difference)
+			}
+		}
+		p.log = p.log[max(len(p.log)-2, 0):]
+	}
+	if p != nil {
+		hangUp()
+	}
+}
+
+// statement is one statement of a script for psql.
+type statement struct {
+	sql, input string
+	hidden     bool // psql does not print its result
+	reconnect  bool // it begins a new session
+}
+
+// scriptToken matches a comment, a constant, a quoted name, a command or variable of psql, the start of a constant in
+// dollars, a word, or any other character.
+var scriptToken = regexp.MustCompile(`(?s)^(--[^\n]*|/\*.*?\*/|[eE]'(\\.|[^'\\])*'|'[^']*'|"[^"]*"|\\[^\n]*|::|:'?\w+'?|` +
+	`\$([A-Za-z_]\w*)?\$|\w+|.)`)
+
+// readScript splits a script. Of the commands of psql, it follows only those that lead to the data files and that connect.
+func readScript(t *testing.T, suite, name string) (statements []statement) {
+	data, err := os.ReadFile(filepath.Join(suite, "sql", name+".sql"))
+	check(t, err)
+	variables := map[string]string{":abs_srcdir": suite}
+	var next statement
+	for text, depth := string(data), 0; text != ""; {
+		token, ends := scriptToken.FindString(text), false
+		if len(token) > 1 && token[0] == '$' {
+			body, _, _ := strings.Cut(text[len(token):], token)
+			token = text[:min(2*len(token)+len(body), len(text))]
+		}
+		text = text[len(token):]
+		switch words := strings.Fields(token); {
+		case token[0] == '\\':
+			if words[0] == `\set` && len(words) == 4 {
+				variables[":'"+words[1]+"'"] = "'" + variables[words[2]] + strings.Trim(words[3], "'") + "'"
+			}
+			next.reconnect = next.reconnect || words[0] == `\c`
+			ends = strings.HasPrefix(token, `\g`) && words[0] != `\getenv`
+			next.hidden = ends
+		case strings.HasPrefix(token, "--"):
+		case variables[token] != "":
+			next.sql += variables[token]
+		default:
+			depth += map[string]int{"(": 1, ")": -1}[token]
+			next.sql, ends = next.sql+token, token == ";" && depth <= 0
+		}
+		if !ends {
+			continue
+		}
+		if copiesIn.MatchString(next.sql) {
+			_, rest, _ := strings.Cut(text, "\n")
+			if input, after, found := strings.Cut("\n"+rest, "\n\\.\n"); found && !strings.Contains(input, ";\n") {
+				next.input, text = (input + "\n")[1:], after
+			}
+		}
+		statements, next, depth = append(statements, next), statement{}, 0
+	}
+	return statements
+}
+
+var copiesIn = regexp.MustCompile(`(?is)^\s*copy\b.*\bfrom\s+stdin`)
