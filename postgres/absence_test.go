@@ -171,7 +171,7 @@ func TestOneReplicaAtATimeIsSpared(t *testing.T) {
 
 func TestCanSpare(t *testing.T) {
 	type absent = map[protocol.NodeID]string
-	primary, two, three := sender{"", 1, 9, 9, 9}, sender{"two", 2, 9, 9, 9}, sender{"three", 3, 9, 9, 9}
+	primary, two, three := sender{"", 1, 9, 9, 9, 0}, sender{"two", 2, 9, 9, 9, 0}, sender{"three", 3, 9, 9, 9, 0}
 	for name, c := range map[string]struct {
 		all    senders
 		absent absent

@@ -116,7 +116,7 @@ const (
 func (db *DB) keepMarking(p *primacy) {
 	for last, warned := false, false; !last; _ = sleep(p.current, markEvery) {
 		last = p.current.Err() != nil
-		mark := db.store.wal.Mark()
+		mark := tenure{Mark: db.store.wal.Mark(), Confirmed: db.monitor.confirmedIn(p)}
 		if mark.Timeline != p.Epoch {
 			continue
 		}

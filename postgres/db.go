@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -40,6 +41,7 @@ type DB struct {
 	store    *store
 	relay    *stream.Relay
 	usher    *stream.Usher
+	orders   *files.Socket
 	follower *follower
 	monitor  *monitor
 	applier  *applier
@@ -100,8 +102,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	if err := db.prepare(ctx); err != nil {
 		return nil, fmt.Errorf("prepare PostgreSQL in %s: %w", cfg.Dir, err)
 	}
-	orders, err := s.account.Listen(pgwire.SocketPath(s.path(relayDir), orderPort))
-	if err != nil {
+	if db.orders, err = s.account.OpenSocket(pgwire.SocketPath(s.path(relayDir), orderPort)); err != nil {
 		db.relay.Close()
 		return nil, err
 	}
@@ -117,7 +118,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 		host.Obey = db.obey
 	}
 	db.usher = stream.OpenUsher(cfg.Listener, host)
-	db.running.Go(func() { db.serveOrders(orders) })
+	db.running.Go(db.serveOrders)
 	db.running.Go(db.follower.run)
 	db.running.Go(db.applier.run)
 	db.every(sampleEvery, db.monitor.sample)
@@ -148,12 +149,19 @@ func (db *DB) prepare(ctx context.Context) (err error) {
 	if control, err := wal.ReadControlHead(s.path(dataDir)); err == nil && !control.Clean() {
 		db.crash = errors.New("PostgreSQL was not shut down")
 	}
+	s.withheld.Store(files.Exists(s.path(unconfirmedFile)))
 	s.hintAtWALSize()
 	if err := s.checkAddr(ctx); err != nil {
 		return err
 	}
-	db.relay, err = stream.OpenRelay(pgwire.SocketPath(s.path(relayDir), relayPort), s.service, s.dialPeer)
+	db.relay, err = stream.OpenRelay(pgwire.SocketPath(s.path(relayDir), relayPort), s.service, s.dialPeer,
+		db.store.receivers)
 	return err
+}
+
+// repairRelay makes the directory of the relay again, with what is in it, if somebody has removed or changed it.
+func (db *DB) repairRelay() error {
+	return cmp.Or(db.server.account.KeepPrivate(db.server.path(relayDir)), db.relay.Repair(), db.orders.Repair())
 }
 
 // Close shuts the server down and waits for all goroutines.

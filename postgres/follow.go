@@ -2,6 +2,7 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -44,7 +45,8 @@ type follower struct {
 	recorded     protocol.WriteQuorum
 	stuckAt      protocol.LSN
 	stuckBefore  int
-	reported     error // the last crash that was counted
+	unconfirmed  [2]protocol.LSN // a part of the WAL that has a commit; see allConfirmed
+	reported     error           // the last crash that was counted
 }
 
 // round is an observation with the details that its step needs.
@@ -117,8 +119,8 @@ func (f *follower) takeStep() (step, error) {
 	if err != nil {
 		return await, err
 	}
-	next := decide(r.observation)
-	if err := f.act(next, r); err != nil && (!r.named || r.standing.target.named()) {
+	next, released := decide(r.observation), f.release(r)
+	if err := errors.Join(f.act(next, r), released); err != nil && (!r.named || r.standing.target.named()) {
 		return next, err
 	}
 	return next, nil // or it has failed because there is another primary

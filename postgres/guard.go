@@ -43,7 +43,8 @@ func (s *server) guardParameters(others string) []parameter {
 	if others != "" {
 		modules = others + "," + modules
 	}
-	return []parameter{{"shared_preload_libraries", modules}, {"aiondb_guard.lease_file", s.cfg.LeaseFile}}
+	return []parameter{{"shared_preload_libraries", modules}, {"aiondb_guard.lease_file", s.cfg.LeaseFile},
+		{"aiondb_guard.unconfirmed_file", s.path(unconfirmedFile)}}
 }
 
 // Describe returns the version of the server, and whether it has the guard.

@@ -214,7 +214,8 @@ func TestGuardHidesCommitsWithoutQuorum(t *testing.T) {
 	hiddenUntil := func(quorum func(), more ...<-chan error) {
 		t.Helper()
 		for _, q := range []string{"SELECT * FROM t", "COPY t TO STDOUT",
-			"CREATE TABLE IF NOT EXISTS t ()", "UPDATE t SET id = 0 WHERE id < 0", "DO 'BEGIN PERFORM FROM t; END'"} {
+			"CREATE TABLE IF NOT EXISTS t ()", "UPDATE t SET id = 0 WHERE id < 0", "DO 'BEGIN PERFORM FROM t; END'",
+			"SELECT pg_xact_status('3')"} {
 			more = append(more, c.waiting(q, "Extension"))
 		}
 		if err := c.ask("SELECT 1 / (id - id) FROM t", "statement_timeout", "50"); !isCode(err, "57014") {

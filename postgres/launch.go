@@ -74,7 +74,7 @@ func (s *server) start(ctx context.Context, l launch) (err error) {
 			return err
 		}
 	}
-	if err := s.service.Write(); err != nil {
+	if err := errors.Join(s.account.KeepPrivate(s.path(relayDir)), s.service.Write()); err != nil {
 		return err
 	}
 	return s.postmaster.Spawn(s.programs, append(ownFiles(s.path(dataDir)), options(s.parameters(l))...),
@@ -84,7 +84,7 @@ func (s *server) start(ctx context.Context, l launch) (err error) {
 // prepareReplica makes the next start one of a replica.
 func (s *server) prepareReplica(l launch) error {
 	if !files.Exists(s.dataPath(standbyFile)) {
-		if err := s.noteLeftSlots(); err != nil {
+		if err := errors.Join(s.noteLeftSlots(), s.withhold()); err != nil {
 			return err
 		}
 		if err := s.account.WriteFile(s.dataPath(standbyFile), nil); err != nil {

@@ -75,6 +75,7 @@ type monitor struct {
 	sampled    *primacy // in which vitals were taken
 	sampledAt  time.Time
 	vitals     vitals
+	safe       protocol.Position // the last that a primary of this node knew to be on a write quorum
 	warnings   []string
 	unarchived error
 	full       string // a directory of the server whose disk is full
@@ -120,7 +121,10 @@ func (db *DB) Condition() failover.Condition {
 	c.Stream, c.StreamReason = db.mover.way()
 	settings, aboutSettings := db.applier.look()
 	c.Settings, c.Warnings = settings, slices.Concat(c.Warnings, aboutSettings)
-	c.Disconnected = strings.HasPrefix(c.Fault, faultNoWAL)
+	if c.Fault == "" && now.primacy == nil && db.server.cfg.Guard != "" && db.server.withheld.Load() {
+		c.Fault = faultWithheld
+	}
+	c.Disconnected = strings.HasPrefix(c.Fault, faultNoWAL) || c.Fault == faultWithheld
 	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
 	if m.full != "" {
 		c.Fault = "the disk of " + m.full + " is full: free space on it"
@@ -132,6 +136,9 @@ func (db *DB) Condition() failover.Condition {
 	if data.restored() {
 		c.Warnings = append([]string{"the data is a restored backup, and this node has no vote until it has caught up. " +
 			"If neither the primary nor restore_command has the WAL, run: " + db.server.recopyCommand()}, c.Warnings...)
+	}
+	if refusal := db.server.refusal(now); refusal != "" {
+		c.Warnings = append([]string{refusal}, c.Warnings...)
 	}
 	if m.closedPort != "" && now.primacy == nil {
 		c.Warnings = append([]string{m.closedPort}, c.Warnings...)
@@ -224,6 +231,19 @@ func (m *monitor) sample(ctx context.Context) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.vitals, m.sampled, m.sampledAt = v, now.primacy, at
+	if len(v.senders) > 0 && v.senders[0].confirmed > now.primacy.fork.LSN { // earlier WAL is not of this timeline
+		m.safe = protocol.Position{Timeline: now.primacy.Epoch, LSN: v.senders[0].confirmed}
+	}
+}
+
+// confirmedIn returns how far a write quorum has the WAL of a primacy, at least.
+func (m *monitor) confirmedIn(p *primacy) protocol.LSN {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.safe.Timeline != p.Epoch {
+		return 0
+	}
+	return m.safe.LSN
 }
 
 // breakLockout ends a primacy whose replicas cannot log in because of a lock. A commit keeps its locks while it

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -86,10 +85,10 @@ func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order stri
 }
 
 // serveOrders takes orders from this machine until the listener is closed.
-func (db *DB) serveOrders(l net.Listener) {
-	defer context.AfterFunc(db.ctx, func() { _ = l.Close() })()
+func (db *DB) serveOrders() {
+	defer context.AfterFunc(db.ctx, db.orders.Close)()
 	for {
-		conn, err := l.Accept()
+		conn, err := db.orders.Accept()
 		if err != nil {
 			return
 		}

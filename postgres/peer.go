@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -62,7 +63,7 @@ func openSource(own *server, t target) (*source, error) {
 		"dbname", "postgres", "passfile", own.path(passFile), "gssencmode", "disable", "connect_timeout", "10")
 	s.running.Go(func() {
 		for {
-			program, err := l.Accept()
+			program, err := files.Accept(t.current, l)
 			if err != nil {
 				return
 			}

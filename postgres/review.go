@@ -28,6 +28,10 @@ const (
 var checks = []struct{ query, warning string }{
 	{`SELECT name FROM unnest('{fsync,full_page_writes}'::text[]) name WHERE current_setting(name) = 'off'`,
 		"a crash of this machine can lose or damage data: turn on %s"},
+	{`SELECT 'aiondb-ha postgres install-guard' WHERE current_setting('aiondb_guard.lease_file', true) <> ''
+		AND ` + askConfirmed + ` IS NULL`,
+		"aiondb_guard is of an earlier release, with which a former primary shows commits that are lost: run `%s`, and " +
+			"restart this node"},
 	{`SELECT subname FROM pg_subscription WHERE NOT pg_is_in_recovery() AND subenabled
 		AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')`,
 		"rows of the subscription %s do not wait for the quorum, and a failover can lose them: " +
@@ -60,8 +64,11 @@ func (m *monitor) review(ctx context.Context) {
 	if err := process.RotateLog(s.path(logFile), process.MaxLogBytes); err != nil {
 		warnings = append(warnings, "cannot rotate the log of PostgreSQL: "+err.Error())
 	}
-	if err := s.service.Write(); err != nil {
-		warnings = append(warnings, "cannot write the file that leads the WAL receiver to its node: "+err.Error())
+	if err := m.db.repairRelay(); err != nil {
+		warnings = append(warnings, "cannot write the files that lead the WAL receiver to its node: "+err.Error())
+	}
+	if now.primacy == nil {
+		m.db.relay.EndLastingStrays()
 	}
 	if s.postmaster.Status(p) == "ready" {
 		if now.primacy != nil && now.phase != serving {

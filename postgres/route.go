@@ -43,7 +43,7 @@ func (s *server) directRoute(hosts, ports, name string) []string {
 
 // probeDirect connects to a primary as the WAL receiver would, so that a stream that works is given up only for one
 // that will. It returns the route through the relay to that server.
-func (s *server) probeDirect(t target) (route func(name string) []string, _ error) {
+func (s *server) probeDirect(t target) (stream.Route, error) {
 	ctx, cancel := context.WithTimeout(t.current, probeTimeout)
 	defer cancel()
 	// The receiver gets a numeric address, because no signal interrupts its search for a name.
@@ -65,8 +65,8 @@ func (s *server) probeDirect(t target) (route func(name string) []string, _ erro
 	if want := fmt.Sprintf("%s|%d|", wal.SystemOf(s.path(dataDir)), t.epoch()); !strings.HasPrefix(string(out), want) {
 		return nil, fmt.Errorf("%s leads to another server than the primary", t.Address)
 	}
-	return func(name string) []string {
-		return s.directRoute(s.path(relayDir)+","+host, strconv.Itoa(relayPort)+","+port, name)
+	return func(firstHost, firstPort, name string) []string {
+		return s.directRoute(firstHost+","+host, firstPort+","+port, name)
 	}, nil
 }
 

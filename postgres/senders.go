@@ -16,8 +16,8 @@ const (
 
 	// askSenders has a row for the primary and one for each WAL sender: the name, whether it counts, and how far the
 	// WAL is written, flushed and replayed. The view pg_stat_replication would wait for a lock on pg_authid.
-	askSenders = `SELECT '', true, l, l, l FROM pg_current_wal_flush_lsn() l;
-	SELECT a.application_name, s.state IN ('streaming', 'stopping'), s.write_lsn, s.flush_lsn, s.replay_lsn
+	askSenders = `SELECT '', true, l, l, l, ` + askConfirmed + ` FROM pg_current_wal_flush_lsn() l;
+	SELECT a.application_name, s.state IN ('streaming', 'stopping'), s.write_lsn, s.flush_lsn, s.replay_lsn, NULL
 	FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a`
 )
 
@@ -26,6 +26,7 @@ type sender struct {
 	name                       string
 	node                       protocol.NodeID // NoNode: it does not count in the write quorum now
 	written, flushed, replayed protocol.LSN
+	confirmed                  protocol.LSN // only of the primary: see askConfirmed
 }
 
 // senders is how far a primary and its replicas have got. The first one stands for the primary.
@@ -38,7 +39,8 @@ func listSenders(ctx context.Context, primary *session, q protocol.WriteQuorum) 
 	}
 	names := primary.server.names()
 	for _, r := range rows {
-		s := sender{name: r[0], written: wal.LSNOrZero(r[2]), flushed: wal.LSNOrZero(r[3]), replayed: wal.LSNOrZero(r[4])}
+		s := sender{name: r[0], written: wal.LSNOrZero(r[2]), flushed: wal.LSNOrZero(r[3]), replayed: wal.LSNOrZero(r[4]),
+			confirmed: wal.LSNOrZero(r[5])}
 		if r[1] == "t" {
 			s.node = names.Node(q, s.name)
 		}

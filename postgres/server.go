@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -52,6 +53,7 @@ type server struct {
 	host       string
 	port       int
 
+	withheld atomic.Bool // the unconfirmedFile exists
 	controls memo
 	showing  sync.Mutex // see showOnce
 
@@ -115,13 +117,11 @@ func (s *server) makeHome() error {
 	if err := s.account.CheckParents(s.cfg.Dir); err != nil {
 		return err
 	}
-	for _, dir := range []string{s.cfg.Dir, s.path(relayDir)} {
-		if err := s.account.MakeDir(dir); err != nil {
-			return err
-		}
+	if err := s.account.MakeDir(s.cfg.Dir); err != nil {
+		return err
 	}
 	// The sockets there lead to the primary without a password. A volume manager may have opened the directory.
-	if err := os.Chmod(s.path(relayDir), 0o700); err != nil { //nolint:gosec // a directory
+	if err := s.account.KeepPrivate(s.path(relayDir)); err != nil {
 		return err
 	}
 	if s.cfg.Guard != "" { // the server must be able to read it

@@ -30,6 +30,7 @@ func (f *follower) act(next step, r round) error {
 		if !r.rejoining {
 			f.server.spoolUnarchived(t.current)
 		}
+		_ = f.repairRelay() // a failover does not wait for the next review, which reports an error
 		if !f.relay.Follow(t.epoch(), t.peer(), !r.rejoining) {
 			return fmt.Errorf("epoch %d is fenced", t.epoch())
 		}
@@ -116,6 +117,7 @@ func (f *follower) continueReplay(r round) {
 // replace rewinds or copies the data. It is the only place where this engine destroys any.
 func (f *follower) replace(how step, r round) error {
 	t, began := r.standing.target, time.Now()
+	_ = f.repairRelay() // after an error, the source cannot be opened
 	source, err := openSource(f.server, t)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -128,4 +129,22 @@ func (st *store) startReplica(ctx context.Context, l launch, unwanted []protocol
 		}
 	}
 	return st.start(ctx, l)
+}
+
+// receivers returns the WAL receivers on the data, whoever has started them. It fails while a replica runs that this
+// node has not started, because that one can start a receiver at any time. Foreign data has no vote, and is the
+// operator's to run.
+func (st *store) receivers() ([]int, error) {
+	data, own := st.path(dataDir), 0
+	owner := process.LockOwner(st.dataPath(process.PIDFile))
+	if p := st.postmaster.Current(); p != nil {
+		own = p.Cmd.Process.Pid
+	}
+	switch byHand := owner != 0 && owner != own && process.Serves(owner, data); {
+	case byHand && st.look().origin.Foreign != "":
+		return nil, nil
+	case byHand && files.Exists(st.dataPath(standbyFile)):
+		return nil, fmt.Errorf("a replica that this node has not started runs on %s: stop it (pid %d)", data, owner)
+	}
+	return process.OfReceivers(data, own), nil
 }

@@ -4,7 +4,7 @@
  * aiondb_guard keeps a PostgreSQL server from answering clients when its node is not primary.
  *
  * Synchronous replication already keeps a former primary from acknowledging commits, because no
- * quorum follows it. Four cases remain, and this module covers them:
+ * quorum follows it. Five cases remain, and this module covers them:
  *
  *  - Reads. A former primary whose node is stopped would answer them with old data.
  *  - A client or an operator cancels a commit that waits for its quorum. PostgreSQL then reports
@@ -12,6 +12,7 @@
  *  - A session sets synchronous_commit to a value that does not wait for the quorum.
  *  - PostgreSQL shows commits that no quorum has: all that it finds at a start or promotion, and
  *    one whose wait was cancelled. A failover could take back what a client has read of them.
+ *  - A former primary that runs as a replica shows the commits that it never got confirmed.
  *
  * The node writes its lease to a file that the server maps into memory; package fencing/leasefile
  * documents each byte. Timeline IDs are the epochs of the cluster, so the server knows its epoch.
@@ -34,6 +35,7 @@
 #include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_control.h"
+#include "catalog/pg_proc.h"
 #include "executor/executor.h"
 #include "fmgr.h"
 #include "lib/stringinfo.h"
@@ -51,6 +53,7 @@
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
+#include "utils/lsyscache.h"
 #include "utils/wait_event.h"
 
 PG_MODULE_MAGIC;
@@ -103,7 +106,10 @@ typedef struct Exposure
 } Exposure;
 
 static char *lease_file = NULL;
+static char *unconfirmed_file = NULL;
 static bool for_node = false;
+static bool read_anyway = false;
+static char *confirmed_text = NULL; /* never read: show_confirmed computes the value */
 static const uint64 *page = NULL;
 static uint64 boot[2];
 static uint64 time_namespace;
@@ -291,6 +297,17 @@ answer_nothing(const char *why)
 	InterruptPending = true;
 }
 
+/* refuse raises the error of a server that must not answer. */
+static void
+refuse(const char *why)
+{
+	ereport(ERROR,
+			(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
+			 errmsg("this server is not primary: %s", why),
+			 errhint("Connect to the primary. To read or dump this server anyway, as a superuser, connect with "
+					 "PGOPTIONS='-c aiondb_guard.read_anyway=on'. Its data may be old, and may have commits that are lost.")));
+}
+
 /* require_lease raises an error if a client must not get an answer from this server now. */
 static void
 require_lease(void)
@@ -298,9 +315,40 @@ require_lease(void)
 	const char *why;
 
 	if (serves_client() && (why = not_primary()) != NULL)
-		ereport(ERROR,
-				(errcode(ERRCODE_READ_ONLY_SQL_TRANSACTION),
-				 errmsg("this server is not primary: %s", why)));
+		refuse(why);
+}
+
+/*
+ * withholds reports whether this is a former primary that may have commits that the cluster loses.
+ * Its node creates a file before such a server starts, and removes it when that is over.
+ */
+static bool
+withholds(void)
+{
+	static bool released = false;
+
+	if (released || for_node || read_anyway || (MyBackendType != B_BACKEND && MyBackendType != B_WAL_SENDER))
+		return false;
+	released = unconfirmed_file[0] == '\0' || !RecoveryInProgress() ||
+		(access(unconfirmed_file, F_OK) != 0 && errno == ENOENT);
+	return !released;
+}
+
+/* require_released raises an error if this server withholds its data. */
+static void
+require_released(void)
+{
+	if (withholds())
+		refuse("it was, may have commits that no quorum has confirmed, and follows no primary yet");
+}
+
+/* require_readable raises an error if a client must not read from this server now. */
+static void
+require_readable(void)
+{
+	require_released();
+	if (!read_anyway)
+		require_lease();
 }
 
 /* confirmed returns how far enough nodes have the WAL. */
@@ -315,6 +363,15 @@ confirmed(void)
 	lsn = WalSndCtl->lsn[SYNC_REP_WAIT_FLUSH];
 	LWLockRelease(SyncRepLock);
 	return lsn;
+}
+
+/* show_confirmed returns the value of aiondb_guard.confirmed. Unlike a WAL sender, it outlasts the replicas. */
+static const char *
+show_confirmed(void)
+{
+	XLogRecPtr	lsn = IsTransactionState() && !RecoveryInProgress() ? confirmed() : InvalidXLogRecPtr;
+
+	return psprintf("%X/%X", LSN_FORMAT_ARGS(lsn));
 }
 
 /* on_shmem_startup takes the few bytes of the exposure from the reserve that PostgreSQL keeps. */
@@ -377,7 +434,7 @@ await_exposed(void)
 	XLogRecPtr	wanted;
 	long		waited_ms = 0;
 
-	if (!serves_client() || (wanted = exposed()) <= known_confirmed)
+	if (!serves_client() || read_anyway || (wanted = exposed()) <= known_confirmed)
 		return;
 	while ((known_confirmed = confirmed()) < wanted)
 	{
@@ -416,7 +473,10 @@ require_current(const QueryDesc *query)
 {
 	if (uses_tables(query))
 		await_exposed();
-	require_lease();
+	if (query->plannedstmt->relationOids != NIL)	/* also shared catalogs, and constants of the type regclass */
+		require_released();
+	if (!read_anyway)
+		require_lease();
 }
 
 /*
@@ -548,7 +608,7 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only_tree, ProcessUtil
 	if (second_phase)
 		before_commit();
 	else if (IsA(statement, CopyStmt) || IsA(statement, FetchStmt))
-		require_lease();
+		require_readable();
 	else if (IsA(statement, LoadStmt))
 		has_loaded = true;
 	previous_utility(plan, text, read_only_tree, context, parameters, environment, receiver, completion);
@@ -556,14 +616,47 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only_tree, ProcessUtil
 		after_commit(confirmed() >= XactLastRecEnd);
 }
 
-/* on_access notices setseed, whose effect no setting shows. */
-static void
-on_access(ObjectAccessType access, Oid catalog, Oid object, int part, void *argument)
+/*
+ * shows_no_commit reports whether the result of a function is the same without the last commits.
+ * Drivers call the listed ones to choose among their hosts.
+ */
+static bool
+shows_no_commit(Oid function)
 {
-	if (access == OAT_FUNCTION_EXECUTE && object == F_SETSEED)
+	switch (function)
+	{
+		case F_PG_IS_IN_RECOVERY:
+		case F_PG_LAST_WAL_RECEIVE_LSN:
+		case F_PG_LAST_WAL_REPLAY_LSN:
+		case F_CURRENT_SETTING_TEXT:
+		case F_CURRENT_SETTING_TEXT_BOOL:
+		case F_SET_CONFIG:
+		case F_VERSION:
+			return true;
+		default:
+			return function < FirstNormalObjectId && func_volatile(function) == PROVOLATILE_IMMUTABLE;
+	}
+}
+
+/* on_function covers the functions that read without a table, and notices setseed, whose effect no setting shows. */
+static void
+on_function(Oid function)
+{
+	if (withholds() && !shows_no_commit(function))
+		require_released();
+	if (function == F_PG_XACT_STATUS || function == F_TXID_STATUS)
+		await_exposed();
+	if (function == F_SETSEED)
 		has_seeded = true;
+}
+
+static void
+on_access(ObjectAccessType type, Oid catalog, Oid object, int part, void *argument)
+{
+	if (type == OAT_FUNCTION_EXECUTE)
+		on_function(object);
 	if (previous_access != NULL)
-		previous_access(access, catalog, object, part, argument);
+		previous_access(type, catalog, object, part, argument);
 }
 
 /* append_hex appends a colon and a text in hexadecimal, which no client encoding changes. */
@@ -692,6 +785,14 @@ _PG_init(void)
 		ereport(ERROR, (errmsg("aiondb_guard must be loaded with shared_preload_libraries")));
 	DefineCustomStringVariable("aiondb_guard.lease_file", "File with the lease of this server's node.", NULL,
 							   &lease_file, "", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomStringVariable("aiondb_guard.unconfirmed_file", "Exists while a former primary must not be read.",
+							   NULL, &unconfirmed_file, "", PGC_POSTMASTER, 0, NULL, NULL, NULL);
+	DefineCustomBoolVariable("aiondb_guard.read_anyway", "Reads data that may be old, or have commits that are lost.",
+							 NULL, &read_anyway, false, PGC_SUSET, 0, NULL, NULL, NULL);
+	DefineCustomStringVariable("aiondb_guard.confirmed", "How far a write quorum has the WAL of this primary.", NULL,
+							   &confirmed_text, "", PGC_INTERNAL,
+							   GUC_NO_SHOW_ALL | GUC_NO_RESET_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
+							   NULL, NULL, show_confirmed);
 	DefineCustomBoolVariable("aiondb_guard.for_node", "This connection belongs to the server's node.", NULL,
 							 &for_node, false, PGC_SU_BACKEND, 0, NULL, NULL, NULL);
 	DefineCustomStringVariable("aiondb_guard.session", "The settings of this session, for aiondb-ha proxy.", NULL,

@@ -139,6 +139,33 @@ func (a Account) MakeDir(path string) error {
 	return a.Own(path)
 }
 
+// KeepPrivate makes path a directory that only the account can enter. It changes nothing if that is so.
+func (a Account) KeepPrivate(path string) error {
+	info, err := os.Stat(path)
+	if err == nil && info.IsDir() && info.Mode().Perm() == 0o700 && a.owns(info) {
+		return nil
+	}
+	if err == nil && !info.IsDir() {
+		return fmt.Errorf("%s is no directory: remove it", path)
+	}
+	if err := a.MakeDir(path); err != nil {
+		return err
+	}
+	return os.Chmod(path, 0o700) //nolint:gosec // a directory
+}
+
+// CanRead reports whether a file is the account's, and its mode lets the account read it.
+func (a Account) CanRead(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.Mode()&0o400 != 0 && a.owns(info)
+}
+
+// owns reports whether Own would leave the owner of a file as it is.
+func (a Account) owns(file os.FileInfo) bool {
+	stat, ok := file.Sys().(*syscall.Stat_t)
+	return !a.Other || !ok || stat.Uid == a.UID
+}
+
 // CheckParents returns an error if the account cannot reach dir.
 func (a Account) CheckParents(dir string) error {
 	if !a.Other {

@@ -93,6 +93,15 @@ func OfClients(dir string) []int {
 // OfSlotSync returns the worker that copies logical slots to the data in dir.
 func OfSlotSync(dir string) []int { return titled(dir, slotSyncTitle) }
 
+// OfReceivers returns the WAL receivers on the data in dir. It knows those of a postmaster by their parent too, because
+// root in a container cannot see the working directory of another user's process.
+func OfReceivers(dir string, postmaster int) []int {
+	return matching(func(pid int) bool {
+		return (postmaster != 0 && isChild(pid, postmaster) || Serves(pid, dir)) &&
+			hasTitle(pid, receiverTitle) && !hasTitle(pid, clientTitle) // a role can have that name too
+	})
+}
+
 // ReplayWork returns a text that changes while the process that replays WAL on the data in dir computes, reads or
 // writes. It is "" if there is no such process, or if that waits for a disk or for a command.
 func ReplayWork(dir string) string {
@@ -123,23 +132,28 @@ func ReplayWork(dir string) string {
 var (
 	replayTitle   = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
 	slotSyncTitle = regexp.MustCompile(`^postgres: (\w+: )?slotsync worker[ \x00]`)
+	receiverTitle = regexp.MustCompile(`^postgres: ([^:]*: )?walreceiver([ \x00]|$)`)
 )
 
 // titled returns the processes on the data in dir that have a title.
 func titled(dir string, title *regexp.Regexp) []int {
-	return slices.DeleteFunc(OfServer(dir), func(pid int) bool {
-		has, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline") // it may have ended
-		return !title.Match(has)
-	})
+	return slices.DeleteFunc(OfServer(dir), func(pid int) bool { return !hasTitle(pid, title) })
+}
+
+func hasTitle(pid int, title *regexp.Regexp) bool {
+	has, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline") // it may have ended
+	return title.Match(has)
+}
+
+func isChild(pid, parent int) bool {
+	const parentAt = 1 // in /proc/PID/stat, after the name
+	fields := stat(pid)
+	return len(fields) > parentAt && fields[parentAt] == strconv.Itoa(parent)
 }
 
 // hasChild reports whether a process runs another one.
 func hasChild(parent int) bool {
-	const parentAt = 1 // in /proc/PID/stat, after the name
-	return len(matching(func(pid int) bool {
-		fields := stat(pid)
-		return len(fields) > parentAt && fields[parentAt] == strconv.Itoa(parent)
-	})) > 0
+	return len(matching(func(pid int) bool { return isChild(pid, parent) })) > 0
 }
 
 // Sleeps reports whether a process waits for an event, and is neither stopped nor waiting for a disk.

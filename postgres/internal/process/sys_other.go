@@ -44,6 +44,9 @@ func OfClients(string) []int { return nil }
 // OfSlotSync returns nothing, see OfServer.
 func OfSlotSync(string) []int { return nil }
 
+// OfReceivers returns nothing, see OfServer.
+func OfReceivers(string, int) []int { return nil }
+
 // ReplayWork returns nothing, see OfServer.
 func ReplayWork(string) string { return "" }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -33,15 +34,25 @@ type move struct {
 	change <-chan struct{} // of the relay, when the move began
 	armed  chan struct{}   // closed when the service file leads to the primary, or the move is over
 	taken  chan struct{}   // closed when a stream has got the seat
+	over   chan struct{}   // closed when the move no longer changes the service file
 	name   string          // of that stream; "": no receiver may take the seat now
 	seat   net.Conn        // to the usher
 }
 
-// Move replaces the working stream of a node in an epoch by a direct one. route returns the keywords and values for
-// libpq that lead to the relay and then to the primary, for a stream with a name. Move returns when the receiver is on
+// Route returns the keywords and values for libpq that lead to a host and port of the relay and then to the primary,
+// for a stream with a name.
+type Route func(host, port, name string) []string
+
+// Move replaces the working stream of a node in an epoch by a direct one. Move returns when the receiver is on
 // its way. If that stream fails, the next one goes through the relay.
-func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.Epoch,
-	route func(name string) []string) (err error) {
+func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.Epoch, route Route) (err error) {
+	if err := r.seesReceiver(); err != nil {
+		return err
+	}
+	host, err := r.lastingSocket()
+	if err != nil {
+		return err
+	}
 	m, primary, err := r.beginMove(epoch)
 	if err != nil {
 		return err
@@ -57,7 +68,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	if err != nil {
 		return err
 	}
-	if err := r.service.leadTo(route(name)); err != nil {
+	if err := r.service.leadTo(route(host, strconv.Itoa(lastingPort), name)); err != nil {
 		return fmt.Errorf("write %s: %w", r.service.Path, err)
 	}
 	r.mu.Lock()
@@ -84,7 +95,8 @@ func (r *Relay) beginMove(epoch protocol.Epoch) (*move, Peer, error) {
 			return nil, Peer{}, errors.New("the primary has refused the slot of this replica")
 		case r.moving == nil && r.counted && r.epoch == epoch && s.epoch == epoch && s.direct == nil &&
 			r.primary != (Peer{}) && s.working(time.Now()):
-			r.moving = &move{change: r.change, armed: make(chan struct{}), taken: make(chan struct{})}
+			r.moving = &move{change: r.change, armed: make(chan struct{}), taken: make(chan struct{}),
+				over: make(chan struct{})}
 			return r.moving, r.primary, nil
 		}
 	}
@@ -96,6 +108,7 @@ func (r *Relay) endMove(m *move) error {
 	err := r.service.restore()
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	close(m.over)
 	if r.moving = nil; !isClosed(m.armed) {
 		close(m.armed)
 	}
@@ -133,7 +146,7 @@ type directFlow struct {
 // redirect sends a receiver on to the primary, and returns when it has exited. The end of the connection to the usher
 // ends the receiver, so a direct stream is fenced like a relayed one.
 func (r *Relay) redirect(down *net.UnixConn, hello pgwire.Startup) {
-	receiver, err := peerProcess(down)
+	receiver, err := openProcess(peerOf(down).pid)
 	if err != nil {
 		return
 	}
@@ -188,12 +201,14 @@ func (r *Relay) admitDirect(down net.Conn, hello pgwire.Startup, receiver receiv
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	m := r.moving
-	if _, wanted := r.conns[down]; !wanted || m == nil || m.name != hello.Get("application_name") || isClosed(m.change) {
+	who, wanted := r.conns[down]
+	if !wanted || m == nil || m.name != hello.Get("application_name") || isClosed(m.change) {
 		return nil
 	}
 	s := &stream{epoch: r.epoch, up: m.seat, done: make(chan struct{}),
 		direct: &directFlow{receiver: receiver, began: time.Now()}}
-	r.streams[s], r.conns[down], m.name = struct{}{}, true, ""
+	who.receives = true
+	r.streams[s], r.conns[down], m.name = struct{}{}, who, ""
 	close(m.taken)
 	return s
 }

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -26,26 +27,25 @@ type moving struct {
 
 const directStream = MemberPrefix + "node2_start_node2"
 
-func startMove(t *testing.T) moving {
+func startMove(t *testing.T, changes ...func(*Service)) moving {
 	if err := CanWatch(); err != nil {
 		t.Skip(err)
 	}
-	dir, err := os.MkdirTemp("", "") // the path of t.TempDir can be too long for a socket
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(dir) })
 	primary := sender(t)
-	r, err := OpenRelay(filepath.Join(dir, "r"), &Service{Path: filepath.Join(dir, "s"), Relay: []string{"to", "relay"}},
-		plainly)
-	if err != nil {
-		t.Fatal(err)
+	var r *Relay
+	r = newRelay(t, func() ([]int, error) { // this process must never pass for a stray
+		if r.controls(os.Getpid()) && r.Progress().Epoch == 3 && r.Follows(3, at(primary), true) {
+			return []int{os.Getpid()}, nil
+		}
+		return nil, nil
+	})
+	for _, change := range changes {
+		change(r.service)
 	}
-	t.Cleanup(r.Close)
 	r.Follow(3, at(primary), true)
 	down := receiver(t, r)
 	greet(t, down, primary)
-	route := func(name string) []string { return []string{"to", name} }
+	route := func(host, _, name string) []string { return []string{"host", host, "to", name} }
 	if _, _, err := r.beginMove(3); err == nil {
 		t.Fatal("a move begins from a stream that may not have had its seat")
 	}
@@ -112,39 +112,76 @@ func TestRefusalForAnotherMoveIsRecognized(t *testing.T) {
 
 func TestNoReceiverIsRedirectedAfterAFence(t *testing.T) {
 	m := startMove(t)
-	m.seat()
+	move := m.seat()
 	down, _ := net.Pipe()
 	m.service.mu.Lock() // so that the move cannot end
 	m.mu.Lock()
-	m.conns[down] = true
+	m.conns[down] = client{receives: true}
 	m.mu.Unlock()
-	if err := m.Raise(t.Context(), 4); err != nil {
-		t.Error(err)
-	}
+	fenced := make(chan error)
+	go func() { fenced <- m.Raise(t.Context(), 4) }()
+	<-move.change
 	if m.admitDirect(down, directHello, receiverProcess{}) != nil {
 		t.Error("a receiver is admitted after the fence")
 		clear(m.streams)
 	}
+	ended, cancel := context.WithCancel(t.Context())
+	if cancel(); m.awaitMove(ended) == nil {
+		t.Error("the fence does not wait for the move")
+	}
 	m.service.mu.Unlock()
-	if err := <-m.ended; err == nil || m.leadsToPrimary() {
-		t.Errorf("the move ends with %v, or the service file still leads to the primary", err)
+	if err := <-fenced; err != nil || m.leadsToPrimary() {
+		t.Errorf("the fence ends with %v, or the service file still leads to the primary", err)
+	}
+	if <-m.ended == nil {
+		t.Error("the move has succeeded")
 	}
 }
 
-// A later receiver would reach the primary without the relay if the node died.
+// A later receiver would reach the primary without the relay if the socket were gone.
 func TestNoReceiverIsRedirectedWhileTheFileLeadsOn(t *testing.T) {
 	m := startMove(t)
 	m.seat()
-	os.Remove(m.service.spare())
+	// Not even root can replace or remove a directory that has contents.
+	if err := errors.Join(os.Remove(m.service.Path), os.MkdirAll(filepath.Join(m.service.Path, "x"), 0o700)); err != nil {
+		t.Fatal(err)
+	}
 	down := receiver(t, m.Relay)
 	down.Write(directHello.Bytes())
 	answer := make([]byte, messageHead+len("SFATAL VFATAL C12345"))
 	if io.ReadFull(down, answer); !bytes.HasPrefix(tryAgain, answer) {
 		t.Fatalf("the receiver gets %q", answer)
 	}
-	m.Raise(t.Context(), 4)
-	if <-m.ended; m.service.Write() != nil || m.leadsToPrimary() {
-		t.Error("the service file is not repaired")
+	if m.Raise(t.Context(), 4) == nil {
+		t.Error("the fence has returned, although nobody knows where the service file leads")
+	}
+	if <-m.ended; os.RemoveAll(m.service.Path) != nil || m.Raise(t.Context(), 4) != nil {
+		t.Error("the fence fails although the file is gone")
+	}
+}
+
+func TestMoveLeadsToASocketThatOnlyTheOwnerCanUse(t *testing.T) {
+	for _, owner := range []bool{true, false} {
+		m := startMove(t, func(s *Service) {
+			if !owner {
+				s.Owner.UID++
+			}
+		})
+		m.seat()
+		text, _ := os.ReadFile(m.service.Path)
+		os.Remove(socketOf(m.service))
+		host := regexp.MustCompile("host=(.*)").FindStringSubmatch(string(text))[1]
+		down, err := net.Dial("unix", pgwire.SocketPath(host, lastingPort))
+		if err != nil {
+			t.Fatal(err)
+		}
+		down.Write(directHello.With("application_name", MemberPrefix+"other").Bytes())
+		if answer, _ := io.ReadAll(down); bytes.Equal(answer, tryAgain) != owner {
+			t.Errorf("the owner: %t; the answer is %q", owner, answer)
+		}
+		down.Close()
+		m.Raise(t.Context(), 4)
+		<-m.ended
 	}
 }
 

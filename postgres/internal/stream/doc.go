@@ -4,6 +4,9 @@
 // Usher of the primary's node, which gives each node one seat in the write quorum.
 //
 // Relay.Move replaces a stream that works by a direct one, with TLS from server to server. The receiver still begins
-// at the relay, which sends that one connection on to the primary. So the relay knows each receiver, and a fence waits
-// for its exit. A direct stream that ends is followed by a relayed one. model_test.go has the rules.
+// at the relay, which sends that one connection on to the primary. A direct stream that ends is followed by a relayed
+// one.
+//
+// A fence waits for the receivers that the relay knows, and asks the operating system for all others. model_test.go has
+// the rules.
 package stream

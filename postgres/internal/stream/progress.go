@@ -112,8 +112,8 @@ func (r *Relay) Progress() Progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, p := time.Now(), Progress{Fruitless: r.fruitless, Refusal: r.refusal}
-	for _, receiver := range r.conns {
-		p.Asking = p.Asking || receiver
+	for _, c := range r.conns {
+		p.Asking = p.Asking || c.receives
 	}
 	for s := range r.streams {
 		if p.Open, p.Epoch = true, s.epoch; !s.copying.IsZero() {

@@ -25,20 +25,16 @@ var CanWatch = sync.OnceValue(func() error {
 	return nil
 })
 
-// peerProcess returns the process that has connected.
-func peerProcess(conn *net.UnixConn) (p receiverProcess, err error) {
-	raw, err := conn.SyscallConn()
-	if err != nil {
-		return p, err
+// peerOf returns the process that has connected, or the zero value.
+func peerOf(conn *net.UnixConn) (peer client) {
+	if raw, err := conn.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) {
+			if ids, err := unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED); err == nil {
+				peer = client{pid: int(ids.Pid), uid: ids.Uid}
+			}
+		})
 	}
-	var peer *unix.Ucred
-	closed := raw.Control(func(fd uintptr) {
-		peer, err = unix.GetsockoptUcred(int(fd), unix.SOL_SOCKET, unix.SO_PEERCRED)
-	})
-	if err = errors.Join(err, closed); err != nil {
-		return p, err
-	}
-	return openProcess(int(peer.Pid))
+	return peer
 }
 
 func openProcess(pid int) (receiverProcess, error) {

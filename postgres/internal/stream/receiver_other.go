@@ -14,7 +14,9 @@ type receiverProcess struct{}
 // CanWatch returns why a node on this system cannot fence a direct stream.
 func CanWatch() error { return errors.New("direct streams need Linux") }
 
-func peerProcess(*net.UnixConn) (receiverProcess, error) { return receiverProcess{}, CanWatch() }
+func peerOf(*net.UnixConn) client { return client{} }
+
+func openProcess(int) (receiverProcess, error) { return receiverProcess{}, CanWatch() }
 
 func (receiverProcess) signal(syscall.Signal) {}
 

@@ -2,7 +2,6 @@ package stream
 
 import (
 	"context"
-	"fmt"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -11,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -33,10 +33,12 @@ const (
 // connects to the relay's socket, whoever the primary is. If there is none, the relay keeps
 // the connection open, so that the stream can start as soon as there is one.
 type Relay struct {
-	listener net.Listener
-	dial     Dialer
-	service  *Service
-	running  sync.WaitGroup
+	socket    *files.Socket
+	dial      Dialer
+	service   *Service
+	receivers Receivers
+	running   sync.WaitGroup
+	suspects  []int // owned by EndLastingStrays
 
 	mu      sync.Mutex
 	closed  bool
@@ -46,14 +48,22 @@ type Relay struct {
 	counted bool           // the primary may count this node in its write quorum
 	change  chan struct{}  // closed and replaced when epoch or primary change
 	streams map[*stream]struct{}
-	conns   map[net.Conn]bool // accepted ones; true for a WAL receiver
-	moving  *move             // nil: none
+	conns   map[net.Conn]client // accepted ones
+	lasting net.Listener        // see lastingSocket; nil before the first move
+	moving  *move               // nil: none
 
 	// About this primary:
 	lastDirect Ended
 	fruitless  int // see progress
 	refusal    *pgwire.Error
 	slotRetry  time.Duration
+}
+
+// client is a process that has connected to the relay.
+type client struct {
+	pid      int // 0: this system does not say
+	uid      uint32
+	receives bool // it is a WAL receiver, and gets WAL only with the relay's consent
 }
 
 // stream is a connection between the WAL receiver and a primary.
@@ -68,25 +78,27 @@ type stream struct {
 }
 
 // OpenRelay listens on a Unix socket that belongs to the owner of the service, and makes the service lead there.
-func OpenRelay(path string, service *Service, dial Dialer) (*Relay, error) {
+func OpenRelay(path string, service *Service, dial Dialer, receivers Receivers) (*Relay, error) {
 	if err := service.Write(); err != nil {
 		return nil, err
 	}
-	l, err := service.Owner.Listen(path)
+	socket, err := service.Owner.OpenSocket(path)
 	if err != nil {
 		return nil, err
 	}
-	r := &Relay{listener: l, dial: dial, service: service, change: make(chan struct{}), streams: map[*stream]struct{}{},
-		conns: map[net.Conn]bool{}}
+	r := &Relay{socket: socket, dial: dial, service: service, receivers: receivers, change: make(chan struct{}),
+		streams: map[*stream]struct{}{}, conns: map[net.Conn]client{}}
 	r.running.Go(r.accept)
 	return r, nil
 }
 
 // Close ends all connections. The server must have ended.
 func (r *Relay) Close() {
-	_ = r.listener.Close()
+	r.socket.Close()
 	r.mu.Lock()
-	r.closed = true
+	if r.closed = true; r.lasting != nil {
+		_ = r.lasting.Close()
+	}
 	r.killDirect()
 	r.point(r.epoch, Peer{})
 	for s := range r.streams {
@@ -100,29 +112,27 @@ func (r *Relay) Close() {
 }
 
 func (r *Relay) accept() {
-	for {
-		c, err := r.listener.Accept()
-		if err != nil {
-			return // closed
-		}
-		r.mu.Lock()
-		ok := !r.closed
-		if ok {
-			r.conns[c] = false
-		}
-		r.mu.Unlock()
-		if !ok {
-			_ = c.Close()
-			return
-		}
-		r.running.Go(func() {
-			r.serve(c.(*net.UnixConn))
-			_ = c.Close()
-			r.mu.Lock()
-			delete(r.conns, c)
-			r.mu.Unlock()
-		})
+	for c, err := r.socket.Accept(); err == nil; c, err = r.socket.Accept() {
+		r.take(c, peerOf(c))
 	}
+}
+
+// take serves a new connection in a goroutine of its own.
+func (r *Relay) take(c *net.UnixConn, peer client) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.closed {
+		_ = c.Close()
+		return
+	}
+	r.conns[c] = peer
+	r.running.Go(func() {
+		r.serve(c)
+		_ = c.Close()
+		r.mu.Lock()
+		delete(r.conns, c)
+		r.mu.Unlock()
+	})
 }
 
 // serve waits for a primary, and then copies in both directions until one side closes. If
@@ -143,9 +153,10 @@ func (r *Relay) serve(down *net.UnixConn) {
 		if r.refusal != nil && r.fruitless == 0 {
 			pause += relayRetryMax / 4 // both servers log each refusal
 		}
-		_, wanted := r.conns[down]
+		who, wanted := r.conns[down]
 		if wanted = wanted && !r.closed; wanted {
-			r.conns[down] = Replicates(hello)
+			who.receives = Replicates(hello)
+			r.conns[down] = who
 		}
 		r.mu.Unlock()
 		if !wanted || primary == (Peer{}) && !Replicates(hello) {
@@ -322,30 +333,6 @@ func (r *Relay) Follows(epoch protocol.Epoch, primary Peer, counted bool) bool {
 	return r.epoch == epoch && r.primary == primary && r.counted == counted
 }
 
-// Raise ends the streams of all epochs below epoch, and rejects new ones. When it returns
-// nil, the receiver has flushed what it got from them.
-func (r *Relay) Raise(ctx context.Context, epoch protocol.Epoch) error {
-	r.mu.Lock()
-	r.fence = max(r.fence, epoch)
-	if r.epoch < r.fence && r.primary != (Peer{}) {
-		r.point(r.epoch, Peer{})
-	}
-	ending := r.end(func(s *stream) bool { return s.epoch < r.fence })
-	r.mu.Unlock()
-	return wait(ctx, ending)
-}
-
-// Stop ends all streams, and names no primary. It returns like raise.
-func (r *Relay) Stop(ctx context.Context) error {
-	r.mu.Lock()
-	if r.primary != (Peer{}) {
-		r.point(r.epoch, Peer{})
-	}
-	ending := r.end(func(*stream) bool { return true })
-	r.mu.Unlock()
-	return wait(ctx, ending)
-}
-
 // end closes the streams that match. The caller holds mu.
 func (r *Relay) end(match func(*stream) bool) (ending []*stream) {
 	for s := range r.streams {
@@ -355,15 +342,4 @@ func (r *Relay) end(match func(*stream) bool) (ending []*stream) {
 		}
 	}
 	return ending
-}
-
-func wait(ctx context.Context, ending []*stream) error {
-	for _, s := range ending {
-		select {
-		case <-s.done:
-		case <-ctx.Done():
-			return fmt.Errorf("the WAL receiver does not close its connection: %w", context.Cause(ctx))
-		}
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -15,10 +16,29 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 )
 
+func newRelay(t *testing.T, receivers Receivers) *Relay {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "") // the path of t.TempDir can be too long for a socket
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	service := &Service{Path: filepath.Join(dir, "s"), Relay: []string{"to", "relay"}}
+	service.Owner.UID = uint32(os.Geteuid())
+	r, err := OpenRelay(socketOf(service), service, plainly, receivers)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(r.Close)
+	return r
+}
+
+func socketOf(s *Service) string { return filepath.Join(filepath.Dir(s.Path), "r") }
+
 // receiver connects to a relay as the WAL receiver of a server does.
 func receiver(t *testing.T, r *Relay) *net.UnixConn {
 	t.Helper()
-	conn, err := net.Dial("unix", r.listener.Addr().String())
+	conn, err := net.Dial("unix", socketOf(r.service))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -77,11 +97,7 @@ func greet(t *testing.T, down net.Conn, primary net.Listener) net.Conn {
 }
 
 func TestRelayFence(t *testing.T) {
-	r, err := OpenRelay(filepath.Join(t.TempDir(), "r"), &Service{Path: filepath.Join(t.TempDir(), "s")}, plainly)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Close()
+	r := newRelay(t, func() ([]int, error) { return nil, nil })
 	old, next := sender(t), sender(t)
 
 	down := receiver(t, r) // before there is a primary
@@ -122,11 +138,7 @@ func TestRelayFence(t *testing.T) {
 
 // TestRelayRenames checks that a primary does not count a server that needs it to start.
 func TestRelayRenames(t *testing.T) {
-	r, err := OpenRelay(filepath.Join(t.TempDir(), "r"), &Service{Path: filepath.Join(t.TempDir(), "s")}, plainly)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Close()
+	r := newRelay(t, func() ([]int, error) { return nil, nil })
 	primary := sender(t)
 	r.Follow(3, at(primary), false)
 	down := receiver(t, r)

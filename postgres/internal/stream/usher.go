@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -100,7 +101,7 @@ func (u *Usher) Taken() int64 { return u.sent.Load() }
 // run serves until the listener is closed. Open connections end with ctx.
 func (u *Usher) run(ctx context.Context, l net.Listener) {
 	for {
-		node, err := l.Accept()
+		node, err := files.Accept(ctx, l)
 		if err != nil {
 			return
 		}

@@ -28,3 +28,24 @@ func (t *Tracker) Since(m Mark) (kept, reset bool, _ error) {
 	r.close(false)
 	return marked.end != 0 && marked.check == m.Check, first.start > m.Start && first.previous == 0, r.err
 }
+
+// NoCommitAfter reports whether it is certain that no transaction ends between a position and the end of the WAL.
+func (t *Tracker) NoCommitAfter(lsn protocol.LSN, end End) bool {
+	if lsn >= end.LSN {
+		return true
+	}
+	t.mu.Lock()
+	r := newWALReader(t.dir, end.Lineage, lsn)
+	t.mu.Unlock()
+	defer r.close(false)
+	last := r.last(lsn)
+	for r.limit = end.LSN; last.end != 0 && last.end < end.LSN; {
+		if len(r.segments) > 1 {
+			r.close(false)
+		}
+		if last = r.read(last.end, last.start); last.manager == transactionManager {
+			return false
+		}
+	}
+	return last.end == end.LSN && r.err == nil
+}

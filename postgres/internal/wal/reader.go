@@ -25,6 +25,8 @@ const (
 	pageContinues  = 0x1  // the page starts with the rest of a record
 	pageOverwrites = 0x8  // the rest of a record was lost in a crash, and a new record starts here
 	switchInfo     = 0x40 // with resource manager 0: the rest of the segment is unused
+
+	transactionManager = 1 // the resource manager of commits, prepared transactions and rollbacks
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -52,6 +54,7 @@ type record struct {
 	start, end protocol.LSN
 	previous   protocol.LSN // 0: initdb or pg_resetwal has written it
 	check      uint32
+	manager    byte
 }
 
 func newWALReader(dir Dir, lineage protocol.Lineage, limit protocol.LSN) *walReader {
@@ -185,7 +188,7 @@ func (r *walReader) read(at, previous protocol.LSN) record {
 		end = r.dir.segmentStart(end + protocol.LSN(r.dir.SegmentSize) - 1)
 	}
 	found := record{start: start, end: end, check: binary.NativeEndian.Uint32(header[recordCheckAt:]),
-		previous: protocol.LSN(binary.NativeEndian.Uint64(header[recordPreviousAt:]))}
+		previous: protocol.LSN(binary.NativeEndian.Uint64(header[recordPreviousAt:])), manager: header[recordManagerAt]}
 	intact := crc32.Update(sum, castagnoli, header[:recordCheckAt]) == found.check
 	linked := previous == 0 || found.previous == previous
 	if !intact || !linked || end > min(r.limit, r.segmentAt(end-1).end) {
