@@ -31,6 +31,7 @@ func (r *run) prepareStreams(ctx context.Context, s Step) {
 	if !r.drawsForPostgres() {
 		return
 	}
+	defer r.damageRelays(s)
 	random := drawing(r.cfg.Seed, "streams", s.N)
 	kind := random.IntN(10)
 	if kind < 3 {
@@ -41,7 +42,34 @@ func (r *run) prepareStreams(ctx context.Context, s Step) {
 	if err := r.awaitDirect(ctx); err != nil {
 		r.note("not all replicas stream directly: %v", err)
 	} else if kind >= 7 {
+		r.damageRelays(s)
 		r.causeMoves(ctx, random)
+	}
+}
+
+// damageEvery is the number of steps from one damage to the relays to the next.
+const damageEvery = 3
+
+// damageRelays removes or changes what the relay of each node has in its directory, as a cleaner of old files or an
+// operator might.
+func (r *run) damageRelays(s Step) {
+	if s.N%damageEvery != 1 {
+		return
+	}
+	random := drawing(r.cfg.Seed, "relays", s.N)
+	for _, n := range r.cluster.Nodes() {
+		dir := filepath.Join(n.PostgresDir(), "r")
+		socket, service := pgwire.SocketPath(dir, 1), filepath.Join(dir, "service")
+		damages := []func() error{
+			func() error { return os.Remove(socket) },
+			func() error { return errors.Join(os.Remove(socket), os.WriteFile(socket, nil, 0o600)) },
+			func() error { return os.Truncate(service, 0) },
+			func() error { return os.Chmod(dir, 0) },
+			func() error { return os.RemoveAll(dir) },
+		}
+		if damages[random.IntN(len(damages))]() == nil { // a witness has no relay, and a node may be repairing it
+			r.verdict.DamagedRelays++
+		}
 	}
 }
 
@@ -81,14 +109,15 @@ func (r *run) awaitDirect(ctx context.Context) error {
 	return nil
 }
 
-// causeMoves sends the replicas to the relay by the setting, or ends their receivers, after which they move twice.
+// causeMoves sends the replicas to the relay by the setting, or ends their senders, after which they move twice.
 func (r *run) causeMoves(ctx context.Context, random *rand.Rand) {
 	var err error
 	if random.IntN(3) == 0 {
 		_, err = r.cluster.API(r.cluster.Nodes()[0].ID).SetSetting(ctx, waySetting, "relay")
 	} else {
 		for _, n := range r.cluster.Nodes() {
-			err = errors.Join(err, execute(ctx, n, "SELECT pg_terminate_backend(pid) FROM pg_stat_wal_receiver"))
+			err = errors.Join(err, execute(ctx, n, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication "+
+				"WHERE application_name LIKE 'aiondb_ha_node%'"))
 		}
 	}
 	if err != nil {

@@ -125,6 +125,7 @@ func (r *run) printVerdict() {
 	if len(v.Workloads) > 0 {
 		table.Row("faults on direct streams, in moves, and in recovery conflicts",
 			fmt.Sprintf("%d, %d, %d", v.FaultsOnDirectStreams, v.FaultsInMoves, v.Workloads[replayConflict]))
+		table.Row("damages to the directory of a relay", term.Count(v.DamagedRelays))
 	}
 	table.Row("failovers, and those without a fault", fmt.Sprintf("%d, %d", len(v.Failovers), v.UnprovokedFailovers))
 	r.Table(table)

@@ -53,6 +53,7 @@ type Verdict struct {
 	Settings              []string       `json:"settings,omitempty"`  // each draw
 	Workloads             map[string]int `json:"workloads,omitempty"` // how often each ran
 	FaultsOnDirectStreams int            `json:"faults_on_direct_streams,omitempty"`
+	DamagedRelays         int            `json:"damaged_relays,omitempty"`
 	FaultsInMoves         int            `json:"faults_in_moves,omitempty"` // between the relay and direct streams
 	CheckedProbes         int            `json:"checked_probes,omitempty"`
 	LongestWrongProbeMS   float64        `json:"longest_wrong_probe_ms,omitempty"`
