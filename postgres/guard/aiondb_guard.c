@@ -339,7 +339,7 @@ static void
 require_released(void)
 {
 	if (withholds())
-		refuse("it was, may have commits that no quorum has confirmed, and follows no primary yet");
+		refuse("it is a former primary that may have unconfirmed commits, and it follows no other yet");
 }
 
 /* require_readable raises an error if a client must not read from this server now. */
