@@ -144,6 +144,15 @@ func TestReplicationWithPassword(t *testing.T) {
 			if _, err := pgwire.Start(c.within(), conn, replicationRole, "postgres"); !errors.Is(err, pgwire.ErrPassword) {
 				t.Errorf("a connection without the password: %v", err)
 			}
+
+			c.must(1, "ALTER DATABASE postgres SET search_path = public, pg_catalog; CREATE FUNCTION "+
+				"public.pg_control_checkpoint(OUT timeline_id int) LANGUAGE sql AS 'SELECT 1 / 0'")
+			source, err := openSource(c.nodes[1].server, c.nodes[1].look().target)
+			check(t, err)
+			defer source.close()
+			if err := source.checkpoint(); err != nil {
+				t.Errorf("the node has called the function of a user: %v", err)
+			}
 		})
 	}
 }

@@ -99,8 +99,9 @@ func (s *source) close() {
 
 // query runs a command on the primary, and returns the fields of all rows. more is added to conninfo.
 func (s *source) query(more, command string) ([]string, error) {
-	out, err := s.server.programs.Command(s.target.current, "psql", "-XAtqwz0", "-d", s.conninfo+" "+more, "-c",
-		command).Output()
+	// The owner of the database chooses its search_path, and could have a function run that may read every file.
+	way := s.conninfo + " options=-csearch_path=pg_catalog " + more
+	out, err := s.server.programs.Command(s.target.current, "psql", "-XAtqwz0", "-d", way, "-c", command).Output()
 	if err != nil {
 		return nil, fmt.Errorf("ask the server of node %d: %w", s.target.Primary, process.CommandError(nil, err))
 	}
