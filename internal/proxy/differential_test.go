@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	conversations = flag.Int("differential.seeds", 40, "number of seeded conversations on each server")
+	conversations = flag.Int("differential.seeds", 25, "number of seeded conversations on each server")
 	firstSeed     = flag.Uint64("differential.seed", 1, "first seed, also of the moves among the regression statements")
 	scriptNames   = flag.String("differential.scripts", "", "run only the regression scripts that match this `regexp`")
 )
@@ -140,10 +140,11 @@ func TestDifferentialRegression(t *testing.T) {
 				for name := range strings.FieldsSeq(string(line[1])) {
 					if name == "test_setup" || regexp.MustCompile(*scriptNames).MatchString(name) {
 						run.script(name, readScript(t, suite, name))
+						t.Logf("after %s: %d statements, %d compared; %d moves, %d closed", name, run.statements, run.compared,
+							run.moves, run.closed)
 					}
 				}
 			}
-			t.Logf("%d statements, %d of them compared; %d moves, %d closed", run.statements, run.compared, run.moves, run.closed)
 			if run.compared == 0 || run.closed > run.moves/2 {
 				t.Error("too few sessions have moved")
 			}
@@ -170,7 +171,7 @@ var (
 )
 
 func (run *regression) script(name string, statements []statement) {
-	const cached, moveEvery, closeEvery = 3, 25, 1000
+	const cached, splitEvery, moveEvery, closeEvery = 3, 20, 50, 1000
 	stays := false
 	for _, s := range statements {
 		stays = stays || sequenceState.MatchString(s.sql)
@@ -186,12 +187,14 @@ func (run *regression) script(name string, statements []statement) {
 		}
 		p = nil
 	}
-	rest := func() {
+	rest := func(odds int) {
 		if p.direct.status != 'I' || p.closed != "" {
 			return
 		}
-		_, obstacle := p.rest()
-		if !stays && run.random.IntN(map[bool]int{false: moveEvery, true: closeEvery}[obstacle]) == 0 {
+		if _, obstacle := p.rest(); obstacle { // the rest of the script may need what would be lost
+			odds = closeEvery
+		}
+		if !stays && run.random.IntN(odds) == 0 {
 			p.play("move", "close unused")
 			run.moves++
 		}
@@ -205,11 +208,15 @@ func (run *regression) script(name string, statements []statement) {
 		}
 		id, old := fmt.Sprint("s", i), fmt.Sprint("s", i-cached)
 		compared := !s.hidden && !unstable.MatchString(s.sql)
-		difference := p.ask("", &pgproto3.Close{ObjectType: 'S', Name: old}, &pgproto3.Parse{Name: id, Query: s.sql},
-			&pgproto3.Describe{ObjectType: 'S', Name: id}, &pgproto3.Sync{})
-		rest()
-		difference += p.ask(s.input, messagesOf("run "+id)...)
-		rest()
+		var difference string
+		messages := []pgproto3.Message{&pgproto3.Close{ObjectType: 'S', Name: old}, &pgproto3.Parse{Name: id, Query: s.sql},
+			&pgproto3.Describe{ObjectType: 'S', Name: id}}
+		if run.random.IntN(splitEvery) == 0 {
+			difference, messages = p.ask("", append(messages, &pgproto3.Sync{})...), nil
+			rest(2)
+		}
+		difference += p.ask(s.input, append(messages, messagesOf("run "+id)...)...)
+		rest(moveEvery)
 		if run.statements++; p.closed != "" {
 			run.closed++
 		} else if compared {

@@ -1,12 +1,13 @@
 // Package proxy gives an application one address that leads to the primary. docs/proxy.md is its manual.
 //
 // Each session of a client has one server connection, its link. The proxy logs in with the client's password, and then
-// passes messages on. Three rules hold:
+// passes messages on. Four rules hold:
 //
 //  1. Nothing that was sent to a server is sent again.
 //  2. A session moves to another server only with a snapshot of its state that was taken after its last request, and
 //     only if a snapshot on the new server is equal. Any other session is closed.
 //  3. A session that loses its server gets SQLSTATE 08007 if a request was in flight, and 57P01 otherwise.
+//  4. The proxy's own messages write nothing, and describe only statements for which that is known to be safe.
 //
 // The files, from the outside in:
 //

@@ -61,6 +61,7 @@ func TestSessionEndsWhenItMeetsAGap(t *testing.T) {
 			story{steps: moved + "execute f", closed: closed},
 			story{steps: moved + "close f | parse f select 1 | describe f"},
 			story{steps: unnamed + "run _", closed: closed},
+			story{steps: "parse _ fetch c\nmove\ndescribe _", closed: closed},
 			story{steps: unnamed + "parse _ select 2 | run _"})
 	})
 }

@@ -20,10 +20,10 @@ PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
 postgres-versions: bin/testreport ## the same with each directory of programs in PGBINS; PGTESTS=regexp chooses
 	@test -n "$(PGBINS)" || { echo "name the directories of PostgreSQL's programs with PGBINS=..." >&2; exit 1; }
 	@for bin in $(PGBINS); do $$bin/postgres --version && \
-		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres || exit 1; done
+		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres ./internal/proxy || exit 1; done
 
 # The tests that depend most on the version.
-postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|CopiesSlots|OnlyPolls|MajorUpgrade
+postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|CopiesSlots|OnlyPolls|MajorUpgrade|Differential|Snapshot
 postgres-short: postgres-versions
 
 PGMAJORS ?= 15 16 17 18
@@ -46,6 +46,8 @@ postgres-regress: ## run the regression suite in PGSOURCE plain, with the guard,
 		{ echo "name the unpacked source code of the server's version with PGSOURCE=..." >&2; exit 1; }
 	AIONDB_TEST_PG_SOURCE="$(abspath $(PGSOURCE))" AIONDB_TEST_PG_BIN="$(PGBIN)" \
 		$(GO) test -count=1 -timeout 1h -v -run '^TestRegressionSuite$$' ./postgres
+	AIONDB_TEST_PG_SOURCE="$(abspath $(PGSOURCE))" AIONDB_TEST_PG_BIN="$(PGBIN)" \
+		$(GO) test -count=1 -timeout 2h -v -run '^TestDifferential' ./internal/proxy -differential.seeds=1000 $(TESTFLAGS)
 
 GB ?= 5
 
