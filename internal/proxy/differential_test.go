@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -19,8 +20,8 @@ var (
 	scriptNames   = flag.String("differential.scripts", "", "run only the regression scripts that match this `regexp`")
 )
 
-// vocabulary has the parts of conversations, in the language of play. In each, NAME becomes the name of a statement, SQL a
-// statement, and SETTING a change of a setting. Parts that fail belong to the test too.
+// vocabulary has the parts of conversations, in the language of play. In each, NAME becomes the name of a statement,
+// SQL a statement, and SETTING a change of a setting. Parts that fail belong to the test too.
 var vocabulary = []struct {
 	weight int
 	parts  []string
@@ -34,12 +35,14 @@ var vocabulary = []struct {
 		"begin | set SETTING | close NAME | parse NAME SQL | rollback", "begin; set SETTING; select 1 / 0\nrollback",
 		"set SETTING | run NAME", "do 'begin end'", "select set_config('app.' || 'c', 'é', false)"}},
 	// Describe is sent only while the cursor is open, because it would crash the server of the direct session.
-	{3, []string{openCursor + "close f | parse f fetch 2 from c | describe f | run f\ncommit", openCursor + "run f\ncommit",
-		openCursor + "close f | parse f /* ( */ ;Fetch c | close g | parse g execute f | run g\nrollback", "run f", "run g",
+	{3, []string{openCursor + "close f | parse f fetch 2 from c | describe f | run f\ncommit",
+		openCursor + "run f\ncommit", "run f", "run g",
+		openCursor + "close f | parse f /* ( */ ;Fetch c | close g | parse g execute f | run g\nrollback",
 		openCursor + "close k | parse k commit | parse _ fetch all c | run _ | run k\nrest\nselect 1"}},
 	{1, []string{"create temp table x ()", "listen news", "select pg_advisory_lock_shared(7)", "set role USER1",
 		"set role USER1", "declare h cursor with hold for select 1", "select 1; prepare NAME as SQL"}},
-	{1, []string{"admin alter role USER set SETTING", "admin alter role USER reset all", "admin alter role USER set role USER1",
+	{1, []string{"admin alter role USER set SETTING", "admin alter role USER reset all",
+		"admin alter role USER set role USER1",
 		"admin alter role USER1 rename to USER3; alter role USER2 rename to USER1; alter role USER3 rename to USER2"}},
 }
 
@@ -120,8 +123,8 @@ func TestDifferentialConversations(t *testing.T) {
 	})
 }
 
-// Each statement of PostgreSQL's regression suite is prepared and run, through the proxy on one server and directly on the
-// other. The last few stay prepared, as in the cache of a driver.
+// Each statement of PostgreSQL's regression suite is prepared and run, through the proxy on one server and directly
+// on the other. The last few stay prepared, as in the cache of a driver.
 func TestDifferentialRegression(t *testing.T) {
 	source := os.Getenv("AIONDB_TEST_PG_SOURCE")
 	if source == "" {
@@ -165,7 +168,7 @@ type regression struct {
 var (
 	// unstable matches statements whose answers differ between any two servers, or show the proxy's own statements.
 	unstable = regexp.MustCompile(`(?is)\bpg_stat|pg_backend|pg_prepared_statements|pg_locks|pg_current_|txid_|random|` +
-		`^\s*explain\b.*\banalyze\b`)
+		`pg_show_all_settings|^\s*explain\b.*\banalyze\b`)
 	// sequenceState matches scripts that need what a move is known to lose.
 	sequenceState = regexp.MustCompile(`(?i)currval|lastval`)
 )
@@ -212,10 +215,15 @@ func (run *regression) script(name string, statements []statement) {
 		messages := []pgproto3.Message{&pgproto3.Close{ObjectType: 'S', Name: old}, &pgproto3.Parse{Name: id, Query: s.sql},
 			&pgproto3.Describe{ObjectType: 'S', Name: id}}
 		if run.random.IntN(splitEvery) == 0 {
-			difference, messages = p.ask("", append(messages, &pgproto3.Sync{})...), nil
+			difference, messages = p.ask(append(messages, &pgproto3.Sync{})...), nil
 			rest(2)
 		}
-		difference += p.ask(s.input, append(messages, messagesOf("run "+id)...)...)
+		messages = append(messages, messagesOf("run "+id)...)
+		if copiesIn.MatchString(s.sql) {
+			messages = slices.Insert[[]pgproto3.Message, pgproto3.Message](messages, len(messages)-1,
+				&pgproto3.CopyData{Data: []byte(s.input)}, &pgproto3.CopyDone{})
+		}
+		difference += p.ask(messages...)
 		rest(moveEvery)
 		if run.statements++; p.closed != "" {
 			run.closed++
@@ -241,10 +249,10 @@ type statement struct {
 
 // scriptToken matches a comment, a constant, a quoted name, a command or variable of psql, the start of a constant in
 // dollars, a word, or any other character.
-var scriptToken = regexp.MustCompile(`(?s)^(--[^\n]*|/\*.*?\*/|[eE]'(\\.|[^'\\])*'|'[^']*'|"[^"]*"|\\[^\n]*|::|:'?\w+'?|` +
-	`\$([A-Za-z_]\w*)?\$|\w+|.)`)
+var scriptToken = regexp.MustCompile(`(?s)^(--[^\n]*|/\*.*?\*/|[eE]'(\\.|[^'\\])*'|'[^']*'|"[^"]*"|` +
+	`\\[^\n]*|::|:'?\w+'?|\$([A-Za-z_]\w*)?\$|\w+|.)`)
 
-// readScript splits a script. Of the commands of psql, it follows only those that lead to the data files and that connect.
+// readScript splits a script. Of the commands of psql, it follows only those that connect or name a data file.
 func readScript(t *testing.T, suite, name string) (statements []statement) {
 	data, err := os.ReadFile(filepath.Join(suite, "sql", name+".sql"))
 	check(t, err)
@@ -286,4 +294,4 @@ func readScript(t *testing.T, suite, name string) (statements []statement) {
 	return statements
 }
 
-var copiesIn = regexp.MustCompile(`(?is)^\s*copy\b.*\bfrom\s+stdin`)
+var copiesIn = regexp.MustCompile(`(?is)\bcopy\b.*\bfrom\s+std(in|out)`)

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// drift follows whether the prepared statements of a session would mean the same if they were parsed now. No view of the
-// server tells under which settings a statement was parsed. Where drift has a doubt, it says that they would not.
+// drift follows whether the prepared statements of a session would mean the same if they were parsed now. No view of
+// the server tells under which settings a statement was parsed. In a doubt, drift says that they would not.
 type drift struct {
 	needed  inputs // what the named statements may depend on
 	stale   inputs // the part of needed that may have changed since a statement was parsed

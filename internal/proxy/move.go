@@ -179,7 +179,8 @@ func (s *session) restore(l *link, state *snapshot) error {
 	if state.fresh {
 		return nil
 	}
-	for _, messages := range [][]byte{state.libraryMessages(), state.settingMessages(), state.statementMessages(s.unnamed)} {
+	steps := [][]byte{state.libraryMessages(), state.settingMessages(), state.statementMessages(s.unnamed)}
+	for _, messages := range steps {
 		if messages == nil {
 			continue
 		}

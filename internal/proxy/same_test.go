@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// story is a conversation for play, with "\n" between its steps. In it, USER is a new role that logs in and owns a schema
-// of its name, and a name that begins with USER is new too.
+// story is a conversation for play, with "\n" between its steps. In it, USER is a new role that logs in and owns a
+// schema of its name, and a name that begins with USER is new too.
 type story struct {
 	before, steps string // before is a query of the superuser before the login
 	closed        string // a part of the error that ends the session; "": it must stay open
@@ -46,7 +46,8 @@ func TestSnapshotSparesAStatementWhoseCursorIsClosed(t *testing.T) {
 			story{steps: openCursor + "parse f fetch c | parse g execute f | parse h explain execute f" + again},
 			story{steps: openCursor + "parse k commit | parse _ fetch c | run k\nrest\nmove\nselect 1"},
 			// The server skips the last Parse, and keeps the FETCH.
-			story{steps: openCursor + "parse k commit | parse _ fetch c | run k\nrun missing | parse _ select 1\nrest\nselect 1"},
+			story{steps: openCursor + "parse k commit | parse _ fetch c | run k\n" +
+				"run missing | parse _ select 1\nrest\nselect 1"},
 			story{steps: "parse a select 1 | parse b execute a | close a | parse a execute b\nrest\nmove\nselect 1"},
 			story{steps: "prepare a as select 1\nparse b execute a\nmove\nrun b\ndeallocate a\nmove\nrun b"})
 	})
@@ -85,7 +86,8 @@ func TestRolesAndDefaultsStayTheSame(t *testing.T) {
 		}
 		const reuse = "admin alter role USER1 rename to USER3; create role USER1; grant USER1 to USER\n"
 		r.tell(
-			story{before: member + "alter role USER set role USER1", steps: "set role USER2\nmove\n" + who + "\nreset role; " + who},
+			story{before: member + "alter role USER set role USER1",
+				steps: "set role USER2\nmove\n" + who + "\nreset role; " + who},
 			story{before: member, steps: "set role USER1\n" + reuse + "move\n" + who, closed: "belongs to another"},
 			story{before: member + "alter role USER superuser", closed: "belongs to another",
 				steps: "set session authorization USER1; set role none\nrest\n" + reuse + "move\n" + who},

@@ -16,7 +16,7 @@ import (
 // ownStatement names the proxy's prepared statement. The unnamed one belongs to the client.
 var ownStatement = "aiondb_ha_proxy_" + strings.ToLower(rand.Text())
 
-// maxRollbacks limits the attempts to end a failed transaction of the proxy. A timeout or a cancel request can meet each.
+// maxRollbacks limits the attempts to end a failed transaction of the proxy. A timeout can cancel each.
 const maxRollbacks = 10
 
 // customName matches the name of a custom variable.
@@ -75,8 +75,8 @@ const (
 	pathSQL = `select pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true)`
 
 	// identitySQL has OIDs, because a name can pass to another role or database.
-	identitySQL = `select 'identity', current_setting('session_authorization'), current_setting('role'), concat_ws(' ', datid,
- usesysid, to_regrole(quote_ident(session_user))::oid, to_regrole(quote_ident(current_user))::oid)
+	identitySQL = `select 'identity', current_setting('session_authorization'), current_setting('role'),
+ concat_ws(' ', datid, usesysid, to_regrole(quote_ident(session_user))::oid, to_regrole(quote_ident(current_user))::oid)
 from pg_stat_get_activity(pg_backend_pid())`
 
 	// defaultsSQL follows RESET ROLE and RESET ALL. Its last column keeps it out of parallel workers.
@@ -148,8 +148,8 @@ func ownAll(statements ...string) (messages []byte) {
 	return messages
 }
 
-// run sends messages as one transaction that cannot write. It leaves the session idle and without the proxy's statement,
-// even if they fail.
+// run sends messages as one transaction that cannot write. It leaves the session idle and without the proxy's
+// statement, even if they fail.
 func (l *link) run(messages []byte) (*reply, error) {
 	ask := func(messages []byte) (*reply, error) {
 		return l.ask(append(encode(messages, &pgproto3.Sync{}), marker...), 2)

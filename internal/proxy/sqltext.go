@@ -199,7 +199,7 @@ type effects struct {
 	prepares, executes bool
 }
 
-// effectsOf looks at all words of a text, also those in quotes, which may be the body of a DO. It runs for each request.
+// effectsOf reads all words of a text, also those in quotes, which may be the body of a DO. Each request passes it.
 func effectsOf(text []byte) (e effects) {
 	for named := false; len(text) > 0; { // named: the name of a setting comes next
 		n := wordLength(text)

@@ -72,8 +72,8 @@ type talker struct {
 	ended      *pgproto3.ErrorResponse
 }
 
-// talk sends messages, and returns the answers in a form that two sessions can compare. It sends input to each COPY.
-func (c *talker) talk(input string, messages []pgproto3.Message) (answers []string, err error) {
+// talk sends messages, and returns the answers in a form that two sessions can compare.
+func (c *talker) talk(messages []pgproto3.Message) (answers []string, err error) {
 	syncs := 0
 	for _, m := range messages {
 		switch m.(type) {
@@ -97,8 +97,6 @@ func (c *talker) talk(input string, messages []pgproto3.Message) (answers []stri
 		case *pgproto3.DataRow, *pgproto3.CopyData:
 			answers = append(answers, fmt.Sprintf("%q", encode(nil, m)))
 			continue
-		case *pgproto3.CopyInResponse:
-			_, _ = c.Conn().Write(encode(nil, &pgproto3.CopyData{Data: []byte(input)}, &pgproto3.CopyDone{}, &pgproto3.Sync{}))
 		case *pgproto3.ReadyForQuery:
 			c.status, syncs = m.TxStatus, syncs-1
 		case *pgproto3.ErrorResponse:
@@ -108,14 +106,14 @@ func (c *talker) talk(input string, messages []pgproto3.Message) (answers []stri
 			}
 		}
 		slices.Sort(answers[rows:])
-		answers = append(answers, comparable(m))
+		answers = append(answers, normalized(m))
 		rows = len(answers)
 	}
 	return answers, nil
 }
 
-// comparable returns a message without the OIDs of users' objects and the texts that may have them.
-func comparable(m pgproto3.BackendMessage) string {
+// normalized returns a message without the OIDs of users' objects and the texts that may have them.
+func normalized(m pgproto3.BackendMessage) string {
 	const firstUserOID = 16384
 	switch m := m.(type) {
 	case *pgproto3.ErrorResponse:
@@ -126,7 +124,8 @@ func comparable(m pgproto3.BackendMessage) string {
 		}
 	case *pgproto3.RowDescription:
 		for i, field := range m.Fields {
-			m.Fields[i].TableOID, m.Fields[i].DataTypeOID = min(field.TableOID, firstUserOID), min(field.DataTypeOID, firstUserOID)
+			m.Fields[i].TableOID = min(field.TableOID, firstUserOID)
+			m.Fields[i].DataTypeOID = min(field.DataTypeOID, firstUserOID)
 		}
 	}
 	return fmt.Sprintf("%q", encode(nil, m))
@@ -158,18 +157,18 @@ func (r *rig) newTwins(server, user string, options ...string) *twins {
 }
 
 // ask sends messages to both. It returns how their answers differ, or "" if they are equal or the session is closed.
-func (p *twins) ask(input string, messages ...pgproto3.Message) (difference string) {
+func (p *twins) ask(messages ...pgproto3.Message) (difference string) {
 	p.t.Helper()
 	if p.closed != "" {
 		return ""
 	}
 	p.log = append(p.log, fmt.Sprintf("%.600q", bytes.ReplaceAll(encode(nil, messages...), []byte{0}, []byte{' '})))
-	got, err := p.proxied.talk(input, messages)
+	got, err := p.proxied.talk(messages)
 	if e := p.proxied.ended; e != nil && strings.HasPrefix(e.Message, errorPrefix) && e.Code == codeShutdown {
 		p.closed = e.Message
 		return ""
 	}
-	want, directErr := p.direct.talk(input, messages)
+	want, directErr := p.direct.talk(messages)
 	if err != nil || directErr != nil {
 		p.t.Fatalf("through the proxy: %v; directly: %v; after\n%s", err, directErr, p.history())
 	}
@@ -189,7 +188,7 @@ func (p *twins) history() string { return strings.Join(p.log[max(len(p.log)-40, 
 // agree is ask, and fails the test for a difference.
 func (p *twins) agree(messages ...pgproto3.Message) {
 	p.t.Helper()
-	if difference := p.ask("", messages...); difference != "" {
+	if difference := p.ask(messages...); difference != "" {
 		p.t.Fatal(difference)
 	}
 }
