@@ -37,7 +37,7 @@ func (n *Node) memberOptions(ctx context.Context, o MemberOptions) core.MemberOp
 // would have none without one more of them, unless o accepts that. That also holds for
 // RemoveMember and ReplaceNode. Changes are carried out one after the other.
 func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (protocol.NodeID, error) {
-	if err := n.running(); err != nil {
+	if err := n.Err(); err != nil {
 		return protocol.NoNode, err
 	}
 	if err := checkDialable(address); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
@@ -243,8 +244,10 @@ var (
 
 	// ErrNotPrimary is returned when the database of this node is not primary.
 	ErrNotPrimary = failover.ErrNotPrimary
-	// ErrClosed is returned after Close.
+	// ErrClosed is returned after Close, and after a failure.
 	ErrClosed = failover.ErrClosed
+	// ErrFailed is wrapped by the error of a node that has failed; see Node.Err.
+	ErrFailed = failstop.ErrFailed
 	// ErrNoSuccessor is returned by Switchover if no target answers or is ready. Nothing has changed.
 	ErrNoSuccessor = failover.ErrNoSuccessor
 )
@@ -254,7 +257,7 @@ var (
 type QuorumError = failover.QuorumError
 
 // Node is a running member of the cluster. Its methods are safe for concurrent use. After
-// Close they return ErrClosed.
+// Close or a failure they return ErrClosed.
 type Node struct {
 	config    Config
 	timed     bool // see Prepared
@@ -307,6 +310,11 @@ func (p *Prepared) Open(ctx context.Context, db Database) (*Node, error) {
 	if err := n.start(ctx); err != nil {
 		return nil, errors.Join(err, n.core.Abort(), n.closePort(), n.files.Close())
 	}
+	context.AfterFunc(n.core.Life(), func() {
+		if n.core.Consensus.Err() != nil {
+			_ = n.Close() // the host gets the error from its own call
+		}
+	})
 	return n, nil
 }
 
@@ -364,8 +372,8 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Port:           p.mux,
 		Log:            p.files.Log,
 		Snapshots:      p.files.Snapshots,
-		ProbeDisk:      p.files.Probe.Write,
-		CheckRoom:      p.files.Room.Check,
+		ProbeDisk:      p.files.ProbeDisk,
+		CheckRoom:      p.files.CheckRoom,
 		DiskUse:        p.files.Use,
 		Fitness:        n.fitness,
 		Floor:          p.files.Floor,
@@ -419,27 +427,39 @@ func (n *Node) start(ctx context.Context) error {
 
 // Close hands the primacy over if this node has it, demotes the database, leaves the
 // cluster, and releases the port and the files. It returns when all of that is done. It may
-// be called more than once, and returns the same result each time.
+// be called more than once, and returns the same result each time. After a failure the result includes Err.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		n.end()
 		n.tasks.Wait()
-		n.closeErr = errors.Join(n.core.Close(), n.closePort(), n.files.Close())
+		err := errors.Join(n.core.Close(), n.closePort(), n.files.Close())
+		n.closeErr = errors.Join(n.core.Consensus.Err(), err)
 	})
 	return n.closeErr
+}
+
+// Done returns a channel that is closed when the node has failed, or when Close begins. Err tells which.
+func (n *Node) Done() <-chan struct{} { return n.life.Done() }
+
+// Err returns nil while the node runs, and ErrClosed after Close. After a failure, the error also wraps ErrFailed and
+// the cause, and says what to do.
+//
+// A node fails if it cannot keep its state, for example because its file system has become read-only. It closes its
+// guard, votes no more, and closes itself: it demotes the database, and releases the port and the files. Call Close to
+// wait for that, and Open after the repair. A full disk is no failure.
+func (n *Node) Err() error {
+	if err := n.core.Consensus.Err(); err != nil {
+		return fmt.Errorf("%w: %w", ErrClosed, err)
+	}
+	if n.life.Err() != nil {
+		return ErrClosed
+	}
+	return nil
 }
 
 // closePort closes what uses the HA port, then the port.
 func (n *Node) closePort() error {
 	return errors.Join(n.gossip.Close(), n.messenger.Close(), n.mux.Close())
-}
-
-// running returns ErrClosed once Close was called.
-func (n *Node) running() error {
-	if n.life.Err() != nil {
-		return failover.ErrClosed
-	}
-	return nil
 }
 
 // ID returns the ID of this node.
@@ -476,7 +496,7 @@ func (n *Node) SetAPITokens(tokens APITokens) error {
 // ReloadCredentials calls Config.Reload and immediately uses the result. On an error the
 // old credentials stay in use. Without a Reload it does nothing.
 func (n *Node) ReloadCredentials() error {
-	if err := n.running(); err != nil {
+	if err := n.Err(); err != nil {
 		return err
 	}
 	return n.credentials.Reload()

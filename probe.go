@@ -10,6 +10,9 @@ import (
 
 // Probe implements httpapi.Backend. Anybody may ask, at any rate, so it does not build the node's whole Status.
 func (b backend) Probe(name string) api.Probe {
+	if err := b.core.Consensus.Err(); err != nil {
+		return api.Probe{Reason: err.Error()}
+	}
 	s, self := b.core.Driver.Status(), b.config.NodeID
 	leader, _ := b.core.Consensus.Leader()
 	halted := ""

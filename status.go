@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -70,7 +71,8 @@ func (n *Node) Status() Status {
 			s.PrimaryAddress = m.Address
 		}
 	})
-	if err := n.core.FSM.Halted(); err != nil {
+	failure := n.core.Consensus.Err()
+	if err := cmp.Or(failure, n.core.FSM.Halted()); err != nil {
 		s.Halted = err.Error()
 	}
 	alive := map[protocol.NodeID]bool{n.config.NodeID: true}
@@ -97,6 +99,8 @@ func (n *Node) Status() Status {
 	}
 	q, why := s.Quorum, n.core.Waiting()
 	switch {
+	case failure != nil: // what it knew of the cluster is out of date
+		s.Blocked, s.Primary, s.PrimaryAddress = s.Halted, protocol.NoNode, ""
 	case why != "":
 		s.Blocked = "this node does not take part in the cluster yet: " + why
 	case s.Blocked != "" && q.Reachable < q.Needed:

@@ -70,7 +70,7 @@ enum {
 	AHA_REFUSED = 8,          /* the replicated state does not allow it; nothing done */
 	AHA_WRONG_REVISION = 9,   /* the key has another revision than expected; nothing done */
 	AHA_TIMEOUT = 10,         /* a read or a switchover did not finish in time */
-	AHA_CLOSED = 11,          /* the node is closed, or the handle is not one of aha_open */
+	AHA_CLOSED = 11,          /* the node is closed or has failed, or the handle is not one of aha_open */
 	AHA_STARTING = 12         /* only from the callbacks position and promote: the database is starting */
 };
 
@@ -256,6 +256,16 @@ int aha_open(const aha_config *config, aha_node *node, aha_buffer *error);
  * Calls in progress in other threads return AHA_CLOSED. */
 int aha_close(aha_node node, aha_buffer *error);
 
+/* aha_wait_for_failure waits until the node has failed, for at most wait_ns; 0 only asks. It returns
+ * AHA_OK if the node still runs, and AHA_CLOSED after aha_close. With AHA_FAILED, error says what has
+ * failed and what to do.
+ *
+ * A node fails if it cannot keep its state, for example because its file system has become read-only.
+ * It ends the lease, votes no more, calls demote, and releases the HA port and its files. Requests then
+ * return AHA_CLOSED with the reason, and aha_status has it as "halted". Call aha_close, which returns
+ * AHA_FAILED, and aha_open after the repair. A full disk is no failure. */
+int aha_wait_for_failure(aha_node node, int64_t wait_ns, aha_buffer *error);
+
 /* aha_acknowledging reports that a quorum has flushed the first record of epoch, and with it
  * everything before. Without this call the voters of the cluster cannot be changed. It does
  * not block, and may be repeated. Any epoch but the current one is ignored. */
@@ -312,7 +322,7 @@ int aha_status(aha_node node, aha_buffer *answer);
 /* aha_events answers with "events": what happened on this node after the event with the number
  * after, and why, oldest first. Start with 0 and continue with the last "seq". If there is nothing
  * new it waits for at most wait_ns, then answers with an empty list. The newest 4096 events are
- * kept. */
+ * kept. After the last event of a node that has failed, it returns AHA_CLOSED. */
 int aha_events(aha_node node, uint64_t after, int64_t wait_ns, aha_buffer *answer);
 
 /* aha_switchover makes the node to primary, or the best replica if to is 0. It may be called on any

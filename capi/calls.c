@@ -115,6 +115,10 @@ int aha_switchover(aha_node node, int64_t timeout_ns, uint64_t to, aha_buffer *e
 	return call(&(request){CALL_SWITCHOVER, .node = node, .timeout_ns = timeout_ns, .number = to, .out = error});
 }
 
+int aha_wait_for_failure(aha_node node, int64_t wait_ns, aha_buffer *error) {
+	return call(&(request){CALL_WAIT_FOR_FAILURE, .node = node, .timeout_ns = wait_ns, .out = error});
+}
+
 void aha_aiondb_enter(void) {
 	request r = {.function = CALL_AIONDB_ENTER};
 	prctl(PR_GET_PDEATHSIG, &r.parent_death_signal);

@@ -49,6 +49,8 @@ func dispatch(r *C.request) C.int {
 		return aha_events(r.node, r.number, r.timeout_ns, r.out)
 	case C.CALL_SWITCHOVER:
 		return aha_switchover(r.node, r.timeout_ns, r.number, r.out)
+	case C.CALL_WAIT_FOR_FAILURE:
+		return aha_wait_for_failure(r.node, r.timeout_ns, r.out)
 	case C.CALL_AIONDB_ENTER:
 		aha_aiondb_enter(r)
 		return C.AHA_OK

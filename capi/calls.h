@@ -18,6 +18,7 @@ typedef enum {
 	CALL_STATUS,
 	CALL_EVENTS,
 	CALL_SWITCHOVER,
+	CALL_WAIT_FOR_FAILURE,
 	CALL_AIONDB_ENTER
 } request_function;
 

@@ -291,6 +291,27 @@ func aha_close(handle C.aha_node, out *C.aha_buffer) C.int {
 	return C.AHA_OK
 }
 
+func aha_wait_for_failure(handle C.aha_node, wait C.int64_t, out *C.aha_buffer) C.int {
+	clearBuffer(out)
+	n, err := find(handle)
+	if err != nil {
+		return fail(out, err)
+	}
+	select {
+	case <-n.Done():
+	case <-time.After(time.Duration(wait)):
+	}
+	switch err := n.Err(); {
+	case err == nil:
+		return C.AHA_OK
+	case errors.Is(err, ha.ErrFailed):
+		setBuffer(out, err.Error())
+		return C.AHA_FAILED
+	default:
+		return fail(out, err)
+	}
+}
+
 // withPromotion calls f with the promotion of epoch, if that is the last one.
 func withPromotion(handle C.aha_node, epoch C.uint64_t, f func(*ha.Promotion)) C.int {
 	found, ok := nodes.Load(handle)

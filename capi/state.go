@@ -193,7 +193,11 @@ func aha_events(handle C.aha_node, after C.uint64_t, wait C.int64_t, out *C.aha_
 	if err != nil {
 		return fail(out, err)
 	}
-	return answer(out, events{eventsAfter(n, uint64(after), time.Duration(wait))}, nil)
+	found := eventsAfter(n, uint64(after), time.Duration(wait))
+	if err := n.Err(); len(found) == 0 && errors.Is(err, ha.ErrFailed) { // a loop of the caller would never wait again
+		return fail(out, err)
+	}
+	return answer(out, events{found}, nil)
 }
 
 // events is the answer of aha_events.

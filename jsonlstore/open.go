@@ -160,12 +160,16 @@ func (op *opening) makeDir() error {
 func (op *opening) unwritable(err error) error {
 	advice := "check the path and the disk"
 	switch {
+	case errors.Is(err, syscall.EDQUOT):
+		advice = "raise the disk quota, or free some space within it"
 	case fileutil.DiskFull(err):
 		advice = "free some space or inodes on its disk: df and df -i show which it lacks"
 	case errors.Is(err, errors.ErrUnsupported):
 		advice = "move the directory, with all its files, to a local file system"
 	case errors.Is(err, syscall.EROFS):
-		advice = "mount its file system for writing"
+		advice = "mount its file system for writing; if an error has made it read-only, repair it first"
+	case errors.Is(err, syscall.EIO):
+		advice = "find the cause in the kernel's log, and repair or replace the disk"
 	case errors.Is(err, fs.ErrPermission):
 		advice = fmt.Sprintf("give user %d permission to read and write the directory and its files", os.Geteuid())
 	}

@@ -50,7 +50,7 @@ func (n *Node) Deliver(m Message) error {
 	}
 	switch {
 	case t.err() != nil:
-		return ErrClosed
+		return t.err()
 	case m.AppendEntriesRequest != nil:
 		// hashicorp/raft commits up to the end of its own log, but a request proves only that the
 		// logs match up to its last entry. What follows may be from a deposed leader.

@@ -23,6 +23,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -41,6 +42,8 @@ var (
 	ErrOutcomeUnknown = errors.New("the outcome of the proposal is unknown")
 	// ErrClosed means that the node is closed.
 	ErrClosed = errors.New("the node is closed")
+	// ErrFailed is wrapped by the error of a node that has failed; see [Node.Err].
+	ErrFailed = failstop.ErrFailed
 )
 
 // Role is the role of a node in Raft.
@@ -76,7 +79,7 @@ func WithLogger(l hclog.Logger) Option { return func(o *options) { o.logger = l 
 
 // Node is one voter. It is safe for concurrent use.
 type Node struct {
-	raft      *raft.Raft
+	raft      *failstop.Raft
 	store     *jsonlstore.Store
 	transport *transport
 	restored  uint64 // the commit index at Open
@@ -114,6 +117,11 @@ func Open(id protocol.NodeID, clusterSize int, dir string, opts ...Option) (*Nod
 		return nil, errors.Join(fmt.Errorf("start Raft in %s: %w", dir, err), store.Close())
 	}
 	n.close = sync.OnceValue(n.stop)
+	go func() {
+		if <-n.Done(); n.transport.failure.Err() != nil {
+			_ = n.Close() // the caller gets the error from its own call
+		}
+	}()
 	return n, nil
 }
 
@@ -130,19 +138,31 @@ func (n *Node) start(o options) error {
 	c.HeartbeatTimeout, c.ElectionTimeout, c.LeaderLeaseTimeout = o.timeout, o.timeout, o.timeout
 	c.NoSnapshotRestoreOnStart, c.SnapshotThreshold = true, 1<<64-1
 	base := fixedVoters{last: n.transport.last, before: max(first, 1) - 1}
-	if n.raft, err = raft.NewRaft(c, noMachine{}, n.store, n.store, base, n.transport); err != nil {
+	n.raft, err = failstop.NewRaft(n.transport.failure, c, noMachine{}, n.store, n.store, base, n.transport)
+	if err != nil {
 		return err
 	}
-	n.transport.raft.Store(n.raft)
+	n.transport.raft.Store(n.raft.Raft)
 	return nil
 }
 
-// Close stops the node, closes the channel of Messages and releases the directory.
+// Close stops the node, closes the channel of Messages and releases the directory. After a failure its error
+// includes the cause.
 func (n *Node) Close() error { return n.close() }
+
+// Done returns a channel that is closed when the node has failed, or when Close begins.
+func (n *Node) Done() <-chan struct{} { return n.transport.stopped }
+
+// Err returns nil while the node runs, and [ErrClosed] after Close. A node that cannot keep its state, for example on
+// a read-only file system, fails and closes itself. The error then also wraps [ErrFailed] and the cause.
+func (n *Node) Err() error { return n.transport.err() }
 
 func (n *Node) stop() error {
 	n.transport.stop()
 	err := n.raft.Shutdown().Error()
+	if failure := n.transport.failure.Err(); failure != nil {
+		return errors.Join(failure, err, n.store.Close())
+	}
 	return errors.Join(err, n.store.SetUint64([]byte(commitKey), n.CommitIndex()), n.store.Close())
 }
 
@@ -205,7 +225,7 @@ func (n *Node) Propose(ctx context.Context, c command.Command) (uint64, error) {
 	case <-ctx.Done():
 		err = ctx.Err()
 	case <-n.transport.stopped:
-		err = ErrClosed
+		err = n.Err()
 	}
 	return 0, fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
 }

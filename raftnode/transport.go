@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -22,6 +23,7 @@ type transport struct {
 	id, last protocol.NodeID
 	timeout  time.Duration
 	raft     atomic.Pointer[raft.Raft]
+	failure  *failstop.Latch
 	inbox    chan raft.RPC
 	calls    sync.Map // Message.Call to chan Message
 
@@ -31,8 +33,10 @@ type transport struct {
 }
 
 func newTransport(id, last protocol.NodeID, timeout time.Duration) *transport {
-	return &transport{id: id, last: last, timeout: timeout, inbox: make(chan raft.RPC),
+	t := &transport{id: id, last: last, timeout: timeout, inbox: make(chan raft.RPC),
 		outbox: make(chan Message, MaxQueuedMessages), stopped: make(chan struct{})}
+	t.failure = failstop.NewLatch(func(error) { t.stop() })
+	return t
 }
 
 // address returns Raft's name of a node. The store derives voted_for from the part before the @.
@@ -43,11 +47,18 @@ func address(id protocol.NodeID) raft.ServerAddress {
 func (t *transport) stop() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	close(t.stopped)
-	close(t.outbox)
+	select {
+	case <-t.stopped:
+	default:
+		close(t.stopped)
+		close(t.outbox)
+	}
 }
 
 func (t *transport) err() error {
+	if err := t.failure.Err(); err != nil {
+		return fmt.Errorf("%w: %w", ErrClosed, err)
+	}
 	select {
 	case <-t.stopped:
 		return ErrClosed
@@ -107,9 +118,12 @@ func (t *transport) serve(m Message, request any) error {
 	select {
 	case t.inbox <- raft.RPC{Command: request, RespChan: done}:
 	case <-t.stopped:
-		return ErrClosed
+		return t.err()
 	}
 	result := <-done // Raft answers every request that it has taken
+	if t.failure.Err() != nil {
+		return t.err()
+	}
 	if result.Error != nil {
 		return fmt.Errorf("node %d rejects a request from node %d: %w", t.id, m.From, result.Error)
 	}

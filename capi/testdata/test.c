@@ -276,6 +276,30 @@ static void test_signals_during_switchovers(void)
 	printf("%d switchovers during %d signals\n", SWITCHOVERS, SIGNALS);
 }
 
+/* A node fails, because its lease file is truncated. The program learns why, and opens the node again. */
+static void test_failure(void)
+{
+	static struct database db;
+	char lease[512], settings[1536];
+	aha_node node;
+	aha_buffer error = {0};
+	snprintf(lease, sizeof lease, "%s/lease", dir);
+	snprintf(settings, sizeof settings,
+	         "AIONDB_HA_NODE_ID=1\nAIONDB_HA_CLUSTER_NODES=127.0.0.1:%d,127.0.0.1:%d\nAIONDB_HA_DATA_DIR=%s/failing\n"
+	         "AIONDB_HA_AUTH_TOKEN=0123456789abcdef0123456789abcdef\nAIONDB_HA_LEASE_FILE=%s\n", port, port + 1, dir, lease);
+	aha_config config = config_for(&db, settings);
+	CHECK(aha_open(&config, &node, NULL) == AHA_OK);
+	CHECK(aha_wait_for_failure(node, 0, &error) == AHA_OK && error.size == 0);
+	CHECK(truncate(lease, 0) == 0);
+	CHECK(aha_wait_for_failure(node, PATIENCE_S * 1000000000LL, &error) == AHA_FAILED && strstr(error.data, lease));
+	aha_free(&error);
+	CHECK(aha_read(node, 0, AHA_KEYS, 0, NULL, 0, &error) == AHA_CLOSED && strstr(error.data, lease));
+	aha_free(&error);
+	CHECK(aha_events(node, UINT64_MAX - 1, 1, NULL) == AHA_CLOSED);
+	CHECK(aha_close(node, NULL) == AHA_FAILED && aha_wait_for_failure(node, 0, NULL) == AHA_CLOSED);
+	CHECK(aha_open(&config, &node, NULL) == AHA_OK && aha_close(node, NULL) == AHA_OK);
+}
+
 int main(int argc, char **argv)
 {
 	if (argc != 3)
@@ -284,5 +308,6 @@ int main(int argc, char **argv)
 	port = atoi(argv[2]);
 	test_arguments();
 	test_signals_during_switchovers();
+	test_failure();
 	return 0;
 }

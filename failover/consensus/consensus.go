@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
@@ -97,7 +98,7 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 		return fmt.Errorf("start Raft: raise the term to %d: %w", s.Epoch, err)
 	}
 	c.transport.replaced.LogStore = s.Log
-	c.transport.log.LogStore, c.transport.log.early = &c.transport.replaced, c.mayGoOn
+	c.transport.log.LogStore, c.transport.log.early = checkedLog{&c.transport.replaced, c.transport.failure}, c.mayGoOn
 	s.Log = &c.transport.log
 	c.state, c.stores = state, s
 	c.transport.snapshots.SnapshotStore = s.Snapshots
@@ -110,6 +111,7 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 	c.transport.serve(r)
 	c.tasks.Go(func() { c.relay(c.change) })
 	c.tasks.Go(c.detectSilence)
+	c.tasks.Go(c.stopAtFailure)
 	return nil
 }
 
@@ -118,7 +120,7 @@ func (c *Consensus) newRaft(conf *raft.Config) (*raft.Raft, error) {
 	conf.NotifyCh = c.notify
 	c.transport.replaced.forget()
 	c.transport.elections.timeout.Store(int64(conf.ElectionTimeout))
-	r, err := raft.NewRaft(conf, watchedFSM{c.state, c}, c.stores.Log, c.stores.Stable,
+	r, err := failstop.NewRaft(c.transport.failure, conf, watchedFSM{c.state, c}, c.stores.Log, c.stores.Stable,
 		c.transport.snapshots, openTransport{c.transport})
 	if err != nil {
 		return nil, err
@@ -126,7 +128,12 @@ func (c *Consensus) newRaft(conf *raft.Config) (*raft.Raft, error) {
 	if err := dropCoveredLog(c.stores.Log, r.LastIndex()); err != nil {
 		return nil, errors.Join(fmt.Errorf("delete the log before the snapshot: %w", err), r.Shutdown().Error())
 	}
-	return r, nil
+	c.transport.run.Store(r)
+	if err := c.Err(); err != nil { // stopAtFailure may have missed this Raft
+		r.Shutdown()
+		return nil, err
+	}
+	return r.Raft, nil
 }
 
 // mayGoOn reports whether Raft may go on before this node has stored entries. That is so while other
@@ -143,7 +150,7 @@ func (c *Consensus) mayGoOn(logs []*raft.Log) bool {
 // as the configuration, unless that is empty; then a leader has to add this node.
 func (c *Consensus) Join(first raft.Configuration) error {
 	if len(first.Servers) > 0 {
-		if err := c.Raft().BootstrapCluster(first).Error(); err != nil {
+		if err := endingWith(c.transport.done, c.Raft().BootstrapCluster(first)).Error(); err != nil {
 			return fmt.Errorf("write the first configuration: %w", err)
 		}
 		if c.laterTerm > 1 && c.laterTerm <= maxTermRaise {
@@ -171,7 +178,7 @@ func (c *Consensus) Close() error {
 		// Raft waits for its outgoing calls, and a snapshot can take minutes. Closing the
 		// transport ends them.
 		shutdown := func() error { return nil }
-		if r := c.Raft(); r != nil {
+		if r := c.transport.run.Load(); r != nil {
 			shutdown = r.Shutdown().Error
 		}
 		c.closeErr = errors.Join(c.transport.Close(), shutdown())
@@ -183,7 +190,7 @@ func (c *Consensus) Close() error {
 }
 
 // quiesce makes ask return why from now on, and waits for pending answers. It returns false
-// if they do not come within quiesceTimeout.
+// if they do not come within quiesceTimeout, or if the node has failed.
 //
 // A running Raft answers every request, at the latest when it loses leadership. A Raft that
 // has ended never answers the requests that it has not taken yet.
@@ -203,6 +210,8 @@ func (c *Consensus) quiesce(why error) bool {
 	case <-answered:
 		return true
 	case <-limit.C:
+		return false
+	case <-c.transport.failure.Done():
 		return false
 	}
 }

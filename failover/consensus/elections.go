@@ -196,6 +196,7 @@ func (e *elections) hearOfTerm(term uint64) {
 		RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: own, Addr: own}}})
 	select {
 	case <-answer:
+	case <-time.After(quiesceTimeout): // Raft waits for the disk, and takes no other message before
 	case <-e.done:
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -19,11 +20,13 @@ import (
 type host struct {
 	local   protocol.NodeID
 	clock   func() time.Duration
-	inner   *Inner                    // Transport.Inner, which callers may replace before Raft runs
-	raft    atomic.Pointer[raft.Raft] // set before running is closed; Restart replaces it
-	outbox  atomic.Pointer[outbox]    // of that Raft
-	running chan struct{}             // closed by Transport.serve
-	apart   atomic.Bool               // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
+	inner   *Inner                        // Transport.Inner, which callers may replace before Raft runs
+	raft    atomic.Pointer[raft.Raft]     // set before running is closed; Restart replaces it
+	run     atomic.Pointer[failstop.Raft] // the same, for its end
+	failure *failstop.Latch
+	outbox  atomic.Pointer[outbox] // of that Raft
+	running chan struct{}          // closed by Transport.serve
+	apart   atomic.Bool            // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
 
 	log           earlyLog    // what Raft uses; its LogStore is set before running is closed
 	replaced      replacedLog // between log and the store
@@ -39,6 +42,7 @@ func newHost(inner *Inner, o Options) *host {
 	h := &host{local: o.Local, clock: o.Clock, inner: inner, running: make(chan struct{}),
 		log: earlyLog{stored: make(chan struct{})}, writeInFlight: o.WriteInFlight,
 		consumer: make(chan raft.RPC), done: make(chan struct{})}
+	h.failure = failstop.NewLatch(o.Failed)
 	if h.clock == nil {
 		began := time.Now()
 		h.clock = func() time.Duration { return time.Since(began) }
@@ -63,8 +67,13 @@ func StallLimit(heartbeatTimeout time.Duration) time.Duration {
 const MinStallLimit = 500 * time.Millisecond
 
 // Stalled returns an error that wraps failover.ErrStalled while a write takes longer than
-// the limit.
+// the limit, or while Raft waits for room on the disk.
 func (h *host) Stalled() error {
+	if r := h.run.Load(); r != nil {
+		if err := r.Waiting(); err != nil {
+			return fmt.Errorf("%w: %w", failover.ErrStalled, err)
+		}
+	}
 	if h.writeInFlight == nil {
 		return nil
 	}

@@ -129,12 +129,15 @@ func (in *inbox) handAndWait(message, origin raft.RPC, epoch protocol.Epoch) boo
 	}
 }
 
-// hold stops pump after the message that it is passing to Raft, until resume is called.
-func (in *inbox) hold() (resume func()) {
+// hold stops pump after the message that it is passing to Raft, until resume is called. It returns nil if
+// Raft has not answered that message when limit is closed.
+func (in *inbox) hold(limit <-chan struct{}) (resume func()) {
 	held := make(chan struct{})
 	select {
 	case in.holds <- held:
 	case <-in.done:
+	case <-limit:
+		return nil
 	}
 	return func() { close(held) }
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -68,6 +69,9 @@ func (r *replication) answered(id raft.ServerID, args *raft.AppendEntriesRequest
 // pass passes a request of a leader to Raft through deliver, in the form in which Raft handles it safely.
 func (r *replication) pass(rpc raft.RPC, command *raft.AppendEntriesRequest, deliver delivery) bool {
 	epoch := protocol.Epoch(command.Term)
+	if err := failstop.CheckEntries(command.Entries...); err != nil {
+		return r.refuse(rpc, err)
+	}
 	refused := r.lease.barredFor(epoch)
 	if refused == nil && !isHeartbeat(command) {
 		refused = r.log.settle(r.done)

@@ -36,10 +36,12 @@ func (c *Consensus) Restart(conf *raft.Config, stallLimit time.Duration) error {
 		return errors.New("restart Raft: it does not answer")
 	}
 	if c.resume == nil {
-		c.resume = c.transport.inbox.hold()
+		if c.resume = c.transport.inbox.hold(limited.Done()); c.resume == nil {
+			return errors.New("restart Raft: it takes no messages")
+		}
 	}
 	old := c.Raft()
-	ended := old.Shutdown()
+	ended := c.transport.run.Load().Shutdown()
 	c.transport.outbox.Load().abandon(raft.ErrRaftShutdown)
 	if err := ended.Error(); err != nil {
 		return fmt.Errorf("restart Raft: end it: %w", err)

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -61,15 +62,16 @@ func (s *snapshots) openSink(r, previous *reception, wanted bool) (err error) {
 	if previous != nil {
 		previous.discard(errReceptionReplaced)
 	}
-	if !wanted {
-		return nil
-	}
 	q := r.request
 	if q.SnapshotVersion < 1 { // it has no configuration
 		return fmt.Errorf("unsupported version %d", q.SnapshotVersion)
 	}
+	configuration, err := failstop.DecodeConfiguration(q.Configuration)
+	if err != nil || !wanted {
+		return err
+	}
 	r.sink, err = s.SnapshotStore.Create(q.SnapshotVersion, q.LastLogIndex, q.LastLogTerm,
-		raft.DecodeConfiguration(q.Configuration), q.ConfigurationIndex, peerNames)
+		configuration, q.ConfigurationIndex, peerNames)
 	if err != nil {
 		r.sink = nil
 		return err

@@ -65,6 +65,10 @@ type Options struct {
 	StallLimit time.Duration
 	// WriteTime returns how long a write takes at present, at worst. nil: no time worth mentioning.
 	WriteTime func() time.Duration
+
+	// Failed is called once if the stores fail so that Raft cannot go on. Raft and the transport end after it has
+	// returned. It must not wait for Raft. nil: only Consensus.Err reports the failure.
+	Failed func(error)
 }
 
 var _ failover.Lease = (*Transport)(nil)

@@ -3,7 +3,10 @@ package leasefile
 import (
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fencing"
@@ -18,6 +21,7 @@ import (
 // publishes a deadline one grant ahead and renews it, so that the database stops
 // some time after the node has died.
 type Writer struct {
+	path  string
 	grant time.Duration
 	file  *mapped
 	magic uint64
@@ -26,6 +30,9 @@ type Writer struct {
 	lease  lease
 	ends   bool // lease.deadline was published; if false, the Writer renews it
 	closed bool
+	shown  lease // the last one that was written
+
+	fault atomic.Pointer[error] // see Err
 
 	stop  chan struct{}
 	ended chan struct{}
@@ -58,15 +65,44 @@ func Create(path string, grant time.Duration) (w *Writer, fresh bool, err error)
 	if w.file, err = mapForWriting(path); err != nil {
 		return nil, false, fmt.Errorf("lease file %s: %w", path, err)
 	}
-	w.magic = magic
-	if fresh = w.file.blank(); !fresh && w.file.load(wordMagic) != magic {
-		return nil, false, errors.Join(fmt.Errorf("lease file %s: %w: remove it or choose another path",
-			path, ErrNotLeaseFile), w.file.Close())
+	w.magic, w.path = magic, path
+	w.access(func() {
+		if fresh = w.file.blank(); !fresh && w.file.load(wordMagic) != magic {
+			err = fmt.Errorf("lease file %s: %w: remove it or choose another path", path, ErrNotLeaseFile)
+			return
+		}
+		w.lease.generation = w.file.load(place(w.file.load(wordSequence))+wordGeneration) + 1
+		w.introduce(own)
+	})
+	if err := errors.Join(err, w.Err()); err != nil {
+		return nil, false, errors.Join(err, w.file.Close())
 	}
-	w.lease.generation = w.file.load(place(w.file.load(wordSequence))+wordGeneration) + 1
-	w.introduce(own)
 	go w.renew()
 	return w, fresh, nil
+}
+
+// access calls f, which uses the mapped file, unless that has failed before. The kernel reports a file that is
+// truncated, or on a broken disk, as a memory fault, which would end the process.
+func (w *Writer) access(f func()) {
+	if w.Err() != nil {
+		return
+	}
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if p := recover(); p != nil {
+			err := fmt.Errorf("the lease file %s is truncated, or its file system takes no writes: %w", w.path, syscall.EIO)
+			w.fault.Store(&err)
+		}
+	}()
+	f()
+}
+
+// Err returns why the file cannot be written any more, or nil. The last lease in it then expires. Err does not block.
+func (w *Writer) Err() error {
+	if err := w.fault.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // introduce writes on which host the deadlines are valid, and the lease.
@@ -87,9 +123,11 @@ func (w *Writer) write() {
 	w.file.store(at+wordDeadline, uint64(w.lease.deadline)) //nolint:gosec // bits
 	w.file.store(at+wordBody, w.lease.sum(w.magic, sequence))
 	w.file.store(wordSequence, sequence)
+	w.shown = w.lease
 }
 
-// Publish implements fencing.Mirror.
+// Publish implements fencing.Mirror. If the file cannot be written, Publish ends or shortens a lease by waiting until
+// the one in the file has expired.
 func (w *Writer) Publish(epoch protocol.Epoch, deadline time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -100,7 +138,10 @@ func (w *Writer) Publish(epoch protocol.Epoch, deadline time.Duration) {
 	if w.lease.deadline = deadline; !w.ends {
 		w.lease.deadline = clock.Boot() + w.grant
 	}
-	w.write()
+	w.access(w.write)
+	if w.shown.epoch != 0 && (w.shown.epoch != epoch || w.shown.deadline > w.lease.deadline) {
+		time.Sleep(w.shown.deadline - clock.Boot())
+	}
 }
 
 // renew extends the published deadline of a primary without a lease.
@@ -117,7 +158,9 @@ func (w *Writer) renew() {
 		w.mu.Lock()
 		if w.lease.epoch != 0 && !w.ends {
 			w.lease.deadline = clock.Boot() + w.grant
-			w.write()
+			w.access(w.write)
+		} else {
+			w.access(func() { w.file.load(wordMagic) }) // finds a truncated file before the next promotion does
 		}
 		w.mu.Unlock()
 	}

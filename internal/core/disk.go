@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -33,6 +34,9 @@ const (
 	roomInterval = 2 * time.Second
 	// probesPerStall is how often a leader's disk is probed within Timing.Stall.
 	probesPerStall = 2
+
+	// writeFiles names the probes in the error of a node that has failed.
+	writeFiles = "write its files"
 )
 
 // Disk is the log store as Raft uses it. It measures how long writes take, reports those
@@ -166,6 +170,7 @@ func (d *Disk) watch(ctx context.Context) {
 		d.since.store(began)
 		err := d.cfg.ProbeDisk()
 		d.since.store(time.Time{})
+		err = d.raft.CheckWrite(writeFiles, err)
 		if err == nil {
 			d.note(began)
 		} else if !failing {
@@ -196,12 +201,12 @@ func (d *Disk) watch(ctx context.Context) {
 	}
 }
 
-// watchRoom finds out whether the disk is full. That takes a goroutine of its own, because it
+// watchRoom finds out whether the disk is full or broken. That takes a goroutine of its own, because it
 // may hang with the disk, which watch has to notice.
 func (d *Disk) watchRoom(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
 	for ok := true; ok; ok = pause(ctx, roomInterval) {
-		err, before := d.cfg.CheckRoom(), d.full.load()
+		err, before := d.raft.CheckWrite(writeFiles, d.cfg.CheckRoom()), d.full.load()
 		if d.full.store(err); err == nil && before != nil {
 			log.Info("the disk of the state directory has room again")
 		} else if err != nil && before == nil {
@@ -213,7 +218,7 @@ func (d *Disk) watchRoom(ctx context.Context) {
 // Full returns a warning if nothing more can be written to the disk. It is "" if there is room.
 func (d *Disk) Full() string {
 	if err := d.full.load(); err != nil {
-		return fmt.Sprintf("the disk of the state directory takes no more data, free some space: %v", err)
+		return fmt.Sprintf("the disk of the state directory takes no more data: %v; %s", err, durable.Advice(err))
 	}
 	return ""
 }

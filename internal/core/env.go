@@ -2,6 +2,7 @@ package core
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"sync/atomic"
@@ -20,7 +21,7 @@ import (
 // env is the lower half of a node, on which all owners work. It takes no decisions, and knows no owner.
 type env struct {
 	cfg    Config
-	life   context.Context // ends when Close begins
+	life   context.Context // ends when Close begins or the node fails
 	fsm    *fsm.FSM
 	raft   *consensus.Consensus
 	driver *failover.Driver
@@ -37,6 +38,14 @@ type env struct {
 func (e *env) state() (now *fsm.State) {
 	e.fsm.Read(func(s *fsm.State) { now = s })
 	return now
+}
+
+// closed returns the error for a request to a node that has ended: failover.ErrClosed, with the failure if there is one.
+func (e *env) closed() error {
+	if err := e.raft.Err(); err != nil {
+		return fmt.Errorf("%w: %w", failover.ErrClosed, err)
+	}
+	return failover.ErrClosed
 }
 
 func (e *env) rules() machine.Rules { return consensus.Rules(e.state()) }

@@ -55,7 +55,7 @@ func newBudget(ctx context.Context) budget {
 // do sends r to the Raft leader, which may be this node.
 func (l router) do(ctx context.Context, r request) error {
 	if l.life.Err() != nil {
-		return failover.ErrClosed
+		return l.closed()
 	}
 	limit := newBudget(ctx)
 	defer limit.cancel()
@@ -83,7 +83,7 @@ func (l router) insist(limit budget, err error, r request) error {
 		case <-limit.try.Done():
 			return l.explain(limit.all, r.what, false, err)
 		case <-l.life.Done():
-			return failover.ErrClosed
+			return l.closed()
 		case <-time.After(leaderPollInterval):
 			err = nil
 		}

@@ -104,7 +104,7 @@ func (m *Members) Remove(ctx context.Context, id protocol.NodeID, o MemberOption
 		case c.Identity == "" && p.Finished(c): // a follower may not have the order yet
 			return nil
 		case m.life.Err() != nil:
-			return failover.ErrClosed
+			return m.closed()
 		case !pause(ctx, leaderPollInterval):
 			return fmt.Errorf("%w: the removal of node %s is ordered, and continues: see `aiondb-ha status`",
 				failover.ErrOutcomeUnknown, id)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -103,6 +104,7 @@ func Construct(cfg Config) *Parts {
 		WriteInFlight: n.Disk.writeInFlight,
 		StallLimit:    now.Stall,
 		WriteTime:     n.Disk.writeTime,
+		Failed:        n.fail,
 	})
 	n.Consensus = consensus.New(transport)
 	e.raft, e.guard, e.health, e.leader = n.Consensus, n.Guard, n.Health, router{e, newSharedReads()}
@@ -203,6 +205,16 @@ func (n *Node) Waiting() string { return n.env.dir.waits() }
 // since.
 func (n *Node) Progress() protocol.Position { return n.env.state().Progress() }
 
+// fail closes the guard for good, and ends the requests and the upkeep. The owner of the node closes the rest.
+func (n *Node) fail(err error) {
+	n.Guard.CloseBelow(math.MaxUint64, err)
+	n.env.cfg.Logger.Error("this node gives up its guard and its vote", "error", err)
+	n.end()
+}
+
+// Life returns a context that ends when the node fails or Close begins. Consensus.Err returns the failure.
+func (n *Node) Life() context.Context { return n.env.life }
+
 // Close hands the primacy over if this node has it, and ends the node. It returns when
 // everything that the node has started has ended. It may be called again, and returns the
 // same result.
@@ -215,8 +227,10 @@ func (n *Node) shutDown(resign func()) error {
 	n.once.Do(func() {
 		n.end()
 		n.tasks.Wait()
-		resign()
-		n.FSM.Updates().End(failover.ErrClosed)
+		if n.Consensus.Err() == nil { // a handover needs Raft
+			resign()
+		}
+		n.FSM.Updates().End(n.env.closed())
 		// The driver may wait long for the database. If Raft led meanwhile, no node could become primary.
 		raftClosed := make(chan error, 1)
 		go func() { raftClosed <- n.Consensus.Close() }()

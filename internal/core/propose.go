@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -57,7 +56,7 @@ func (p *proposer) submit(ctx context.Context, c command.Command, revision *uint
 		return settled(fsm.Result{}, fmt.Errorf("encode %s: %w", c.Name(), err)), true
 	}
 	if p.life.Err() != nil {
-		return settled(fsm.Result{}, failover.ErrClosed), true
+		return settled(fsm.Result{}, p.closed()), true
 	}
 	write, _ := c.(command.KvWrite)
 	e, limit := entry{data: data}, newBudget(ctx)

@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -99,6 +100,9 @@ func (r Remains) replay() (s Survey, err error) {
 		var entry raft.Log
 		if err := r.Stores.Log.GetLog(i, &entry); err != nil {
 			return s, fmt.Errorf("entry %d: %w", i, err)
+		}
+		if err := failstop.CheckEntries(&entry); err != nil {
+			return s, err
 		}
 		s.LogTerm = entry.Term
 		switch entry.Type {

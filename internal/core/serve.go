@@ -16,6 +16,9 @@ import (
 // HandleMessage answers a message of the node from, which the transport has authenticated.
 // Call it only after Start has returned.
 func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protocol.Message) (protocol.Message, error) {
+	if n.Consensus.Err() != nil {
+		return nil, failover.ErrClosed
+	}
 	request, is := m.(protocol.ForwardRequest)
 	if (n.Waiting() != "" || n.Roster.removed(from)) && (!is || request.Kind != protocol.ForwardIntroduce) {
 		return nil, ErrNotJoined

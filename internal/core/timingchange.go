@@ -97,7 +97,7 @@ func (k *Timekeeper) measureOnce(ctx context.Context, t fsm.Timing) (c plan.Timi
 // Set commits a timing, unless plan.TimingChange.Refusal rules it out.
 func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
 	if k.life.Err() != nil {
-		return failover.ErrClosed
+		return k.closed()
 	}
 	ctx, cancel := bounded(ctx)
 	defer cancel()
@@ -124,7 +124,7 @@ func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
 // the last fork.
 func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol.NodeID, err error) {
 	if k.life.Err() != nil {
-		return nil, failover.ErrClosed
+		return nil, k.closed()
 	}
 	if why := k.dir.waits(); why != "" {
 		return nil, refuse("this node takes no part in the cluster, run the command on another: %s", why)

@@ -55,6 +55,9 @@ func Dismissed(err error) bool {
 	return errors.Is(err, core.ErrRemoved) || errors.Is(err, core.ErrReplaced)
 }
 
+// Failed reports whether an error of Serve means that the node has failed, and needs a repair.
+func Failed(err error) bool { return errors.Is(err, ha.ErrFailed) }
+
 // server is a node with its database and its API. Fields are nil until open has set them.
 type server struct {
 	process  Process
@@ -71,7 +74,7 @@ type server struct {
 	told     func()     // returns when the role command has heard of the end of the node
 }
 
-// Serve runs a node until the context ends.
+// Serve runs a node until the context ends or the node fails.
 func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings.Flags) error {
 	boundGarbage()
 	ctx, stop := context.WithCancel(ctx)
@@ -120,6 +123,8 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 			srv.reload(flags, p.Environ, fixed)
 		case <-ctx.Done():
 			running = false
+		case <-srv.node.Done(): // it has failed, and its Close returns why
+			running = false
 		case failure = <-srv.failed:
 			running = false
 		}
@@ -137,8 +142,16 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 	case err := <-closed:
 		return errors.Join(failure, err)
 	case <-limit.C:
-		return errors.Join(failure, fmt.Errorf("the node did not close within %s", patience))
+		return errors.Join(failure, failureOf(srv.node), fmt.Errorf("the node did not close within %s", patience))
 	}
+}
+
+// failureOf returns why a node has failed, or nil.
+func failureOf(node *ha.Node) error {
+	if err := node.Err(); Failed(err) {
+		return err
+	}
+	return nil
 }
 
 // reload uses what has changed in the config file and in files with secrets. fixed has the settings

@@ -108,7 +108,7 @@ func (h *host) serve(ctx context.Context, version string, c command) {
 	}
 	err = daemon.Process{Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr, Environ: h.environ, Version: version,
 		Adapt: inProcess}.Serve(ctx, s, flags)
-	if errors.Is(context.Cause(ctx), daemon.ErrRestart) && !h.ending.Load() {
+	if errors.Is(context.Cause(ctx), daemon.ErrRestart) && !h.ending.Load() && !daemon.Failed(err) {
 		report(err)
 		h.exec()
 	}

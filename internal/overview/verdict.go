@@ -6,8 +6,10 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -65,6 +67,8 @@ var remedy = regexp.MustCompile(`aiondb-ha (timing reset|failover|recover|help r
 func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next string) {
 	i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == s.Primary && n.Alive })
 	switch q := s.Quorum; {
+	case strings.HasPrefix(s.Halted, failstop.ErrFailed.Error()):
+		return "This node has failed", "Use another node. Repair the disk of this one, and start it again."
 	case s.Halted != "":
 		return "This node has stopped applying commands",
 			"Use another node. Upgrade this one, or check it with `aiondb-ha log verify`."

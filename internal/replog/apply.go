@@ -18,7 +18,8 @@ func (db *DB) applyCommitted() {
 		more, err := db.applyNext()
 		switch {
 		case errors.Is(err, syscall.ENOSPC), errors.Is(err, syscall.EDQUOT):
-			now := time.Now()
+			now, cause := time.Now(), err
+			db.writeErr.Store(&cause)
 			if db.stuck.CompareAndSwap(nil, &now) {
 				db.log.Warn("cannot apply the log until the disk has space", "error", err)
 			}

@@ -115,6 +115,8 @@ type DB struct {
 	stuck  atomic.Pointer[time.Time] // since when the Machine has had no space; nil: it has
 	broken atomic.Pointer[time.Time] // when the DB failed; nil: it works
 	noRoom atomic.Pointer[time.Time] // since when this primary's writes have failed; set under mu; nil: they have not
+	// writeErr is the last cause of noRoom or stuck. It is set before them.
+	writeErr atomic.Pointer[error]
 
 	mu       sync.Mutex
 	closed   bool

@@ -279,6 +279,8 @@ func (p *primacy) noteRoom(err error) {
 		p.db.noRoom.Store(nil)
 		return
 	}
+	cause := err // a copy, so that a success allocates nothing
+	p.db.writeErr.Store(&cause)
 	p.db.mu.Lock()
 	first := p.db.primacy == p && p.db.noRoom.Load() == nil
 	if first {

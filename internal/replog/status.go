@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -94,7 +95,7 @@ func (db *DB) Condition() failover.Condition {
 	case err != nil:
 		c.Fault = err.Error()
 	case db.stuck.Load() != nil || db.noRoom.Load() != nil:
-		c.Fault = "cannot write to " + db.cfg.Dir + ": free space on that disk"
+		c.Fault = "cannot write to " + db.cfg.Dir + ": " + durable.Advice(*db.writeErr.Load())
 	case db.follower != nil && c.Copy == nil && db.follower.failing():
 		c.Fault = "cannot follow the primary: " + db.blocked.Error()
 		c.Disconnected = !errors.Is(db.blocked, errGiveUp)

@@ -160,6 +160,19 @@ func (f *Files) showLease(ctx context.Context, c Config) error {
 	}
 }
 
+// ProbeDisk returns an error if the probe or the lease file cannot be written.
+func (f *Files) ProbeDisk() error { return errors.Join(f.leaseFault(), f.Probe.Write()) }
+
+// CheckRoom returns an error if the disk has no room, or if the lease file cannot be written.
+func (f *Files) CheckRoom() error { return errors.Join(f.leaseFault(), f.Room.Check()) }
+
+func (f *Files) leaseFault() error {
+	if f.Lease == nil {
+		return nil
+	}
+	return f.Lease.Err()
+}
+
 // Close closes all files. Call it when the node has ended.
 func (f *Files) Close() error {
 	if s, is := f.Snapshots.(*snapshots); is && s != nil {

@@ -61,6 +61,8 @@ func (j *injector) inject(ctx context.Context, s Step, node, other protocol.Node
 		return j.sandbox.Fast(j.machine(node))
 	case FaultDiskFull:
 		return j.fillDisk(ctx, s, node)
+	case FaultReadOnly:
+		return j.breakDisk(ctx, s, node)
 	case FaultSwitchover:
 		to := other
 		if s.Variant {
@@ -272,16 +274,22 @@ func removeContents(dir string) error {
 	return errors.Join(errs...)
 }
 
+// aim makes a node primary if the step is to hit the primary.
+func (j *injector) aim(ctx context.Context, s Step, id protocol.NodeID) {
+	if s.Target != OnPrimary {
+		return
+	}
+	limited, cancel := context.WithTimeout(ctx, successorTimeout)
+	defer cancel()
+	if p, err := j.cluster.WaitPrimary(limited, 0); err == nil && p.NodeID != id {
+		j.switchover(limited, p.NodeID, id)
+	}
+}
+
 // fillDisk fills the disk of a node, which has a separate one.
 func (j *injector) fillDisk(ctx context.Context, s Step, id protocol.NodeID) error {
 	n := j.cluster.Node(id)
-	if s.Target == OnPrimary {
-		limited, cancel := context.WithTimeout(ctx, successorTimeout)
-		defer cancel()
-		if p, err := j.cluster.WaitPrimary(limited, 0); err == nil && p.NodeID != n.ID {
-			j.switchover(limited, p.NodeID, n.ID)
-		}
-	}
+	j.aim(ctx, s, id)
 	if err := j.sandbox.Fill(n.DataDir); err != nil {
 		return err
 	}

@@ -289,7 +289,8 @@ func (r *run) newScheduler() (*Scheduler, error) {
 		}
 		possible := map[need]bool{
 			needsNothing: true, needsNetwork: r.sandbox.CanCut(), needsNetem: r.sandbox.CanSlow(),
-			needsDisk: r.sandbox.CanFill() && !r.engine.Heavy, // the disk is too small for its data
+			needsDisk: r.sandbox.CanFill() && !r.engine.Heavy,       // the disk is too small for its data
+			needsLoop: r.sandbox.CanBreak() && r.cfg.Database == "", // another program need not end with its node
 		}
 		switch {
 		case asked && possible[spec.needs]:

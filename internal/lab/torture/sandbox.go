@@ -2,6 +2,8 @@ package torture
 
 import (
 	"errors"
+	"os/exec"
+	"path/filepath"
 	"time"
 )
 
@@ -14,6 +16,8 @@ type sandbox interface {
 	CanCut() bool
 	CanSlow() bool
 	CanFill() bool
+	// CanBreak reports whether a loopDisk can be mounted.
+	CanBreak() bool
 	// Host returns the address that the nodes of a machine listen on.
 	Host(machine int) string
 	// Around calls start, which starts a process on a machine, in the network of that
@@ -36,6 +40,19 @@ type sandbox interface {
 	Close() error
 }
 
+// tool finds a program, including those in directories that are only in root's PATH.
+func tool(name string) string {
+	if path, err := exec.LookPath(name); err == nil {
+		return path
+	}
+	for _, dir := range []string{"/usr/sbin", "/sbin", "/usr/local/sbin"} {
+		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
+			return path
+		}
+	}
+	return ""
+}
+
 // clientMachine is where the clients run.
 const clientMachine = 0
 
@@ -50,6 +67,7 @@ func (n noSandbox) Disk() string                         { return "none to fill:
 func (noSandbox) CanCut() bool                           { return false }
 func (noSandbox) CanSlow() bool                          { return false }
 func (noSandbox) CanFill() bool                          { return false }
+func (noSandbox) CanBreak() bool                         { return false }
 func (noSandbox) Host(int) string                        { return "127.0.0.1" }
 func (noSandbox) Around(_ int, start func() error) error { return start() }
 func (noSandbox) Cut(_, _ int) error                     { return errUnsupported }

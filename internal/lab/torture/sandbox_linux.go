@@ -72,19 +72,6 @@ func newSandbox(machines int) sandbox {
 	return n
 }
 
-// tool finds a program, including those in directories that are only in root's PATH.
-func tool(name string) string {
-	if path, err := exec.LookPath(name); err == nil {
-		return path
-	}
-	for _, dir := range []string{"/usr/sbin", "/sbin", "/usr/local/sbin"} {
-		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
-			return path
-		}
-	}
-	return ""
-}
-
 func newNamespaces(machines int) (_ *namespaces, err error) {
 	n := &namespaces{ip: tool("ip"), tc: tool("tc")}
 	if n.ip == "" {
@@ -218,6 +205,9 @@ func (n *namespaces) Disk() string {
 func (n *namespaces) CanCut() bool  { return true }
 func (n *namespaces) CanSlow() bool { return n.netem }
 func (n *namespaces) CanFill() bool { return true }
+
+// CanBreak tries it, because loop devices need root outside a user namespace.
+func (n *namespaces) CanBreak() bool { return canBreak() }
 
 // Host returns the address of a machine.
 func (n *namespaces) Host(machine int) string {

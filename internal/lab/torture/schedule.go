@@ -24,6 +24,7 @@ const (
 	FaultFlap       Fault = "flap"             // isolated several times
 	FaultSlowNet    Fault = "slow-net"         // delay, jitter and loss on the link of one node
 	FaultDiskFull   Fault = "disk-full"        // no space left for one node
+	FaultReadOnly   Fault = "read-only"        // the file system of one node becomes read-only, and is repaired
 	FaultSwitchover Fault = "switchover"       // requested through the API
 	FaultStorm      Fault = "switchover-storm" // requested from every node at once, each to another node
 	FaultTerminate  Fault = "terminate"        // SIGTERM, and started again later
@@ -57,6 +58,7 @@ const (
 	needsNetwork      // links that can be cut
 	needsNetem        // links that can be slowed down
 	needsDisk         // a disk that can be filled
+	needsLoop         // a file system that can become read-only
 )
 
 // faultSpec contains the properties of a fault that the scheduler uses.
@@ -81,6 +83,7 @@ func faultSpecs() []faultSpec {
 		{FaultFlap, needsNetwork, 1, 50 * time.Millisecond, 700 * time.Millisecond, 8},
 		{FaultSlowNet, needsNetem, 2, time.Second, 8 * time.Second, 0},
 		{FaultDiskFull, needsDisk, 2, 300 * time.Millisecond, 12 * time.Second, 0},
+		{FaultReadOnly, needsLoop, 1, 0, 2 * time.Second, 0},
 		{FaultSwitchover, needsNothing, 3, 0, 0, 0},
 		{FaultStorm, needsNothing, 1, 0, 0, 4},
 		{FaultTerminate, needsNothing, 2, 0, time.Second, 0},

@@ -5,13 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use node::{Call, Database, Demotion, Failure, Position, Promotion, Segment};
+use node::{Call, Database, Demotion, Failure, Node, Position, Promotion, Segment};
 use upstream::{Epoch, FailoverEvent, NodeId};
 
 /// How often a callback that waits for the server looks whether it is canceled.
 const CANCEL_CHECK: Duration = Duration::from_millis(20);
 
-/// How often the server is told that its node did not start. It logs every error.
+/// How often the node is asked whether it has failed.
+const FAILURE_CHECK: Duration = Duration::from_millis(250);
+
+/// How often the server is told that its node did not start or has failed. It logs every error.
 const REPEAT_FAILURE: Duration = Duration::from_secs(60);
 
 /// What the server has reported, and what it must be told.
@@ -27,7 +30,7 @@ pub(crate) struct Server {
     lineage: Vec<Segment>,
     events: VecDeque<FailoverEvent>,
     pub closing: bool,
-    pub failure: Option<String>, // why the node did not start
+    failure: Option<String>, // why the node did not start, or has failed
     failure_told: Option<Instant>,
 }
 
@@ -77,9 +80,22 @@ impl Bridge {
         Bridge { server: Mutex::new(server), changed: Condvar::new(), lineage_file }
     }
 
-    /// Returns when the server closes.
-    pub fn wait_for_close(&self) {
-        drop(self.changed.wait_while(self.lock(), |server| !server.closing));
+    /// Returns when the server closes, or with the reason when the node has failed.
+    pub fn watch(&self, node: &Node) -> Result<(), Failure> {
+        loop {
+            if let Some(failure) = node.wait_for_failure(Duration::ZERO) {
+                return Err(failure.into());
+            }
+            let waited = self.changed.wait_timeout_while(self.lock(), FAILURE_CHECK, |server| !server.closing);
+            if waited.unwrap_or_else(PoisonError::into_inner).0.closing {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Makes the server read-only, and tells it why.
+    pub fn fail(&self, reason: String) {
+        self.update(|server| (server.elected, server.failure) = (None, Some(reason)));
     }
 
     fn lock(&self) -> MutexGuard<'_, Server> {

@@ -79,11 +79,8 @@ impl FailoverOrchestrator {
                 std::fs::create_dir_all(&dir).map_err(|error| format!("create {dir:?}: {error}"))?;
                 Ok(Node::open(settings, runs.clone())?)
             });
-            match opened {
-                Ok(_node) => runs.wait_for_close(),
-                Err(error) => runs.update(|server| {
-                    server.failure = Some(format!("aiondb-ha: {error}; this server is read-only until it restarts"));
-                }),
+            if let Err(error) = opened.and_then(|node| runs.watch(&node)) {
+                runs.fail(format!("aiondb-ha: {error}; this server is read-only until it restarts"));
             }
         });
         FailoverOrchestrator { bridge, thread: Some(thread) }
@@ -91,7 +88,7 @@ impl FailoverOrchestrator {
 
     /// Takes note of the server's position and role, and returns what the server has to do. There are no messages
     /// to send, because the nodes talk to each other directly. A server that is not elected is told to step down.
-    /// If the node could not start, one call a minute fails with the cause.
+    /// If the node could not start or has failed, one call a minute fails with the cause.
     pub fn tick(&self, own_lsn: u64, own_role: NodeRole) -> DbResult<(Vec<HaMessage>, Vec<FailoverEvent>)> {
         match self.bridge.update(|server| server.tick(own_lsn, matches!(own_role, NodeRole::Primary))) {
             Ok(events) => Ok((Vec::new(), events)),

@@ -24,7 +24,7 @@ pub enum ErrorKind {
     WrongRevision,
     /// A read or a switchover did not finish in time.
     Timeout,
-    /// The node is closed.
+    /// The node is closed, or has failed.
     Closed,
     /// The database is starting; see [`Error::starting`].
     Starting,

@@ -85,6 +85,17 @@ impl Node {
         self.handle.close()
     }
 
+    /// Waits until the node has failed, for at most `wait`, and returns why and what to do. `None` means that it
+    /// still runs.
+    ///
+    /// A node fails if it cannot keep its state, for example because its file system has become read-only. It ends
+    /// the lease, votes no more and demotes the database. Requests then fail with
+    /// [`ErrorKind::Closed`](crate::ErrorKind::Closed). Drop the node, and open it again after the repair. A full
+    /// disk is no failure.
+    pub fn wait_for_failure(&self, wait: Duration) -> Option<Error> {
+        self.handle.wait_for_failure(wait).err()
+    }
+
     /// Returns what this node knows about itself and the cluster. It does not ask other nodes.
     pub fn status(&self) -> Result<Status, Error> {
         Status::parse(self.handle.status()?)

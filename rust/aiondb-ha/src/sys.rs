@@ -146,6 +146,7 @@ struct Library {
     status: unsafe extern "C" fn(u64, *mut Buffer) -> c_int,
     events: unsafe extern "C" fn(u64, u64, i64, *mut Buffer) -> c_int,
     switchover: unsafe extern "C" fn(u64, i64, u64, *mut Buffer) -> c_int,
+    wait_for_failure: unsafe extern "C" fn(u64, i64, *mut Buffer) -> c_int,
     free: unsafe extern "C" fn(*mut Buffer),
 }
 
@@ -210,6 +211,7 @@ fn open_library(file: &str) -> Result<Library, Error> {
             status: function(handle, file, "aha_status")?,
             events: function(handle, file, "aha_events")?,
             switchover: function(handle, file, "aha_switchover")?,
+            wait_for_failure: function(handle, file, "aha_wait_for_failure")?,
             free: function(handle, file, "aha_free")?,
         }
     };
@@ -322,6 +324,11 @@ impl Handle {
         let wait = i64::try_from(wait.as_nanos()).unwrap_or(i64::MAX);
         // SAFETY: there are no pointers but out.
         answer(self.library, |out| unsafe { (self.library.events)(self.node, after, wait, out) })
+    }
+
+    pub(crate) fn wait_for_failure(&self, wait: Duration) -> Result<String, Error> {
+        // SAFETY: there are no pointers but out.
+        answer(self.library, |out| unsafe { (self.library.wait_for_failure)(self.node, nanoseconds(wait), out) })
     }
 
     pub(crate) fn switchover(&self, limit: Duration, to: u64) -> Result<String, Error> {

@@ -75,6 +75,26 @@ fn one_node() {
     assert!(db.primary().is_none());
 }
 
+/// A primary whose lease file is truncated fails. The program goes on, and learns why.
+#[test]
+fn node_fails() {
+    let settings = Settings::new("fails", 1);
+    let db = Memory::new();
+    let lease = std::env::temp_dir().join(format!("aiondb-ha-lease-{}", std::process::id()));
+    let lines = settings.of(1).into_iter().chain([("AIONDB_HA_LEASE_FILE", lease.display().to_string())]);
+    let node = Node::open(lines, db.clone()).unwrap();
+    let promotion = db.promotion();
+    assert_eq!(node.wait_for_failure(Duration::ZERO), None);
+    std::fs::write(&lease, "").unwrap();
+    let failure = node.wait_for_failure(LIMIT).unwrap();
+    assert!(failure.kind() == ErrorKind::Failed && failure.to_string().contains("lease file"), "{failure}");
+    assert_eq!(promotion.check(), Err(Refusal::NotPrimary));
+    assert_eq!(node.members(Read::Current(LIMIT)).unwrap_err().kind(), ErrorKind::Closed);
+    await_that("the database is demoted", || db.primary().is_none());
+    assert_eq!(node.close().unwrap_err().kind(), ErrorKind::Failed);
+    std::fs::remove_file(lease).unwrap();
+}
+
 /// Three nodes in one process: a replica learns the address of the primary, a switchover stops the
 /// writes first, and a database that reports a failure is replaced.
 #[test]

@@ -1,0 +1,92 @@
+package ha
+
+import (
+	"errors"
+	"io/fs"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// readOnlyDisk is a file system that can become read-only.
+type readOnlyDisk struct {
+	vfs.FS
+	is atomic.Bool
+}
+
+func (d *readOnlyDisk) OpenReadWrite(name string) (vfs.File, error) {
+	if d.is.Load() {
+		return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EROFS}
+	}
+	return d.FS.OpenReadWrite(name)
+}
+
+// A primary on a read-only file system closes itself and says why. Its host opens it again after the repair.
+func TestNodeFailsInItsHost(t *testing.T) {
+	c := newTestCluster(t)
+	id := c.primary(protocol.NoNode)%3 + 1
+	closed := c.nodes[id]
+	if c.stop(id); !errors.Is(closed.Err(), ErrClosed) || errors.Is(closed.Err(), ErrFailed) {
+		t.Errorf("after Close: %v", closed.Err())
+	}
+	<-closed.Done()
+	prepared, err := Prepare(c.context(), c.config(id))
+	if err != nil {
+		t.Fatal(err)
+	}
+	disk, db := &readOnlyDisk{FS: vfs.OS{}}, &modelDatabase{}
+	prepared.files.Room.Disk = disk
+	n, err := prepared.Open(c.context(), db)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	await(t, "the node is primary", func() bool {
+		return backend{n}.Probe(api.ProbePrimary).OK || n.Switchover(c.context(), id) == nil && n.Err() != nil
+	})
+
+	disk.is.Store(true)
+	select {
+	case <-n.Done():
+	case <-c.context().Done():
+		t.Fatal("the node has not failed")
+	}
+	if _, open := n.Guard().Epoch(); open {
+		t.Error("the guard is open")
+	}
+	for _, name := range []string{api.ProbePrimary, api.ProbeReplica, api.ProbeLeader, api.ProbeReady, api.ProbeHealth} {
+		if p := (backend{n}).Probe(name); p.OK || !strings.Contains(p.Reason, "read-only") {
+			t.Errorf("probe %s: %+v", name, p)
+		}
+	}
+	if s := n.Status(); !strings.Contains(s.Halted, "read-only") || s.Blocked == "" || s.Role == protocol.RolePrimary {
+		t.Errorf("status: %+v", s)
+	}
+	c.primary(id)
+	await(t, "the node has released its port and its files", func() bool {
+		again, err := Prepare(c.context(), c.config(id))
+		return err == nil && again.Close() == nil
+	})
+	_, proposed := n.Propose(c.context(), command.UpdateConfig{Key: "k", Value: "v"})
+	var watched error
+	for _, watched = range n.Watch(c.context(), fsm.Filter{}, fsm.Cursor{}) {
+		t.Log("the watch has returned", watched)
+	}
+	for _, err := range []error{n.Err(), proposed, watched, n.Close()} {
+		if !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.EROFS) || strings.Contains(err.Error(), "free") {
+			t.Errorf("got %v, want the failure", err)
+		}
+	}
+	if db.primary != 0 {
+		t.Error("the database was not demoted")
+	}
+	c.start(id)
+	c.primary(protocol.NoNode)
+}
