@@ -34,6 +34,11 @@
 // DESIGN.md in this directory describes the format, the effect of a crash at each
 // step, and the limits of the guarantees.
 //
+// # Platforms
+//
+// The store is tested on Linux, and also opens on macOS and the BSDs. On Windows,
+// Solaris, illumos and AIX it compiles, and Open returns errors.ErrUnsupported.
+//
 // # Without a running node
 //
 // [Verify], [Cat], [Stat] and [Tail] read a directory without changing it, even

@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"syscall"
 	"time"
 
@@ -66,6 +68,9 @@ type opening struct {
 
 func (op *opening) run(o config.Options) (err error) {
 	s := op.s
+	if err := checkSystem(s.fs, runtime.GOOS); err != nil {
+		return err
+	}
 	if err := op.makeDir(); err != nil {
 		return err
 	}
@@ -85,6 +90,16 @@ func (op *opening) run(o config.Options) (err error) {
 		return op.unwritable(err)
 	}
 	s.watchFiles()
+	return nil
+}
+
+// checkSystem rejects the operating systems on which vfs.OS cannot lock a file.
+func checkSystem(fsys vfs.FS, system string) error {
+	without := []string{"windows", "solaris", "illumos", "aix", "plan9", "js", "wasip1"}
+	if _, is := fsys.(vfs.OS); is && slices.Contains(without, system) {
+		return fmt.Errorf("%w: jsonlstore cannot lock its directory on %s: use Linux, macOS or BSD, or another store",
+			errors.ErrUnsupported, system)
+	}
 	return nil
 }
 

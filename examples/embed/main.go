@@ -62,7 +62,10 @@ func run(ctx context.Context, args []string) error {
 		return err
 	}
 	fmt.Printf("node %s is running; Ctrl-C hands over and ends it\n", node.ID())
-	<-ctx.Done()
+	select {
+	case <-ctx.Done():
+	case <-node.Done(): // it has failed, and Close returns why
+	}
 	return node.Close()
 }
 

@@ -347,6 +347,29 @@ func TestFailedFlushStopsTheDatabase(t *testing.T) {
 	g.position(1)
 }
 
+// The advice for a log that cannot be written fits the error.
+func TestAdviceForAFailedWrite(t *testing.T) {
+	g := newGroup(t, 1)
+	var denied atomic.Bool
+	g.tune = func(c *Config) {
+		c.disk = faultyDisk(func(logs []*raft.Log, store func([]*raft.Log) error) error {
+			if denied.Load() {
+				return syscall.EACCES
+			}
+			return store(logs)
+		})
+		c.disk.tryRoom = func(string) error { return syscall.EACCES }
+	}
+	g.start(1)
+	g.promote(1, 1)
+	g.put(1, "k", "v")
+	denied.Store(true)
+	if _, err := g.dbs[1].Put(g.ctx(), "k", []byte("w")); !errors.Is(err, syscall.EACCES) {
+		t.Fatal(err)
+	}
+	g.awaitFault(1, "permission")
+}
+
 // A primary whose disk is full reports that until there is space again, even without
 // writes, but only while it is primary.
 func TestFullDiskShows(t *testing.T) {

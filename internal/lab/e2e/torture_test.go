@@ -35,7 +35,7 @@ const tortureGap = 10 * time.Second
 // to repeat it. There are no strangers: with the race detector, the nodes have no time for a
 // thousand more connections.
 func TestTorture(t *testing.T) {
-	tortures(t, t.TempDir(), 4*tortureGap, "kill,switchover,blackout", "strangers", "--profile", "calm")
+	tortures(t, t.TempDir(), 4*tortureGap, "kill,switchover,blackout,read-only", "strangers", "--profile", "calm")
 }
 
 // A cluster that replaces its primary too late fails the run.
