@@ -40,7 +40,7 @@ func (e *env) state() (now *fsm.State) {
 	return now
 }
 
-// closed returns the error for a request to a node that has ended: failover.ErrClosed, with the failure if there is one.
+// closed returns the error for a request to a node that has ended: failover.ErrClosed, with its failure if any.
 func (e *env) closed() error {
 	if err := e.raft.Err(); err != nil {
 		return fmt.Errorf("%w: %w", failover.ErrClosed, err)

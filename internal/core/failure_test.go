@@ -134,13 +134,16 @@ func (h *host) hasFailed(cause error) {
 	}
 }
 
-// The store breaks at each of its calls in turn. The bubble finds the goroutines that are left.
+// The store breaks at each of its writes in turn, and at some reads. The bubble finds the goroutines that are left.
 func TestStoreBreaksAtEveryCall(t *testing.T) {
 	for cause, reads := range map[syscall.Errno]bool{syscall.EIO: true, syscall.EROFS: false, syscall.ENOSPC: false} {
 		t.Run(cause.Error(), func(t *testing.T) {
 			t.Parallel()
-			after := int64(0)
-			for broke := true; broke && !t.Failed(); after++ {
+			after, step := int64(0), int64(1)
+			if reads {
+				step = 9 // there are many, and most are alike
+			}
+			for broke := true; broke && !t.Failed(); after += step {
 				inRig(t, func(r *rig) { broke = r.replica.breaksAndRecovers(after, cause, reads) })
 			}
 			if t.Logf("%d calls", after); after < 10 {

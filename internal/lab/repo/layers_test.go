@@ -194,6 +194,7 @@ func list(t *testing.T, args ...string) []listedPackage {
 func TestRaftStartsInOnePlace(t *testing.T) {
 	want := []string{
 		"failover/consensus/consensus.go",
+		"internal/failstop/raft.go",           // for the first and the last of these
 		"internal/lab/raftcluster/cluster.go", // tests stores with plain Raft
 		"raftnode/node.go",                    // plain Raft for callers that carry its messages
 	}
