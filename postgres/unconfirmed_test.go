@@ -60,8 +60,8 @@ func TestGuardOfAFormerPrimary(t *testing.T) {
 	t.Log("a primary without a lease, as while failover is paused")
 	c.lease.Publish(0, 0)
 	c.wantOnlyDumpAnyway("4242")
-	if err := c.ask("INSERT INTO t VALUES (7)", anyway, "on"); !isCode(err, pgwire.ReadOnly) {
-		t.Errorf("a write of a session that reads anyway: %v", err)
+	if err := c.ask("SELECT pg_current_xact_id()", anyway, "on"); !isCode(err, pgwire.ReadOnly) {
+		t.Errorf("a commit of a session that reads anyway: %v", err)
 	}
 	now := c.nodes[0].look()
 	now.primacy = &primacy{Promotion: failover.Promotion{Epoch: guardedEpoch, Guard: new(fencing.Guard)}}
@@ -75,7 +75,7 @@ func TestGuardOfAFormerPrimary(t *testing.T) {
 			"SELECT pg_xact_status('" + lost + "')", "SELECT to_regclass('u')", "SELECT 'u'::regclass",
 			"DO 'BEGIN PERFORM FROM t; END'", "BEGIN; DECLARE k CURSOR FOR SELECT * FROM t; FETCH ALL k"} {
 			if err := c.ask(q); !isCode(err, pgwire.ReadOnly) {
-				t.Errorf("%s: %v", q, err)
+				t.Fatalf("%s: %v", q, err)
 			}
 		}
 		check(t, c.ask("SHOW transaction_read_only; SELECT pg_catalog.pg_is_in_recovery(), 1 + length(version())"))
