@@ -472,13 +472,16 @@ func (n *Node) SetWarning(text string) { n.warning.Store(&text) }
 func (n *Node) Guard() *fencing.Guard { return n.core.Guard }
 
 // Handler returns the HTTP API of the node: /v1, probes for load balancers, /metrics and
-// the dashboard. Requests on loopback need a token only if Credentials.API has any. Other
-// requests need a token and TLS. Serve the handler with an *http.Server, which provides
-// the local address of every request.
+// the dashboard. Requests on loopback need a token if Credentials.API has any. Otherwise only
+// the control of the cluster and the settings of the database need one, unless Linux confirms
+// that the caller is root or the user of this process. Other requests need a token and TLS.
+// Serve the handler with an *http.Server, which provides the addresses of every request.
+// On a Unix socket, whoever can connect counts as that user.
 func (n *Node) Handler() http.Handler { return n.handler }
 
 // ProtectHandler returns next behind the access checks of Handler. GET and HEAD need a read
-// token, and all other methods an admin token.
+// token, and all other methods an admin token. If the node requires no token, every user of the
+// machine reaches next, as for keys: set APITokens.Required if next needs more protection.
 func (n *Node) ProtectHandler(next http.Handler) http.Handler {
 	return n.auth.Wrap(httpapi.ScopeByMethod, next)
 }

@@ -2,6 +2,7 @@ package api_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -79,7 +80,15 @@ func TestTransfersLeaveANodeThatHangs(t *testing.T) {
 		if err := errors.Join(saved, written, err); err != nil || time.Since(start) > time.Second || first[0].Notes == nil {
 			t.Errorf("%v after %v; %+v", err, time.Since(start), first)
 		}
-	}, silent, handler(ready))
+	}, silent, inProcess(handler(ready)))
+}
+
+// inProcess hides the addresses of a connection in memory, for which the kernel knows no user. The node then takes the
+// caller for its owner.
+func inProcess(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		h.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), http.LocalAddrContextKey, nil)))
+	})
 }
 
 func TestStalledTransfersEnd(t *testing.T) {

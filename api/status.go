@@ -240,6 +240,9 @@ type Login struct {
 type Session struct {
 	Required bool   `json:"required"` // the API needs a token
 	Scope    string `json:"scope"`    // none, read or admin
+	// Restricted means that the caller has no admin token, and is neither root nor the node's user. Such a caller may
+	// use keys, but can neither control the cluster nor configure the database.
+	Restricted bool `json:"restricted,omitempty"`
 	// Page is for SessionHeader. Only the answer to a Login has it.
 	Page string `json:"page,omitempty"`
 }

@@ -31,7 +31,7 @@ func (s *server) secureAPI() error {
 // dataHandler returns the handler of the database.
 func (s *server) dataHandler() http.Handler {
 	if s.data.Handler != nil {
-		return s.data.Handler
+		return reserveLog(s.data.Handler)
 	}
 	reason := "this node is a witness: it has no data"
 	if s.data.DB != nil {
@@ -41,6 +41,19 @@ func (s *server) dataHandler() http.Handler {
 		w.Header().Set("Content-Type", "application/json")
 		w.WriteHeader(http.StatusServiceUnavailable)
 		_ = json.NewEncoder(w).Encode(api.Error{Message: reason, Code: api.CodeNotPrimary})
+	})
+}
+
+// reserveLog keeps the log of a database from other local users. Unlike a single key, it reveals all data, deleted
+// values included.
+func reserveLog(data http.Handler) http.Handler {
+	log := httpapi.ForOwners(data)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.TrimSuffix(r.URL.EscapedPath(), "/") == "/v1/data" {
+			log.ServeHTTP(w, r)
+			return
+		}
+		data.ServeHTTP(w, r)
 	})
 }
 

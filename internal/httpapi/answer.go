@@ -101,6 +101,9 @@ func writeError(w http.ResponseWriter, e *api.Error) {
 	if e.Status == http.StatusServiceUnavailable {
 		w.Header().Set("Retry-After", "1")
 	}
+	if e.Status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", `Bearer realm="aiondb-ha"`)
+	}
 	_ = writeJSON(w, e.Status, e)
 }
 

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"io"
 	"net"
 	"net/http"
@@ -53,6 +54,7 @@ func NewAuth(access *Access, logger hclog.Logger) *Auth {
 //     except links to the dashboard.
 //   - Where a token is required, the request must have one with the needed scope, in
 //     "Authorization: Bearer" or as a session.
+//   - Where none is required, every local user passes. See ForOwners.
 //   - The body must arrive within bodyTimeout.
 func (a *Auth) Wrap(need func(*http.Request) Scope, next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -68,22 +70,19 @@ func (a *Auth) Wrap(need func(*http.Request) Scope, next http.Handler) http.Hand
 				r.Body = &timedBody{r.Body, control}
 			}
 		}
-		granted, by, rejection := a.admit(r, need(r))
+		granted, rejection := a.admit(r, need(r))
 		if rejection != nil {
-			if rejection.Status == http.StatusUnauthorized {
-				h.Set("WWW-Authenticate", `Bearer realm="aiondb-ha"`)
-			}
 			writeError(w, rejection)
 			return
 		}
-		next.ServeHTTP(w, withCaller(r, granted, by))
+		next.ServeHTTP(w, withGrant(r, granted))
 	})
 }
 
-// admit returns the scope that r is granted and who has sent it, or the error to answer with.
-func (a *Auth) admit(r *http.Request, need Scope) (granted Scope, by string, rejection *api.Error) {
-	forbidden := func(reason string) (Scope, string, *api.Error) {
-		return unscoped, "", api.Errorf(http.StatusForbidden, api.CodeForbidden, "%s", reason)
+// admit returns what r is granted, or the error to answer with.
+func (a *Auth) admit(r *http.Request, need Scope) (grant, *api.Error) {
+	forbidden := func(reason string) (grant, *api.Error) {
+		return grant{}, api.Errorf(http.StatusForbidden, api.CodeForbidden, "%s", reason)
 	}
 	via := listenerOf(r)
 	if via == loopbackListener && !namesLoopback(r.Host) {
@@ -103,26 +102,31 @@ func (a *Auth) admit(r *http.Request, need Scope) (granted Scope, by string, rej
 	if a.crossOrigin.Check(r) != nil || foreign && r.URL.Path != "/" {
 		return forbidden("pages of other web sites may only link to the dashboard")
 	}
-	if !required {
-		return ScopeAdmin, localUser, nil
-	}
 	who := a.access.identify(r)
+	if !required {
+		g := grant{scope: ScopeAdmin, proven: who.scope, invalid: who.given && who.scope == unscoped,
+			by: cmp.Or(who.name, localUser)}
+		if via == otherListener {
+			g.proven = ScopeAdmin
+		}
+		return g, nil
+	}
 	if who.given && !who.cookie && who.scope == unscoped {
 		// Even if the request needs no token, the sender should know that this one is wrong.
 		a.report(r, "request with an invalid token")
-		return unscoped, "", api.Errorf(http.StatusUnauthorized, api.CodeUnauthorized, "invalid token")
+		return grant{}, api.Errorf(http.StatusUnauthorized, api.CodeUnauthorized, "invalid token")
 	}
-	granted = max(who.scope, ScopePublic)
+	granted := max(who.scope, ScopePublic)
 	switch {
 	case !granted.allows(need) && who.scope == unscoped:
 		a.report(r, "request without a token")
-		return unscoped, "", api.Errorf(http.StatusUnauthorized, api.CodeUnauthorized,
+		return grant{}, api.Errorf(http.StatusUnauthorized, api.CodeUnauthorized,
 			"a token is required: send it as Authorization: Bearer TOKEN")
 	case !granted.allows(need):
-		return unscoped, "", api.Errorf(http.StatusForbidden, api.CodeReadOnly,
+		return grant{}, api.Errorf(http.StatusForbidden, api.CodeReadOnly,
 			"this token may only read: %s %s needs an admin token", r.Method, r.URL.Path)
 	}
-	return granted, who.name, nil
+	return grant{scope: granted, proven: granted, by: who.name}, nil
 }
 
 // report logs a rejected request, at most once a minute for each source.

@@ -12,22 +12,24 @@ import (
 // statusRoutes declares the routes that describe the cluster.
 func (s *service) statusRoutes() []route {
 	return []route{
-		{pattern: "GET /v1/status", id: "status", need: ScopeRead,
+		{pattern: "GET /v1/status", id: "status", need: ScopeRead, local: anyUser,
 			summary: "What this node knows about itself and the cluster", handler: shows(s.backend.Status)},
-		{pattern: "GET /v1/nodes", id: "nodes", need: ScopeRead, params: "stale",
+		{pattern: "GET /v1/nodes", id: "nodes", need: ScopeRead, local: anyUser, params: "stale",
 			summary: "What this node knows about all nodes",
 			handler: shows(func() api.Nodes { return api.Nodes{Nodes: s.backend.Nodes()} })},
-		{pattern: "GET /v1/overview", id: "overview", need: ScopeRead,
+		{pattern: "GET /v1/overview", id: "overview", need: ScopeRead, local: anyUser,
 			summary: "What the dashboard shows of all nodes", handler: answers(s.overview)},
-		{pattern: "GET /v1/events", id: "events", need: ScopeRead, params: "after/seq follow", traits: unlimited,
+		{pattern: "GET /v1/events", id: "events", need: ScopeRead, local: anyUser,
+			params: "after/seq follow", traits: unlimited,
 			summary: "The journal of this node: a stream of Event, or a list with follow=false",
 			handler: writes(api.Events{}, s.events)},
-		{pattern: "GET /v1/primary/watch", id: "watchPrimary", need: ScopeRead, params: "parks", traits: unlimited,
+		{pattern: "GET /v1/primary/watch", id: "watchPrimary", need: ScopeRead, local: anyUser,
+			params: "parks", traits: unlimited,
 			summary: "Follow the primary and its handovers: a stream of PrimaryState",
 			handler: writes(asEvents, s.watchPrimary)},
-		{pattern: "GET /v1/failovers", id: "failovers", need: ScopeRead,
+		{pattern: "GET /v1/failovers", id: "failovers", need: ScopeRead, local: anyUser,
 			summary: "The failovers in the journals of all nodes", handler: answers(s.failovers)},
-		{pattern: "GET /metrics", id: "metrics", need: ScopeRead, traits: lenient,
+		{pattern: "GET /metrics", id: "metrics", need: ScopeRead, local: anyUser, traits: lenient,
 			summary: "Metrics for Prometheus", handler: writes(asText, s.metrics)},
 	}
 }

@@ -59,7 +59,7 @@ func (e *endpoint) admit(w http.ResponseWriter, r *request) error {
 	return err
 }
 
-// respond checks the path and the parameters, calls the handler and writes its answer.
+// respond checks the path, the parameters and the class, calls the handler and writes its answer.
 func (e *endpoint) respond(w http.ResponseWriter, r *request) (err error) {
 	if e.named != "" {
 		prefix, _ := namedPath(r.URL.Path)
@@ -74,6 +74,9 @@ func (e *endpoint) respond(w http.ResponseWriter, r *request) (err error) {
 		if r.options, err = parseQuery(r.URL.RawQuery, e.accepted...); err != nil {
 			return err
 		}
+	}
+	if err := e.checkClass(r); err != nil {
+		return err
 	}
 	document, err := e.serve(w, r)
 	if err != nil || document == nil {

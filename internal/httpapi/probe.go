@@ -13,8 +13,8 @@ import (
 // probeRoutes declares the routes for load balancers.
 func (s *service) probeRoutes() []route {
 	probe := func(name, id, params, summary string) route {
-		return route{pattern: "GET /" + name, id: id, need: ScopePublic, params: params, traits: byOptions,
-			summary: summary, handler: writes(api.Probe{}, s.probe(name))}
+		return route{pattern: "GET /" + name, id: id, need: ScopePublic, local: anyUser, params: params,
+			traits: byOptions, summary: summary, handler: writes(api.Probe{}, s.probe(name))}
 	}
 	return []route{
 		probe(api.ProbePrimary, "probePrimary", "", "200 on a primary that serves"),

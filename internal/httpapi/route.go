@@ -12,7 +12,8 @@ import (
 type route struct {
 	pattern string // the method and the path
 	id      string // of the operation in OpenAPI
-	need    Scope
+	need    Scope  // of the token
+	local   class  // who needs no token, on a node that requires none
 	params  string // keys of parameters, with spaces between them
 	traits  traits
 	summary string

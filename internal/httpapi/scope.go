@@ -46,14 +46,25 @@ func ScopeByMethod(r *http.Request) Scope {
 	return ScopeAdmin
 }
 
-type callerKey struct{}
-
-// caller returns the scope that Auth has granted to the request.
-func caller(r *http.Request) Scope {
-	s, _ := r.Context().Value(callerKey{}).(Scope)
-	return s
+// grant is what Auth has found out about the sender of a request.
+type grant struct {
+	scope Scope // what the sender may do, as far as the class of the route allows
+	// proven is the part of scope that the sender has shown a token for. Beyond it, the class of the route decides.
+	proven  Scope
+	invalid bool   // the request has a credential that the node does not accept
+	by      string // the sender, for the journal
 }
 
-func withCaller(r *http.Request, s Scope, by string) *http.Request {
-	return r.WithContext(failover.By(context.WithValue(r.Context(), callerKey{}, s), by))
+type grantKey struct{}
+
+func grantOf(r *http.Request) grant {
+	g, _ := r.Context().Value(grantKey{}).(grant)
+	return g
+}
+
+// caller returns the scope that Auth has granted to the request.
+func caller(r *http.Request) Scope { return grantOf(r).scope }
+
+func withGrant(r *http.Request, g grant) *http.Request {
+	return r.WithContext(failover.By(context.WithValue(r.Context(), grantKey{}, g), g.by))
 }

@@ -33,6 +33,7 @@ func NewServer(handler http.Handler, logger hclog.Logger) *http.Server {
 	protocols.SetHTTP1(true)
 	return &http.Server{
 		Handler:                      handler,
+		ConnContext:                  withSocket,
 		ReadHeaderTimeout:            headerTimeout,
 		IdleTimeout:                  idleTimeout,
 		WriteTimeout:                 writeTimeout,

@@ -100,12 +100,13 @@ func TestSlowClients(t *testing.T) {
 
 // TestSlowAnswer checks that the deadline of the body does not apply to the answer.
 func TestSlowAnswer(t *testing.T) {
-	slowly(t, NewAccess(nil, credentials.Tokens{}), func(dial func() net.Conn, node *fakenode.Node) {
+	admin, _ := credentials.DeriveTokens([]byte(cluster))
+	slowly(t, NewAccess([][]byte{[]byte(cluster)}, credentials.Tokens{}), func(dial func() net.Conn, node *fakenode.Node) {
 		node.Wait = true
 		for _, request := range []string{
 			"PUT /v1/kv/a?timeout=50s HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\nv",
-			"POST /v1/switchover?timeout=50s HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n" +
-				"2\r\n{}\r\n0\r\n\r\n",
+			"POST /v1/switchover?timeout=50s HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n" +
+				"Authorization: Bearer " + string(admin.Bytes()) + "\r\n\r\n2\r\n{}\r\n0\r\n\r\n",
 		} {
 			conn := dial()
 			start := time.Now()

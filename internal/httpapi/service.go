@@ -2,7 +2,7 @@
 // load balancers, metrics for Prometheus and a dashboard.
 //
 // Package api describes the requests, the answers and the errors. Auth admits
-// requests; each route declares the Scope that it needs.
+// requests; each route declares the Scope that it needs, and which local users need no token.
 //
 // The package keeps no state of the cluster. Its goroutines end with their
 // requests.

@@ -10,14 +10,15 @@ import (
 // pageRoutes declares the dashboard, whose page contains no data, and its sessions.
 func (s *service) pageRoutes() []route {
 	return []route{
-		{pattern: "GET /", id: "dashboard", need: ScopePublic, summary: "The dashboard",
+		{pattern: "GET /", id: "dashboard", need: ScopePublic, local: anyUser, summary: "The dashboard",
 			handler: writes("text/html", s.dashboard)},
-		{pattern: "GET /v1/session", id: "session", need: ScopePublic, summary: "What the caller may do",
+		{pattern: "GET /v1/session", id: "session", need: ScopePublic, local: anyUser,
+			summary: "What the caller may do",
 			handler: writes(api.Session{}, s.sessionGet)},
-		{pattern: "POST /v1/session", id: "logIn", need: ScopePublic,
+		{pattern: "POST /v1/session", id: "logIn", need: ScopePublic, local: anyUser,
 			summary: "Exchange a token for a session of the dashboard", example: `{"token": "TOKEN"}`,
 			handler: writes(api.Session{}, s.sessionBegin).withBody(api.Login{})},
-		{pattern: "DELETE /v1/session", id: "logOut", need: ScopePublic, summary: "End that session",
+		{pattern: "DELETE /v1/session", id: "logOut", need: ScopePublic, local: anyUser, summary: "End that session",
 			handler: writes(api.Session{}, s.sessionEnd)},
 	}
 }
@@ -29,7 +30,8 @@ func (s *service) dashboard(w http.ResponseWriter, r *request) error {
 
 // sessionGet answers with the scope of the caller.
 func (s *service) sessionGet(w http.ResponseWriter, r *request) error {
-	return writeJSON(w, http.StatusOK, api.Session{Required: s.auth.access.Required(), Scope: caller(r.Request).String()})
+	return writeJSON(w, http.StatusOK, api.Session{Required: s.auth.access.Required(), Scope: caller(r.Request).String(),
+		Restricted: caller(r.Request) == ScopeAdmin && requireOwner(r.Request, ScopeAdmin) != nil})
 }
 
 // sessionBegin exchanges a token for a session: a cookie, which scripts cannot read, and a

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -20,6 +21,12 @@ func (s *service) snapshotSave(w http.ResponseWriter, r *request) error {
 	var view *fsm.State
 	if _, err := s.readFor(r, func(state *fsm.State) { view = state.Clone() }); err != nil {
 		return err
+	}
+	// A backup without the settings of the database would look complete, so it is refused.
+	if slices.ContainsFunc(view.Settings(), func(s fsm.Setting) bool { return ofDatabase(s.Key) }) {
+		if err := requireOwner(r.Request, ScopeRead); err != nil {
+			return err
+		}
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(snapshotTimeout))
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

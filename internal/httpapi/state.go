@@ -17,31 +17,35 @@ import (
 // stateRoutes declares the routes of the replicated state other than keys.
 func (s *service) stateRoutes() []route {
 	return []route{
-		{pattern: "PUT /v1/config/{name}", id: "putSetting", need: ScopeAdmin,
+		{pattern: "PUT /v1/config/{name}", id: "putSetting", need: ScopeAdmin, local: anyUserButDatabase,
 			summary: "Set a replicated setting to the body", example: "sunday",
 			handler: answers(s.configPut).withBody(asText)},
-		{pattern: "GET /v1/config/{name}", id: "getSetting", need: ScopeRead, params: "stale",
+		{pattern: "GET /v1/config/{name}", id: "getSetting", need: ScopeRead, local: anyUserButDatabase,
+			params:  "stale",
 			summary: "Read a replicated setting", handler: answers(s.configGet)},
-		{pattern: "DELETE /v1/config/{name}", id: "deleteSetting", need: ScopeAdmin,
+		{pattern: "DELETE /v1/config/{name}", id: "deleteSetting", need: ScopeAdmin, local: anyUserButDatabase,
 			summary: "Delete a replicated setting", handler: answers(s.configDelete)},
-		{pattern: "GET /v1/config", id: "listSettings", need: ScopeRead, params: "prefix after/key stale",
+		{pattern: "GET /v1/config", id: "listSettings", need: ScopeRead, local: anyUserButDatabase,
+			params:  "prefix after/key stale",
 			summary: "List replicated settings", handler: writes(api.Settings{}, s.configList)},
-		{pattern: "GET /v1/shards", id: "shards", need: ScopeRead, params: "stale",
+		{pattern: "GET /v1/shards", id: "shards", need: ScopeRead, local: anyUser, params: "stale",
 			summary: "List the shard assignments", handler: answers(s.shards)},
-		{pattern: "POST /v1/shards/assign", id: "assignShard", need: ScopeAdmin,
+		{pattern: "POST /v1/shards/assign", id: "assignShard", need: ScopeAdmin, local: anyUser,
 			summary: "Assign a shard to a node", example: `{"table_id": 7, "shard_id": 0, "node_id": 2}`,
 			handler: accepts(s.shardAssign)},
-		{pattern: "POST /v1/shards/transfer", id: "transferShard", need: ScopeAdmin, summary: "Move a shard",
+		{pattern: "POST /v1/shards/transfer", id: "transferShard", need: ScopeAdmin, local: anyUser,
+			summary: "Move a shard",
 			example: `{"table_id": 7, "shard_id": 0, "from_node": 2, "to_node": 3}`,
 			handler: accepts(s.shardTransfer)},
-		{pattern: "POST /v1/nodes", id: "registerNode", need: ScopeAdmin,
+		{pattern: "POST /v1/nodes", id: "registerNode", need: ScopeAdmin, local: owners,
 			summary: "Register the address of a database", example: `{"node_id": 4, "address": "db4:5432"}`,
 			handler: accepts(s.nodeAdd)},
-		{pattern: "DELETE /v1/nodes/{id}", id: "unregisterNode", need: ScopeAdmin,
+		{pattern: "DELETE /v1/nodes/{id}", id: "unregisterNode", need: ScopeAdmin, local: owners,
 			summary: "Remove that address, with its shard assignments", handler: answers(s.nodeRemove)},
-		{pattern: "GET /v1/snapshot", id: "saveSnapshot", need: ScopeRead, params: "stale",
+		{pattern: "GET /v1/snapshot", id: "saveSnapshot", need: ScopeRead, local: anyUserButDatabase, params: "stale",
 			summary: "Back up the replicated state", handler: writes(asText, s.snapshotSave)},
-		{pattern: "PUT /v1/snapshot", id: "restoreSnapshot", need: ScopeAdmin, params: "partial move_shards", traits: upload,
+		{pattern: "PUT /v1/snapshot", id: "restoreSnapshot", need: ScopeAdmin, local: owners,
+			params: "partial move_shards", traits: upload,
 			summary: "Restore a backup", handler: writes(api.RestoreProgress{}, s.snapshotRestore).withBody(asText)},
 	}
 }
@@ -78,13 +82,18 @@ func (s *service) readFor(r *request, f func(*fsm.State)) (api.Freshness, error)
 	return s.read(ctx, r, f)
 }
 
-func (s *service) configList(w http.ResponseWriter, r *request) (err error) {
+func (s *service) configList(w http.ResponseWriter, r *request) error {
 	answer := api.Settings{Settings: []api.Setting{}} // in JSON an empty list, not null
 	size := 0
+	hide, err := hidesDatabase(r, r.query.Get("prefix"))
+	if err != nil {
+		return err
+	}
 	answer.Freshness, err = s.readFor(r, func(state *fsm.State) {
 		first := r.firstKey()
 		for _, setting := range state.Settings() {
-			if setting.Key < first || !strings.HasPrefix(setting.Key, r.query.Get("prefix")) {
+			if setting.Key < first || !strings.HasPrefix(setting.Key, r.query.Get("prefix")) ||
+				hide && ofDatabase(setting.Key) {
 				continue
 			}
 			size += jsonLen([]byte(setting.Key)) + jsonLen([]byte(setting.Value))

@@ -34,6 +34,10 @@ func (s *service) watch(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
+	hide, err := hidesFromWatch(r, filter)
+	if err != nil {
+		return err
+	}
 	leave, err := s.beginWatches(r, 1)
 	if err != nil {
 		return err
@@ -43,7 +47,7 @@ func (s *service) watch(w http.ResponseWriter, r *request) error {
 	if err != nil {
 		return err
 	}
-	s.updates(newEventWriter(w), "", r, watcher)
+	s.updates(newEventWriter(w), "", r, watcher, hide)
 	return nil
 }
 
@@ -58,9 +62,13 @@ func (s *service) watches(w http.ResponseWriter, r *request) error {
 		return badRequest("%d watches in a request: want 1 to %d", n, api.MaxWatchesTogether)
 	}
 	filters, places := make([]fsm.Filter, len(body.Watches)), make([]fsm.Cursor, len(body.Watches))
+	hide := make([]bool, len(body.Watches))
 	for i, query := range body.Watches {
 		var err error
 		if filters[i], places[i], err = parseWatch(query, ""); err != nil {
+			return err
+		}
+		if hide[i], err = hidesFromWatch(r, filters[i]); err != nil {
 			return err
 		}
 	}
@@ -84,7 +92,7 @@ func (s *service) watches(w http.ResponseWriter, r *request) error {
 				_ = out.raw(mark + s.lastEvent(err))
 				return
 			}
-			s.updates(out, mark, r, watcher)
+			s.updates(out, mark, r, watcher, hide[i])
 		})
 	}
 	go func() {
@@ -94,6 +102,14 @@ func (s *service) watches(w http.ResponseWriter, r *request) error {
 	out.copy(newEventWriter(w))
 	all.Wait()
 	return nil
+}
+
+// hidesFromWatch is hidesDatabase for a watch.
+func hidesFromWatch(r *request, filter fsm.Filter) (bool, error) {
+	if filter.Kind != "" && filter.Kind != fsm.KindSetting {
+		return false, nil
+	}
+	return hidesDatabase(r, filter.Prefix)
 }
 
 // beginWatches returns an error if this node cannot serve n more watches. leave ends them.
@@ -177,12 +193,12 @@ func (s *service) upToDate(ctx context.Context) error {
 }
 
 // updates writes events until the client has gone or the watcher ends. The last event then has the
-// reason. Each event begins with mark.
-func (s *service) updates(out events, mark string, r *request, watcher *fsm.Watcher) {
+// reason. Each event begins with mark. With hide, it leaves out the settings of the database.
+func (s *service) updates(out events, mark string, r *request, watcher *fsm.Watcher, hide bool) {
 	err := out.raw(fmt.Sprintf("%sretry: 1000\nid: %s\n\n", mark, watcher.Cursor()))
 	for err == nil && r.Method != http.MethodHead {
 		beat, cancel := context.WithTimeout(r.Context(), s.heartbeat)
-		err = copyUpdates(beat, out, mark, watcher)
+		err = copyUpdates(beat, out, mark, watcher, hide)
 		cancel()
 		if errors.Is(err, context.DeadlineExceeded) {
 			err = s.upToDate(r.Context())
@@ -197,10 +213,13 @@ func (s *service) updates(out events, mark string, r *request, watcher *fsm.Watc
 }
 
 // copyUpdates writes events until ctx ends. It never returns nil.
-func copyUpdates(ctx context.Context, out events, mark string, watcher *fsm.Watcher) error {
+func copyUpdates(ctx context.Context, out events, mark string, watcher *fsm.Watcher, hide bool) error {
 	var text bytes.Buffer
 	for {
 		updates, err := watcher.Next(ctx)
+		updates = slices.DeleteFunc(updates, func(u fsm.Update) bool {
+			return hide && u.Kind == fsm.KindSetting && ofDatabase(string(u.Key))
+		})
 		for i := 0; i < len(updates) && err == nil; i++ {
 			text.WriteString(mark)
 			err = writeUpdate(&text, updates[i])

@@ -61,11 +61,12 @@
     checking = true;
     try {
       const session = await ask("/v1/session");
-      view.admin = session.scope === "admin";
+      view.admin = session.scope === "admin" && !session.restricted;
       view.allowed = session.scope !== "none";
-      $("login").hidden = view.allowed;
+      showLogin(!view.allowed);
+      $("restricted").hidden = !session.restricted;
       $("main").hidden = $("live").hidden = !view.allowed;
-      $("logout").hidden = !view.allowed || !session.required;
+      $("logout").hidden = !view.allowed || !(session.required || sessionStorage.getItem("session"));
       if (view.allowed) {
         subscribe();
         refresh();
@@ -81,6 +82,16 @@
       checking = false;
     }
   }
+
+  function showLogin(shown) {
+    $("login").hidden = !shown;
+    setAttr($("unlock"), "aria-expanded", String(shown));
+  }
+
+  $("unlock").addEventListener("click", () => {
+    showLogin($("login").hidden);
+    $("token").focus();
+  });
 
   $("login").addEventListener("submit", async (event) => {
     event.preventDefault();

@@ -126,6 +126,29 @@ async function checkLinks(page) {
   assert.deepEqual(await links("#stale"), [`${apis[2]}/`]);
 }
 
+/**
+ * checkRestricted opens the page of a node as one who is not its owner, and logs in.
+ * @type {(page: Page, node: string, secret: string) => Promise<void>}
+ */
+async function checkRestricted(page, node, secret) {
+  await page.setExtraHTTPHeaders({ Via: "1.1 proxy" });
+  await page.goto(node);
+  await page.locator("#cards .card").first().waitFor();
+  const buttons = page.locator("#cards button:visible");
+  assert.ok(await page.isVisible("#restricted"));
+  assert.equal(await buttons.count(), 0);
+  await page.getByRole("button", { name: "Use a token" }).click();
+  await inspect(page, "restricted");
+  const env = { AIONDB_HA_AUTH_TOKEN_FILE: secret };
+  await page.fill("#token", execFileSync(PROGRAM, ["token", "--api"], { encoding: "utf8", env }));
+  await page.getByRole("button", { name: "Log in" }).click();
+  await buttons.first().waitFor();
+  assert.ok(await page.isHidden("#restricted"));
+  await page.getByRole("button", { name: "Log out" }).click();
+  await page.locator("#restricted").waitFor();
+  await page.close();
+}
+
 test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
   const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
@@ -186,6 +209,11 @@ test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   assert.equal((await fetch(`${node}demo/kill/1`, { method: "POST" })).status, 404);
   assert.deepEqual(errors, []);
   await checkLinks(page);
+  const dir = /data and logs in\s+(\S+)/.exec(demo.output)?.[1] ?? "";
+  await checkRestricted(await context.newPage(), node, path.join(dir, "secret"));
+
+  const relayed = await fetch(`${demo.url}demo/kill/1`, { method: "POST", headers: { Via: "1.1 proxy" } });
+  assert.equal(relayed.status, 403);
 
   await page.close();
   assert.deepEqual(await demo.stop(), [0, null], demo.output);

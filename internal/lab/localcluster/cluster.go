@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -156,6 +157,8 @@ type Cluster struct {
 	temp bool
 
 	password string // of SQL clients
+	// token is for nodes in other network namespaces, which cannot see who calls them. Otherwise it is empty.
+	token protocol.Secret
 
 	ports  *freeport.Set
 	fork   *forkThread
@@ -233,6 +236,12 @@ func (c *Cluster) prepare() error {
 		return err
 	}
 	c.ports = ports
+	var random [secretBytes]byte
+	_, _ = rand.Read(random[:]) // never fails: see crypto/rand
+	secret := hex.EncodeToString(random[:])
+	if c.cfg.Host != nil {
+		c.token, _ = credentials.DeriveTokens([]byte(secret))
+	}
 	for machine := 1; machine <= c.cfg.Nodes; machine++ {
 		if _, err := c.newNode(machine); err != nil {
 			return err
@@ -243,10 +252,7 @@ func (c *Cluster) prepare() error {
 			return err
 		}
 	}
-	var secret [secretBytes]byte
-	_, _ = rand.Read(secret[:]) // never fails: see crypto/rand
-	line := hex.EncodeToString(secret[:]) + "\n"
-	if err := os.WriteFile(c.SecretPath(), []byte(line), 0o600); err != nil {
+	if err := os.WriteFile(c.SecretPath(), []byte(secret+"\n"), 0o600); err != nil {
 		return fmt.Errorf("write the cluster secret: %w", err)
 	}
 	return nil

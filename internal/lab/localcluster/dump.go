@@ -100,6 +100,9 @@ func (c *Cluster) dumpPage(ctx context.Context, id protocol.NodeID, from uint64,
 	if err != nil {
 		return 0, 0, err
 	}
+	if c.token.Len() > 0 {
+		req.Header.Set("Authorization", "Bearer "+string(c.token.Bytes()))
+	}
 	resp, err := c.http.Do(req)
 	if err != nil {
 		return 0, 0, err

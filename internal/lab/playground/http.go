@@ -75,6 +75,16 @@ func (p *Playground) handler() http.Handler {
 			http.Error(w, "open the demo at 127.0.0.1 or localhost", http.StatusForbidden)
 			return
 		}
+		// The demo acts with the rights of its user. Where the system names no caller, its buttons must still work.
+		if r.Method == http.MethodPost {
+			if err := httpapi.CheckOwner(r); err != nil && !errors.Is(err, errors.ErrUnsupported) {
+				w.Header().Set("Content-Type", "application/json")
+				w.WriteHeader(http.StatusForbidden)
+				_ = json.NewEncoder(w).Encode(api.Error{Code: api.CodeForbidden, Message: fmt.Sprintf(
+					"this request needs root or the user of the demo, but %v: use the keys in the demo's terminal", err)})
+				return
+			}
+		}
 		sameOrigin.ServeHTTP(w, r)
 	})
 }

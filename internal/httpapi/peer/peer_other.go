@@ -1,0 +1,16 @@
+//go:build !linux
+
+package peer
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"runtime"
+	"syscall"
+)
+
+// User returns an error that matches errors.ErrUnsupported.
+func User(_, _ netip.AddrPort, _ syscall.Conn) (int, error) {
+	return 0, fmt.Errorf("%w on %s", errors.ErrUnsupported, runtime.GOOS)
+}
