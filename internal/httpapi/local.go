@@ -83,6 +83,9 @@ func requireOwner(r *http.Request, need Scope) error {
 	if uid := os.Geteuid(); uid > 0 {
 		who += fmt.Sprintf(", the node's user (uid %d)", uid)
 	}
+	if who += " or "; errors.Is(doubt, errors.ErrUnsupported) { // sudo would not help
+		who = ""
+	}
 	if need == ScopeRead {
 		flag = "--api-read"
 	}
@@ -91,7 +94,7 @@ func requireOwner(r *http.Request, need Scope) error {
 	}
 	// The command line replaces what follows the first colon by its own advice.
 	return api.Errorf(http.StatusUnauthorized, api.CodeUnauthorized,
-		"this request needs %s or the token from `aiondb-ha token %s`, but %v: "+
+		"this request needs %sthe token from `aiondb-ha token %s`, but %v: "+
 			"send the token as Authorization: Bearer TOKEN", who, flag, doubt)
 }
 
