@@ -35,7 +35,7 @@ func defaultNode(t *testing.T) (*fakenode.Node, *service, http.Handler) {
 	return f, s, s.auth.Wrap(s.need, s)
 }
 
-// unknownUser returns a sender on loopback for whom the kernel has no socket. Its streams end at once.
+// unknownUser returns a sender on loopback whose socket the kernel does not know. Its streams end at once.
 func unknownUser(h http.Handler) sender {
 	return func(method, target, body string, header ...string) (int, string) {
 		r := from(method, target, "127.0.0.1:1", false, header...)

@@ -57,7 +57,7 @@ func connected(conn syscall.Conn) bool {
 		return false
 	}
 	var lost error
-	err = raw.Control(func(fd uintptr) { _, lost = unix.Getpeername(int(fd)) }) //nolint:gosec // G115: a descriptor
+	err = raw.Control(func(fd uintptr) { _, lost = unix.Getpeername(int(fd)) })
 	return err == nil && lost == nil
 }
 

@@ -96,7 +96,9 @@ func TestUser(t *testing.T) {
 	for name, c := range map[string]struct {
 		addr   string
 		family int
-	}{"IPv4": {"127.0.0.1:0", unix.AF_INET}, "IPv6": {"[::1]:0", unix.AF_INET6}, "mapped": {"127.0.0.1:0", unix.AF_INET6}} {
+	}{
+		"IPv4": {"127.0.0.1:0", unix.AF_INET}, "IPv6": {"[::1]:0", unix.AF_INET6}, "mapped": {"127.0.0.1:0", unix.AF_INET6},
+	} {
 		t.Run(name, func(t *testing.T) {
 			if c.family == unix.AF_INET6 {
 				listen(t, "[::1]:0")

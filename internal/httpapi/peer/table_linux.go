@@ -26,7 +26,7 @@ func searchTables(local, remote netip.AddrPort) (socket, error) {
 }
 
 func searchTable(path string, local, remote netip.AddrPort) (socket, error) {
-	f, err := os.Open(path)
+	f, err := os.Open(path) //nolint:gosec // G304: one of two constants
 	if err != nil {
 		return socket{}, err
 	}
