@@ -138,7 +138,6 @@ async function checkRestricted(page, node, secret) {
   assert.ok(await page.isVisible("#restricted"));
   assert.equal(await buttons.count(), 0);
   await page.getByRole("button", { name: "Use a token" }).click();
-  await inspect(page, "restricted");
   const env = { AIONDB_HA_AUTH_TOKEN_FILE: secret };
   await page.fill("#token", execFileSync(PROGRAM, ["token", "--api"], { encoding: "utf8", env }));
   await page.getByRole("button", { name: "Log in" }).click();
