@@ -136,8 +136,9 @@ func TestTermThatIsNotStoredIsNotUsed(t *testing.T) {
 		for _, request := range []any{vote(5), appending(5, 0)} {
 			withFollower(t, fmt.Sprintf("%T %s", request, advice), func(t *testing.T, f *follower) {
 				f.store.writes.Store(&cause)
-				if <-f.send(request) || f.CurrentTerm() != 0 {
-					t.Errorf("Raft has agreed, or is in term %d", f.CurrentTerm())
+				agreed := f.send(request)
+				if synctest.Wait(); len(agreed) == 0 || <-agreed || f.CurrentTerm() != 0 {
+					t.Errorf("Raft waits, has agreed, or is in term %d", f.CurrentTerm())
 				}
 				failedWith(t, f.latch.Err(), cause, advice)
 			})

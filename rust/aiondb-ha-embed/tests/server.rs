@@ -118,6 +118,22 @@ fn without_the_library() {
     });
 }
 
+/// A node whose state directory is gone cannot store the term of the next election.
+#[test]
+fn node_fails() {
+    isolated("node_fails", WARNING, || {
+        let mut servers = cluster([(1, Replica, 500), (2, Replica, 500), (3, Replica, 500)], &Network::default());
+        await_that("there is a primary", || servers.iter().any(Server::is_writable));
+        let primary = servers.iter().position(Server::is_writable).unwrap();
+        let other = (primary + 1) % 3;
+        std::fs::rename(format!("data/aiondb/aiondb-ha/ha/node-{}", other + 1), "gone").unwrap();
+        servers[primary].stop();
+        let errors = &servers[other].state.errors;
+        await_that("the cause is reported", || errors.lock().unwrap().concat().contains("this node has failed"));
+        assert!(!servers[other].is_writable());
+    });
+}
+
 #[test]
 fn api_and_default_directory() {
     isolated("api_and_default_directory", WARNING, || {
