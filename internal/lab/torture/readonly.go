@@ -109,7 +109,7 @@ var canBreak = sync.OnceValue(func() bool {
 	if err != nil {
 		return false
 	}
-	defer os.RemoveAll(temp)
+	defer func() { _ = os.RemoveAll(temp) }()
 	disk := loopDisk{filepath.Join(temp, "disk")}
 	return os.Mkdir(disk.dir, 0o700) == nil && disk.moveIn() == nil && errors.Join(disk.abort(), disk.moveOut()) == nil
 })
