@@ -3,7 +3,7 @@ package postgres
 import (
 	"errors"
 
-	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -68,7 +68,7 @@ func (s *server) refusal(now standing) string {
 		return ""
 	case p == nil && s.withheld.Load() && !now.target.named():
 		return faultWithheld + ". That ends when it follows a primary. " + readAnyway
-	case p != nil && now.phase == serving && p.Guard != nil && errors.Is(p.Guard.Check(p.Epoch), fencing.ErrNotPrimary):
+	case p != nil && now.phase == serving && p.Guard != nil && errors.Is(p.Guard.Check(p.Epoch), failover.ErrNotPrimary):
 		return "PostgreSQL refuses queries, because it has no lease. While failover is paused, that lasts until a " +
 			"majority is back. " +
 			readAnyway + ". Or restart this node: it then serves reads as a replica, if all its commits were confirmed"

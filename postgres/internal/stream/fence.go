@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -90,7 +89,7 @@ func (r *Relay) awaitMove(ctx context.Context) error {
 // endStrays tells the present strays to exit, and waits for that.
 func (r *Relay) endStrays(ctx context.Context) error {
 	left, err := r.strays()
-	process.SignalAll(left, syscall.SIGTERM)
+	terminate(left)
 	for err == nil && len(left) > 0 {
 		select {
 		case <-time.After(exitPoll):
@@ -162,6 +161,11 @@ func (r *Relay) EndLastingStrays() {
 	if r.suspects = nil; !r.Progress().Asking { // a server has one receiver at a time
 		r.suspects, _ = r.strays() // the follower stops a server that this node has not started
 	}
-	lasting := slices.DeleteFunc(before, func(pid int) bool { return !slices.Contains(r.suspects, pid) })
-	process.SignalAll(lasting, syscall.SIGTERM)
+	terminate(slices.DeleteFunc(before, func(pid int) bool { return !slices.Contains(r.suspects, pid) }))
+}
+
+func terminate(pids []int) {
+	for _, pid := range pids {
+		_ = syscall.Kill(pid, syscall.SIGTERM) // it may have exited
+	}
 }
