@@ -13,13 +13,14 @@ import (
 )
 
 // A write to a mapped file on a read-only file system is a memory fault, and readers still see the last lease.
+// The test forbids reads too, because the race detector cannot recover from a fault in its own atomic store.
 func TestLeaseThatCannotBeEndedIsWaitedOut(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "lease")
 	w := create(t, path, time.Hour)
 	page := open(t, path)
 	w.Publish(3, clock.Boot()+200*time.Millisecond)
 	memory := unsafe.Slice((*byte)(unsafe.Pointer(w.file.words)), pageBytes) //nolint:gosec // the mapping
-	if err := errors.Join(w.Err(), syscall.Mprotect(memory, syscall.PROT_READ)); err != nil {
+	if err := errors.Join(w.Err(), syscall.Mprotect(memory, syscall.PROT_NONE)); err != nil {
 		t.Fatal(err)
 	}
 	w.Publish(3, clock.Boot()+time.Hour)
