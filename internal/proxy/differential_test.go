@@ -34,9 +34,9 @@ var vocabulary = []struct {
 	{4, []string{"set SETTING", "begin\nset local SETTING\nclose NAME | parse NAME SQL\ncommit",
 		"begin | set SETTING | close NAME | parse NAME SQL | rollback", "begin; set SETTING; select 1 / 0\nrollback",
 		"set SETTING | run NAME", "do 'begin end'", "select set_config('app.' || 'c', 'é', false)"}},
-	// Describe is sent only while the cursor is open, because it would crash the server of the direct session.
+	// f is described and g is run only while the cursor is open. The direct session would crash its server too.
 	{3, []string{openCursor + "close f | parse f fetch 2 from c | describe f | run f\ncommit",
-		openCursor + "run f\ncommit", "run f", "run g",
+		openCursor + "run f\ncommit", "run f", openCursor + "run g\ncommit",
 		openCursor + "close f | parse f /* ( */ ;Fetch c | close g | parse g execute f | run g\nrollback",
 		openCursor + "close k | parse k commit | parse _ fetch all c | run _ | run k\nrest\nselect 1"}},
 	{1, []string{"create temp table x ()", "listen news", "select pg_advisory_lock_shared(7)", "set role USER1",
@@ -95,7 +95,7 @@ func TestDifferentialConversations(t *testing.T) {
 				create procedure USER.p(inout n int) language sql as 'select n + 1'`, "USER", user))
 			p := r.newTwins(r.server, user)
 			p.log = []string{fmt.Sprint("-differential.seed=", *firstSeed+n)}
-			p.play("select 1", "rest")
+			p.play("rest")
 			for i := 0; i <= parts && p.closed == ""; i++ {
 				steps := nextPart(random, user)
 				if i == parts {
@@ -169,15 +169,15 @@ var (
 	// unstable matches statements whose answers differ between any two servers, or show the proxy's own statements.
 	unstable = regexp.MustCompile(`(?is)\bpg_stat|pg_backend|pg_prepared_statements|pg_locks|pg_current_|txid_|random|` +
 		`pg_show_all_settings|^\s*explain\b.*\banalyze\b`)
-	// sequenceState matches scripts that need what a move is known to lose.
-	sequenceState = regexp.MustCompile(`(?i)currval|lastval`)
+	// noticesMoves matches what the manual names as different after a move: the state of sequences, and login triggers.
+	noticesMoves = regexp.MustCompile(`(?i)currval|lastval|\bon login\b`)
 )
 
 func (run *regression) script(name string, statements []statement) {
 	const cached, splitEvery, moveEvery, closeEvery = 3, 20, 50, 1000
 	stays := false
 	for _, s := range statements {
-		stays = stays || sequenceState.MatchString(s.sql)
+		stays = stays || noticesMoves.MatchString(s.sql)
 	}
 	var p *twins
 	hangUp := func() {

@@ -53,7 +53,7 @@ func (p *Proxy) park(ctx context.Context, deadline time.Time, admit func(admissi
 func (p *Proxy) census() (busy int, waitsForClient bool) {
 	for _, s := range p.sessions.all() {
 		s.mu.Lock()
-		if !s.ended && !s.replication && (!s.flow.idle() || s.snapshot == nil) {
+		if !s.ended && !s.replication && (!s.flow.idle() || s.needsSnapshot()) {
 			busy++
 			waitsForClient = waitsForClient || s.flow.pending == 0 && !s.flow.idle()
 		}

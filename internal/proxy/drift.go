@@ -100,27 +100,41 @@ func (d *drift) keepsUnnamed(sql string) bool {
 	return inputsOf(sql)&(d.unnamed|inClock) == 0 && !borrowsColumns(sql)
 }
 
-// gaps has the names of the statements that a move has not restored completely: the unnamed statement if it is
-// missing, and those that lack their columns. Few clients notice that, so the session ends only when one would.
-type gaps map[string]bool
+// gaps has the statements that a move has not restored completely, by name. Few clients notice that, so the session
+// ends only when one would.
+type gaps map[string]gap
+
+type gap uint8
+
+const (
+	gapColumns gap = iota + 1 // the statement runs, but has no description
+	gapWhole                  // it is missing, or executes a statement with a gap
+)
+
+// executedBy reports whether a text with an EXECUTE may name a statement with a gap.
+func (g gaps) executedBy(text []byte) bool {
+	text = bytes.ToLower(text)
+	for name := range g {
+		if name != "" && bytes.Contains(text, bytes.ToLower([]byte(name))) {
+			return true
+		}
+	}
+	return false
+}
 
 // meets records a message of the client. It reports whether the answer could differ because of a gap.
 func (g gaps) meets(r *request) bool {
 	if r.kind == 'Q' || r.isUnnamed('P') {
 		delete(g, "")
 	}
-	if r.executes {
-		for name := range g {
-			if name != "" && bytes.Contains(bytes.ToLower(r.text), bytes.ToLower([]byte(name))) {
-				return true
-			}
-		}
-	}
-	if r.statement == nil || !g[string(r.statement)] {
+	switch {
+	case r.executes:
+		return g.executedBy(r.text)
+	case r.statement == nil:
 		return false
-	}
-	if r.kind == 'C' {
+	case r.kind == 'C':
 		delete(g, string(r.statement))
 	}
-	return r.kind == 'D' || r.isUnnamed('B')
+	found := g[string(r.statement)]
+	return r.kind == 'D' && found != 0 || r.kind == 'B' && found == gapWhole
 }

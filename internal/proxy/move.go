@@ -52,7 +52,12 @@ func (s *session) schedule(delay time.Duration) {
 
 // hasChore reports whether the session is idle, and needs a snapshot or a move. The caller holds mu.
 func (s *session) hasChore() bool {
-	return !s.ended && s.flow.idle() && (s.snapshot == nil || s.link.gone())
+	return !s.ended && s.flow.idle() && (s.needsSnapshot() || s.link.gone())
+}
+
+// needsSnapshot reports whether the state of the session is unread. The caller holds mu.
+func (s *session) needsSnapshot() bool {
+	return s.snapshot == nil || s.snapshot.blank && !s.link.gone()
 }
 
 // tend does the chore of an idle session. Unless a drain waits for it, it keeps to the budget.
@@ -63,9 +68,9 @@ func (s *session) tend() {
 		return
 	}
 	v := s.proxy.feed.view.Load()
-	urgent := s.snapshot == nil && v.admission >= admitOpen
+	urgent := s.needsSnapshot() && v.admission >= admitOpen
 	// An idle session needs no primary yet, so no time limit runs for it.
-	if s.snapshot != nil && !v.takesLogins() || !urgent && !s.proxy.chores.take(time.Now()) {
+	if !s.needsSnapshot() && !v.takesLogins() || !urgent && !s.proxy.chores.take(time.Now()) {
 		s.schedule(idleDelay)
 		s.mu.Unlock()
 		return
@@ -108,7 +113,12 @@ func (s *session) settle(ctx context.Context) (done bool) {
 		s.move(ctx, l, state)
 		return true
 	}
-	state, err := s.readState(l, hasUnnamed)
+	var err error
+	if state == nil {
+		state, err = s.readState(l, hasUnnamed)
+	} else {
+		state, err = s.readLogin(l)
+	}
 	if err != nil {
 		if answer := new(sqlError); errors.As(err, &answer) && answer.code == codeLocked {
 			s.mu.Lock()
@@ -176,19 +186,10 @@ func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) erro
 
 // restore builds the state of a snapshot on a link, and checks the result.
 func (s *session) restore(l *link, state *snapshot) error {
-	if state.fresh {
+	if state.fresh && state.identity == "" {
 		return nil
 	}
-	steps := [][]byte{state.libraryMessages(), state.settingMessages(), state.statementMessages(s.unnamed)}
-	for _, messages := range steps {
-		if messages == nil {
-			continue
-		}
-		if _, err := l.run(messages); err != nil {
-			return err
-		}
-	}
-	restored, err := s.readState(l, state.hasUnnamed)
+	restored, err := s.rebuild(l, state)
 	if err != nil {
 		return err
 	}
@@ -199,6 +200,23 @@ func (s *session) restore(l *link, state *snapshot) error {
 		return errors.New("on the new primary, " + difference)
 	}
 	return nil
+}
+
+// rebuild builds the state of a snapshot on a link, and returns the snapshot of the result.
+func (s *session) rebuild(l *link, state *snapshot) (*snapshot, error) {
+	if state.fresh {
+		return s.readLogin(l)
+	}
+	steps := [][]byte{state.libraryMessages(), state.settingMessages(), state.statementMessages(s.unnamed)}
+	for _, messages := range steps {
+		if messages == nil {
+			continue
+		}
+		if _, err := l.run(messages); err != nil {
+			return nil, err
+		}
+	}
+	return s.readState(l, state.hasUnnamed)
 }
 
 // libraryMessages returns the messages that load the libraries. Their settings do not exist without them.
@@ -265,11 +283,16 @@ func (state *snapshot) statementMessages(unnamed []byte) (messages []byte) {
 func (state *snapshot) gaps() gaps {
 	missing := gaps{}
 	if !state.fresh && !state.hasUnnamed {
-		missing[""] = true
+		missing[""] = gapWhole
 	}
 	for _, it := range state.items {
 		if it.kind == kindParse && borrowsColumns(it.value) {
-			missing[it.name] = true
+			missing[it.name] = gapColumns
+		}
+	}
+	for _, it := range state.items {
+		if text := []byte(it.value); it.isStatement() && effectsOf(text).executes && missing.executedBy(text) {
+			missing[it.name] = gapWhole
 		}
 	}
 	return missing

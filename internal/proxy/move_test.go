@@ -194,6 +194,12 @@ func TestChangedParametersAreReported(t *testing.T) {
 	role := fmt.Sprint("zone", names.Add(1))
 	r.direct().must(fmt.Sprintf("create role %s login password $$%s$$", role, password))
 	c := r.connect(role)
+	r.until("read", 1, func(s *session) bool { return !s.needsSnapshot() })
+	for _, s := range r.sessions.all() { // as if the primary had died right after the login
+		s.mu.Lock()
+		s.snapshot = &snapshot{fresh: true}
+		s.mu.Unlock()
+	}
 	r.direct().must("alter role " + role + " set timezone = 'Asia/Tokyo'")
 	r.handOver()
 	if c.must("select 1"); c.ParameterStatus("TimeZone") != "Asia/Tokyo" {

@@ -141,7 +141,7 @@ func (p *Proxy) rouse() {
 	}
 	for _, s := range p.sessions.all() {
 		s.mu.Lock()
-		if s.snapshot == nil {
+		if s.needsSnapshot() {
 			s.schedule(0)
 		}
 		s.mu.Unlock()

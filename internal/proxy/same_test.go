@@ -60,6 +60,7 @@ func TestSessionEndsWhenItMeetsAGap(t *testing.T) {
 		r.tell(
 			story{steps: moved + "describe f", closed: closed},
 			story{steps: moved + "execute f", closed: closed},
+			story{steps: "parse g execute f\n" + moved + "run g", closed: closed},
 			story{steps: moved + "close f | parse f select 1 | describe f"},
 			story{steps: unnamed + "run _", closed: closed},
 			story{steps: "parse _ fetch c\nmove\ndescribe _", closed: closed},
@@ -73,7 +74,7 @@ func TestRolesAndDefaultsStayTheSame(t *testing.T) {
 		const member = "create role USER1; create role USER2; grant USER1, USER2 to USER; "
 		r.tell(
 			story{steps: "select 1\nrest\nadmin alter role USER rename to USER1; create role USER login in role trusted\n" +
-				"move\n" + who, closed: "belongs to another"},
+				"move\n" + who, closed: "another role or database"},
 			story{before: "alter role USER set work_mem = '5MB'", steps: "set work_mem = '6MB'\nmove\nreset all; show work_mem"},
 			story{before: "alter role USER set work_mem = '5MB'", closed: `the default of "work_mem"`,
 				steps: "set work_mem = '6MB'\nadmin alter role USER set work_mem = '7MB'\nmove\nreset work_mem; show work_mem"},
@@ -88,12 +89,26 @@ func TestRolesAndDefaultsStayTheSame(t *testing.T) {
 		r.tell(
 			story{before: member + "alter role USER set role USER1",
 				steps: "set role USER2\nmove\n" + who + "\nreset role; " + who},
-			story{before: member, steps: "set role USER1\n" + reuse + "move\n" + who, closed: "belongs to another"},
-			story{before: member + "alter role USER superuser", closed: "belongs to another",
+			story{before: member, steps: "set role USER1\n" + reuse + "move\n" + who, closed: "another role or database"},
+			story{before: member + "alter role USER superuser", closed: "another role or database",
 				steps: "set session authorization USER1; set role none\nrest\n" + reuse + "move\n" + who},
-			story{before: member + "alter role USER superuser", closed: "belongs to another",
+			story{before: member + "alter role USER superuser", closed: "another role or database",
 				steps: "set session authorization USER1\nadmin alter role USER rename to USER3; " +
 					"create role USER superuser login in role trusted\nmove\nreset session authorization; " + who})
+	})
+}
+
+// The proxy has no list of custom variables here, which such a session does not need.
+func TestFreshSessionKeepsItsRole(t *testing.T) {
+	withAndWithoutGuard(t, func(t *testing.T, shared *rig) {
+		r := startRig(t, shared.server, "127.0.0.1:0", Config{Server: "sslmode=disable"})
+		same, changed := shared.newUser(), shared.newUser()
+		shared.admin.must("alter role " + same + " set role reader")
+		moves, ends := r.connect(same), r.connect(changed)
+		shared.admin.must("alter role " + changed + " set role reader")
+		r.handOver()
+		moves.expect("select current_user", "reader")
+		ends.expectClosed("role")
 	})
 }
 
@@ -108,7 +123,7 @@ func TestRecreatedDatabaseClosesTheSession(t *testing.T) {
 	admin.must("drop database " + name + " (force)")
 	admin.must("create database " + name)
 	r.promote()
-	c.expectClosed("belongs to another")
+	c.expectClosed("another role or database")
 }
 
 func TestStatementKeepsItsMeaning(t *testing.T) {

@@ -113,9 +113,12 @@ func (s *session) begin() (key []byte, err error) {
 		l.leave()
 		return nil, err
 	}
+	s.gate.Lock() // no snapshot comes before the welcome
+	defer s.gate.Unlock()
 	s.in, s.out = bufio.NewReaderSize(s.client, bufferBytes), bufio.NewWriterSize(s.client, bufferBytes)
 	s.mu.Lock()
-	s.link, s.snapshot, s.replication, s.welcomed = l, &snapshot{fresh: true}, s.startup.replicates(), true
+	s.link, s.replication, s.welcomed = l, s.startup.replicates(), true
+	s.snapshot = &snapshot{fresh: true, blank: l.listable}
 	if s.replication {
 		s.snapshot = &snapshot{obstacle: "it is a replication connection"}
 	}
@@ -136,6 +139,9 @@ func (s *session) begin() (key []byte, err error) {
 		&pgproto3.ReadyForQuery{TxStatus: 'I'}))
 	_ = s.out.Flush() // if the client has left, the next read fails
 	s.workers.Go(func() { s.passAnswers(l) })
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.schedule(idleDelay)
 	return key, nil
 }
 

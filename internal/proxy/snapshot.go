@@ -112,6 +112,7 @@ func (it item) label() string {
 // snapshot is the state of an idle session.
 type snapshot struct {
 	fresh    bool   // the session has sent nothing yet, so a login restores it
+	blank    bool   // it is fresh, and the proxy has not yet tried to read what its login has made
 	obstacle string // why the session cannot move
 
 	user, role string
@@ -172,7 +173,7 @@ func (s *session) readState(l *link, hasUnnamed bool) (*snapshot, error) {
 		return &snapshot{obstacle: "it has run a statement, and only PostgreSQL can list the state of a session"}, nil
 	}
 	s.proxy.metrics.snapshots.Inc()
-	state, err := s.readItems(l)
+	state, err := s.readItems(l, false)
 	if err == nil && state.obstacle == "" {
 		err = s.readStatements(l, state, hasUnnamed)
 	}
@@ -184,6 +185,19 @@ func (s *session) readState(l *link, hasUnnamed bool) (*snapshot, error) {
 	return state, err
 }
 
+// readLogin takes the snapshot of a fresh session: its identity and its defaults. Without them it moves too.
+func (s *session) readLogin(l *link) (*snapshot, error) {
+	s.proxy.metrics.snapshots.Inc()
+	state, err := s.readItems(l, true)
+	if isTransient(err) {
+		return nil, err
+	} else if err != nil {
+		return &snapshot{fresh: true}, nil
+	}
+	return &snapshot{fresh: true, identity: state.identity,
+		items: slices.DeleteFunc(state.items, func(it item) bool { return it.kind != kindDefault })}, nil
+}
+
 // isTransient reports whether the proxy's own statements may succeed later, or on another link.
 func isTransient(err error) bool {
 	var answer *sqlError
@@ -191,10 +205,10 @@ func isTransient(err error) bool {
 }
 
 // readItems reads settings, identity and prepared statements, and then what RESET would make of them.
-func (s *session) readItems(l *link) (*snapshot, error) {
+func (s *session) readItems(l *link, fresh bool) (*snapshot, error) {
 	declared := s.proxy.cfg.CustomVariables
 	var standIn []byte
-	if declared != nil && !l.hasGuard {
+	if (declared != nil || fresh) && !l.hasGuard {
 		standIn = own(nil, declaredSQL, []string{strings.Join(declared, ",")})
 	}
 	r, err := l.run(slices.Concat(own(nil, settingsSQL), standIn,
@@ -356,7 +370,7 @@ func (state *snapshot) describe(l *link, withUnnamed bool) error {
 // difference names something that another snapshot has differently, or returns "".
 func (state *snapshot) difference(other *snapshot) string {
 	if state.user != other.user || state.role != other.role || state.identity != other.identity {
-		return "the name of its role or database belongs to another one"
+		return "it would have another role or database"
 	}
 	for _, pair := range [][2][]item{{state.items, other.items}, {other.items, state.items}} {
 		has := make(map[item]bool, len(pair[1]))
