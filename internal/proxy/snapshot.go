@@ -49,6 +49,9 @@ const (
 	// beginSQL overrides the session's defaults, with which a transaction may wait for the end of others.
 	beginSQL = `begin isolation level read committed, read only`
 
+	// commitSQL stays in pg_stat_activity while the session is idle, so it says whose it is.
+	commitSQL = `commit /* aiondb-ha proxy */`
+
 	// settingsSQL reads before it changes anything. A call of set_config also keeps it out of parallel workers.
 	settingsSQL = `select 'settings', pg_catalog.current_setting('aiondb_guard.session', true),
  pg_catalog.current_setting('statement_timeout'), pg_catalog.set_config('statement_timeout', '0', true)`
@@ -155,7 +158,7 @@ func (l *link) run(messages []byte) (*reply, error) {
 	ask := func(messages []byte) (*reply, error) {
 		return l.ask(append(encode(messages, &pgproto3.Sync{}), marker...), 2)
 	}
-	r, err := ask(own(append(own(nil, beginSQL), messages...), "commit"))
+	r, err := ask(own(append(own(nil, beginSQL), messages...), commitSQL))
 	for last, tries := r, 0; last != nil && last.inBlock; tries++ {
 		if tries == maxRollbacks {
 			l.cut()

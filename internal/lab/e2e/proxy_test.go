@@ -232,7 +232,7 @@ func (p *proxied) settle() {
 		}
 	}
 	const known = `select count(*) from pg_stat_activity where application_name = 'idle' and state = 'idle'
-		and query like '%lock_timeout%' and state_change < now() - interval '50 ms'`
+		and query like '%aiondb-ha proxy%' and state_change < now() - interval '200 ms'`
 	await(p.t, "the idle sessions are known", func() bool { return p.sql(known)[0][0] == strconv.Itoa(idleSessions) })
 }
 
