@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -41,7 +42,8 @@ type cluster struct {
 	failed  chan error
 	// established is the last epoch whose timeline is on a quorum.
 	established protocol.Epoch
-	copies      int // that a write needs, if that is more than a majority
+	guard       *fencing.Guard // of each promotion; may be nil
+	copies      int            // that a write needs, if that is more than a majority
 }
 
 // newCluster returns a cluster whose nodes are open.
@@ -209,7 +211,7 @@ func (c *cluster) promote(epoch protocol.Epoch, voters ...protocol.NodeID) (prot
 	acknowledging := make(chan struct{})
 	c.until(fmt.Sprintf("the promotion of node %d", best), func() error {
 		err := c.nodes[best-1].Promote(c.within(), failover.Promotion{
-			Epoch: epoch, Lineage: lineage, Quorum: c.quorum(),
+			Epoch: epoch, Lineage: lineage, Quorum: c.quorum(), Guard: c.guard,
 			Acknowledging: func() { close(acknowledging) },
 			Failed:        func(err error) { c.failed <- err },
 		})

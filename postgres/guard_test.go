@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
@@ -79,6 +80,8 @@ func newGuarded(t *testing.T) guarded {
 
 	g := guarded{c, lease, clock.Boot() + time.Hour}
 	lease.Publish(guardedEpoch, g.valid)
+	c.guard = fencing.NewGuard(clock.Boot)
+	check(t, c.guard.Open(guardedEpoch))
 	c.promote(guardedEpoch, 1)
 	c.must(1, "SET synchronous_commit = local; CREATE TABLE t (id int PRIMARY KEY)")
 	return g

@@ -67,6 +67,7 @@ func (m *monitor) review(ctx context.Context) {
 	if err := m.db.repairRelay(); err != nil {
 		warnings = append(warnings, "cannot write the files that lead the WAL receiver to its node: "+err.Error())
 	}
+	m.db.endWaitingCommits(ctx, now)
 	if now.primacy == nil {
 		m.db.relay.EndLastingStrays()
 	}

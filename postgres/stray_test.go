@@ -81,6 +81,7 @@ func TestRelayDirectoryIsRepaired(t *testing.T) {
 	for name, damage := range map[string]func() error{
 		"no socket":    func() error { return os.Remove(pgwire.SocketPath(dir, relayPort)) },
 		"no directory": func() error { return os.Rename(dir, dir+".gone") },
+		"a file":       func() error { return errors.Join(os.Rename(dir, dir+".old"), os.WriteFile(dir, nil, 0o600)) },
 		"no access":    func() error { return errors.Join(os.Chmod(filepath.Join(dir, serviceFile), 0), os.Chmod(dir, 0)) },
 	} {
 		t.Log(name)

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -61,14 +62,29 @@ func (f *follower) allConfirmed(end wal.End) bool {
 	return all
 }
 
+// leaseIsOver reports whether the server runs as the primary of an epoch that will never have a lease again. That lasts
+// only while failover is paused.
+func (now standing) leaseIsOver() bool {
+	p := now.primacy
+	return p != nil && now.phase == serving && p.Guard != nil && errors.Is(p.Guard.Check(p.Epoch), failover.ErrNotPrimary)
+}
+
+// endWaitingCommits closes the sessions whose commits wait for a quorum when the guard would not answer them anyway.
+func (db *DB) endWaitingCommits(ctx context.Context, now standing) {
+	const end = "SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'"
+	if db.server.cfg.Guard != "" && now.leaseIsOver() {
+		_, _ = db.quick.query(ctx, quickPatience, end) // the next review tries again
+	}
+}
+
 // refusal returns a warning if the guard keeps clients from reading a server, with the ways out.
 func (s *server) refusal(now standing) string {
-	switch p := now.primacy; {
+	switch {
 	case s.cfg.Guard == "" || !s.postmaster.Running():
 		return ""
-	case p == nil && s.withheld.Load() && !now.target.named():
+	case now.primacy == nil && s.withheld.Load() && !now.target.named():
 		return faultWithheld + ". That ends when it follows a primary. " + readAnyway
-	case p != nil && now.phase == serving && p.Guard != nil && errors.Is(p.Guard.Check(p.Epoch), failover.ErrNotPrimary):
+	case now.leaseIsOver():
 		return "PostgreSQL refuses queries, because it has no lease. While failover is paused, that lasts until a " +
 			"majority is back. " +
 			readAnyway + ". Or restart this node: it then serves reads as a replica, if all its commits were confirmed"

@@ -1,13 +1,13 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"strconv"
 	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 )
 
@@ -48,6 +48,7 @@ func TestGuardOfAFormerPrimary(t *testing.T) {
 	c.nodes = append(c.nodes, c.open(3, nil))
 	c.demote(3, guardedEpoch, 1)
 	c.must(1, "CREATE ROLE app LOGIN; CREATE SEQUENCE s; INSERT INTO t VALUES (1)")
+	check(t, c.ask("SELECT * FROM t")) // the first read waits for the quorum
 	c.untilRows(2, "1")
 	c.untilRows(3, "1")
 	c.untilConfirmed()
@@ -58,16 +59,17 @@ func TestGuardOfAFormerPrimary(t *testing.T) {
 		"SELECT pg_current_xact_id()")[0][0]
 
 	t.Log("a primary without a lease, as while failover is paused")
+	answer := c.waiting("INSERT INTO t VALUES (5)", "SyncRep")
 	c.lease.Publish(0, 0)
+	c.guard.Close(nil)
+	if err := <-answer; err == nil || errors.Is(err, context.DeadlineExceeded) {
+		t.Fatalf("a commit that waits when the lease ends: %v; want a closed connection", err)
+	}
 	c.wantOnlyDumpAnyway("4242")
 	if err := c.ask("SELECT pg_current_xact_id()", anyway, "on"); !isCode(err, pgwire.ReadOnly) {
 		t.Errorf("a commit of a session that reads anyway: %v", err)
 	}
-	now := c.nodes[0].look()
-	now.primacy = &primacy{Promotion: failover.Promotion{Epoch: guardedEpoch, Guard: new(fencing.Guard)}}
-	if warning := c.nodes[0].server.refusal(now); !strings.Contains(warning, anyway) {
-		t.Errorf("the warning is %q", warning)
-	}
+	c.untilWarning(1, anyway)
 
 	withholds := func() {
 		t.Helper()

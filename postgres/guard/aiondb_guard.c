@@ -241,6 +241,8 @@ check_lease(bool *renewable)
 		return "the lease file is damaged, or the node has another version";
 	if (head[WORD_BOOT] != boot[0] || head[WORD_BOOT + 1] != boot[1] || head[WORD_NAMESPACE] != time_namespace)
 		return "the lease is from another boot or time namespace";
+	if (body[WORD_EPOCH] == 0)
+		return "its node has no lease";
 	if (body[WORD_EPOCH] != GetWALInsertionTimeLine())
 		return "the lease is not for this timeline";
 	if (clock_gettime(CLOCK_BOOTTIME, &now) != 0)

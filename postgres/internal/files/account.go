@@ -139,14 +139,17 @@ func (a Account) MakeDir(path string) error {
 	return a.Own(path)
 }
 
-// KeepPrivate makes path a directory that only the account can enter. It changes nothing if that is so.
+// KeepPrivate makes path a directory that only the account can enter. It changes nothing if that is so. A file
+// of that name is renamed.
 func (a Account) KeepPrivate(path string) error {
 	info, err := os.Stat(path)
 	if err == nil && info.IsDir() && info.Mode().Perm() == 0o700 && a.owns(info) {
 		return nil
 	}
-	if err == nil && !info.IsDir() {
-		return fmt.Errorf("%s is no directory: remove it", path)
+	if err == nil && !info.IsDir() || errors.Is(err, os.ErrNotExist) && IsLink(path) {
+		if err := os.Rename(path, durable.AsideName(path, "found")); err != nil {
+			return err
+		}
 	}
 	if err := a.MakeDir(path); err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
@@ -52,7 +53,7 @@ func (s *Service) secure() error {
 	defer s.mu.Unlock()
 	written, err := os.ReadFile(s.Path)
 	if own, _, _ := bytes.Cut(written, []byte(endOfService)); s.direct || bytes.Equal(own, section(s.Relay)) ||
-		errors.Is(err, os.ErrNotExist) {
+		errors.Is(err, os.ErrNotExist) || errors.Is(err, syscall.ENOTDIR) {
 		return nil
 	}
 	if s.Owner.WriteFile(s.Path, s.text(s.Relay)) == nil {
