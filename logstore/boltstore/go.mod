@@ -2,4 +2,4 @@ module github.com/aiondb/aiondb-ha/logstore/boltstore
 
 go 1.26
 
-require github.com/aiondb/aiondb-ha v0.0.0-20261226202652-13362d9f74d6
+require github.com/aiondb/aiondb-ha v0.0.0-20261229100921-47c5f4f37318
