@@ -57,7 +57,7 @@ test-c: lib ## run the C library in C programs with sanitizers
 		bin/c-signals $(LIB) $$dir/signals $$port
 
 CARGO   ?= cargo
-CRATES  := rust/aiondb-ha rust/aiondb-ha-embed examples/rust-db
+CRATES  := rust/aiondb-ha rust/aiondb-ha-link rust/aiondb-ha-embed examples/rust-db
 export AIONDB_HA_LIBRARY := $(CURDIR)/$(LIB)
 export CARGO_TARGET_DIR := $(CURDIR)/bin/cargo
 

@@ -1,0 +1,1 @@
+../../aiondb-ha/src/aiondb.rs
