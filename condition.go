@@ -51,7 +51,7 @@ func apiCondition(c *Condition) *api.Condition {
 	}
 	return &api.Condition{Settings: settings, Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
 		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy), Stream: c.Stream,
-		StreamReason: c.StreamReason}
+		StreamReason: c.StreamReason, Version: c.Version}
 }
 
 // encodeCondition returns c as a report for gossip. What does not fit is left out: the last warnings
@@ -128,6 +128,22 @@ func conditionWarnings(nodes []NodeInfo) (warnings []string) {
 		warnings = append(warnings, fmt.Sprintf("the database of node %s warns: %s", strings.Join(of[text], ", "), text))
 	}
 	return warnings
+}
+
+// serverVersionWarning returns a text if the servers of the nodes have several versions.
+func serverVersionWarning(nodes []NodeInfo) string {
+	var each []string
+	distinct := map[string]bool{}
+	for _, n := range nodes {
+		if c := n.Condition; c != nil && c.Version != "" {
+			each, distinct[c.Version] = append(each, fmt.Sprintf("%s on node %s", c.Version, n.NodeID)), true
+		}
+	}
+	if len(distinct) < 2 {
+		return ""
+	}
+	return "the servers have different versions: " + strings.Join(each, ", ") +
+		"; an older one may not read what a newer one writes, so finish the upgrade"
 }
 
 // conditionMetrics returns the metrics of this node's database. A witness has none.

@@ -87,3 +87,16 @@ func TestLongConditionFitsAReport(t *testing.T) {
 		t.Error("an old report counts")
 	}
 }
+
+func TestServerVersionsAreCompared(t *testing.T) {
+	node := func(id protocol.NodeID, version string) NodeInfo {
+		return NodeInfo{NodeID: id, Condition: apiCondition(&Condition{Version: version})}
+	}
+	nodes := []NodeInfo{node(1, "0.1.0"), node(2, ""), {NodeID: 3}, node(4, "0.1.0")}
+	if text := serverVersionWarning(nodes); text != "" {
+		t.Error(text)
+	}
+	if text := serverVersionWarning(append(nodes, node(5, "0.2.0"))); !strings.Contains(text, "node 4, 0.2.0 on node 5") {
+		t.Errorf("got %q", text)
+	}
+}

@@ -8,6 +8,10 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// Probe returns the answer of a probe such as api.ProbeReady, for a program that has health checks of its own. It is
+// cheap enough for any rate.
+func (n *Node) Probe(name string) api.Probe { return backend{n}.Probe(name) }
+
 // Probe implements httpapi.Backend. Anybody may ask, at any rate, so it does not build the node's whole Status.
 func (b backend) Probe(name string) api.Probe {
 	if err := b.core.Consensus.Err(); err != nil {

@@ -31,6 +31,8 @@ var warnings = []struct {
 }{
 	{[]string{"the database of node … does not serve", "the database of node … warns"},
 		func(_ *Node, s survey) []string { return conditionWarnings(s.nodes) }},
+	{[]string{"the servers have different versions"},
+		func(_ *Node, s survey) []string { return some(serverVersionWarning(s.nodes)) }},
 	{[]string{"the primary will not resign"},
 		func(_ *Node, s survey) []string { return some(resignationWarning(s.readiness)) }},
 	{[]string{"node … warns", "node … is … entries behind in Raft's log"},

@@ -106,6 +106,8 @@ func (db *DB) Condition() failover.Condition {
 	}
 	warn("it cannot make a checkpoint: ", db.checkpointFailure.Load())
 	warn("", db.sizeWarning.Load())
+	warn("", db.program.warning())
+	c.Version = db.program.first.Load()
 	if db.tls != nil {
 		warn("", db.tls.warning.Load())
 	}
@@ -178,7 +180,7 @@ func (t *tenure) fault() string {
 // Describe implements ha.Describer.
 func (db *DB) Describe() string {
 	if db.cfg.Host != nil {
-		return "AionDB, linked"
+		return db.program.name() + ", linked"
 	}
-	return "AionDB"
+	return db.program.name()
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/aiondb/internal/gate"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/clock"
@@ -52,6 +53,8 @@ type DB struct {
 	log        *replog.DB
 	mirror     *mirror.Mirror
 	standby    *standby
+	traffic    gate.Traffic
+	program    program
 
 	tenure atomic.Pointer[tenure] // nil on a standby
 
@@ -128,6 +131,7 @@ func (db *DB) startMaintenance() {
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.retire) })
 	tasks.Go(func() { every(ctx, inspectInterval, db.checkEntrance) })
 	tasks.Go(func() { db.scrub(ctx) })
+	tasks.Go(func() { db.program.watch(ctx, db.cfg.Bin) })
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.watchSpace) })
 	db.stopMaintenance = func() { cancel(); tasks.Wait() }
 }

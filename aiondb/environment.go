@@ -130,7 +130,7 @@ func (e environment) forServer(dir, addr string, login mirror.Login) []string {
 		// The pages that a server writes in the background are of no use: none starts from them.
 		"AIONDB_PERSIST_PAGED_STATE_ON_COMMIT": "false",
 	}
-	maps.Copy(env, e.without("AIONDB_HA_", tlsPrefix, "NOTIFY_SOCKET"))
+	maps.Copy(env, e.without("AIONDB_HA_", "AIONDB_OBSERVABILITY_", tlsPrefix, "NOTIFY_SOCKET"))
 	for _, r := range restrictions() {
 		delete(env, r.name)
 	}

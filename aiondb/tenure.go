@@ -50,7 +50,7 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 		Mark:    func() (uint64, error) { return t.server.control.mark(t.ctx) },
 		Undo:    func(transaction, from, to uint64) { t.server.tail.Undo(transaction, from, to) },
 		Forgets: func(what string) { t.server.forgets.Store(what, nil) },
-		Logger:  db.logger,
+		Logger:  db.logger, Traffic: &db.traffic,
 	})
 	shipping := mirror.Shipping{Append: t.append, QuietBytes: db.checkpointBytes, MaxLogBytes: db.cfg.maxLogBytes,
 		AwaitCommits:     func() error { return t.server.control.awaitCommits(t.ctx) },

@@ -25,6 +25,8 @@ type Condition struct {
 	StreamReason string `json:"stream_reason,omitempty"`
 	// Settings is absent if the database takes no settings from the cluster, or has not got them yet.
 	Settings *SettingsState `json:"settings,omitempty"`
+	// Version is that of the database's server, if the engine reports one.
+	Version string `json:"version,omitempty"`
 }
 
 // CopyProgress is how far the copy of a database has got.

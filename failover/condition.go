@@ -36,6 +36,8 @@ type Condition struct {
 	Stream, StreamReason string
 	// Settings is set by a Configurable database that has got its settings. It must not change afterwards.
 	Settings *SettingsState
+	// Version is that of the database's server, if it should be the same on all nodes. Their status warns if it is not.
+	Version string
 }
 
 // CopyProgress is how far the copy of a database has got.

@@ -72,6 +72,8 @@ type server struct {
 	http     *http.Server
 	failed   chan error // gets the error if the API fails
 	told     func()     // returns when the role command has heard of the end of the node
+
+	observability observability
 }
 
 // Serve runs a node until the context ends or the node fails.
@@ -93,6 +95,11 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 	for _, w := range s.Warnings {
 		srv.log.Warn(w)
 	}
+	stopObservability, err := srv.serveObservability(ctx)
+	if err != nil {
+		return err
+	}
+	defer stopObservability()
 	if err := srv.open(ctx); ctx.Err() != nil && (errors.Is(err, ctx.Err()) || errors.Is(err, context.Cause(ctx))) {
 		srv.log.Info("stopped during the start", "at", err) // on request, so a supervisor must see no failure
 		return srv.abandon()
@@ -101,6 +108,7 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 	}
 	srv.told = roleCommand(s.RoleCommand).follow(srv.node, srv.log)
 	srv.serveHTTP()
+	srv.observability.show(srv.node, srv.data.DB)
 	if p.getenv(exitEnv) == "1" {
 		go func() {
 			_, _ = io.Copy(io.Discard, p.Stdin)

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/aiondb"
+	"github.com/aiondb/aiondb-ha/internal/daemon"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/textinput"
@@ -32,8 +33,8 @@ var valueFlags = map[string]string{ //nolint:gosec // names of variables
 	"--storage-backend":    "AIONDB_STORAGE_BACKEND",
 	"--bootstrap-user":     "AIONDB_BOOTSTRAP_USER",
 	"--bootstrap-password": "AIONDB_BOOTSTRAP_PASSWORD",
-	"--observability-bind": "",
-	"--observability-port": "",
+	"--observability-bind": daemon.ObservabilityBindEnv,
+	"--observability-port": daemon.ObservabilityPortEnv,
 	"--input":              "",
 	"--output":             "",
 }

@@ -42,6 +42,7 @@ func Enter(version string, takeSignals func() (wait func())) {
 		exit(err)
 	}
 	c.set(dataDirEnv, c.dataDir())
+	c.chooseObservability(slices.Contains(os.Args[1:], noHTTP))
 	h := &host{program: program, environ: c.environ, promoted: make(chan []string, 1)}
 	if !slices.Equal(os.Args[1:], []string{noHTTP}) {
 		h.exec()
@@ -60,6 +61,21 @@ func Enter(version string, takeSignals func() (wait func())) {
 		name, value, _ := strings.Cut(entry, "=")
 		_ = os.Setenv(name, value) // as above
 	}
+}
+
+// chooseObservability gives the node the HTTP port that the server would have opened. It decides once, because each
+// later start of the program has the flag that turns the server's own port off.
+func (c *command) chooseObservability(off bool) {
+	const chosen = "AIONDB_OBSERVABILITY_CHOSEN"
+	switch {
+	case c.get(chosen) != "":
+	case off:
+		c.set(daemon.ObservabilityBindEnv, "")
+		c.set(daemon.ObservabilityPortEnv, "")
+	default:
+		c.set(daemon.ObservabilityPortEnv, cmp.Or(c.get(daemon.ObservabilityPortEnv), daemon.DefaultObservabilityPort))
+	}
+	c.set(chosen, "true")
 }
 
 // host implements aiondb.Host. Its goroutines end with the process.

@@ -4,6 +4,7 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"net"
@@ -46,6 +47,8 @@ type Config struct {
 	Undo func(transaction, savepointMark, rollbackMark uint64)
 	// Forgets receives the name of something that a client has created, and that a start of the server forgets.
 	Forgets func(what string)
+	// Traffic may be nil.
+	Traffic *Traffic
 	Logger  hclog.Logger
 }
 
@@ -64,7 +67,10 @@ type Gate struct {
 }
 
 // New returns a Gate that does not serve yet.
-func New(cfg Config) *Gate { return &Gate{cfg: cfg, sessions: map[*session]struct{}{}} }
+func New(cfg Config) *Gate {
+	cfg.Traffic = cmp.Or(cfg.Traffic, new(Traffic))
+	return &Gate{cfg: cfg, sessions: map[*session]struct{}{}}
+}
 
 // Serve serves clients until ctx ends. Then it closes l and all sessions.
 func (g *Gate) Serve(ctx context.Context, l net.Listener) {

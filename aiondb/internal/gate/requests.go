@@ -102,6 +102,9 @@ func (q *requests) send(r *request, message []byte) {
 		if r.executes() {
 			q.executing = r
 		}
+		if r.executes() && !r.hidden && !r.continued {
+			q.gate.cfg.Traffic.Queries.Add(1)
+		}
 		q.answers.expect(r)
 	}
 	_, _ = q.out.Write(message) // flush gets the error too

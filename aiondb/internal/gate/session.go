@@ -39,13 +39,19 @@ type session struct {
 
 func (s *session) serve() {
 	raw := s.client // to close TLS would wait for the client
+	traffic := s.gate.cfg.Traffic
+	traffic.Connections.Add(1)
+	traffic.Active.Add(1)
+	defer traffic.Active.Add(-1)
 	defer s.gate.forget(s)
 	defer raw.Close()
 	defer s.cancel(nil)
 	context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now().Add(farewellTimeout)) })
 	late := time.AfterFunc(startupTimeout, func() { s.cancel(nil) })
 	relays, err := s.start()
-	late.Stop()
+	if late.Stop(); err != nil {
+		traffic.FailedLogins.Add(1)
+	}
 	if err != nil || !relays {
 		if encrypted, ok := s.client.(*tls.Conn); ok {
 			_ = encrypted.CloseWrite() // or libpq reports that its cancel request has failed
@@ -53,6 +59,7 @@ func (s *session) serve() {
 		s.gate.cfg.Logger.Debug("a client has left before its first query", "client", raw.RemoteAddr(), "error", err)
 		return
 	}
+	traffic.Logins.Add(1)
 	var requests sync.WaitGroup
 	requests.Go(func() { s.cancel(newRequests(s).run()) })
 	s.passAnswers()

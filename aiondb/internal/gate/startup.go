@@ -117,6 +117,8 @@ func (s *session) logIn() error {
 		}
 		if message[0] == 'Z' {
 			return s.welcome(message)
+		} else if message[0] == 'E' {
+			s.gate.cfg.Traffic.noteLoginError(message)
 		}
 		if _, err := s.client.Write(message); err != nil {
 			return err

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -46,6 +47,8 @@ type cluster struct {
 	*localcluster.Cluster
 	t   *testing.T
 	env []string // for the next start of a node
+
+	probePorts sync.Map
 }
 
 // bothForms runs a test with three nodes that are not started yet.
@@ -60,7 +63,9 @@ func newCluster(t *testing.T, linked bool) *cluster {
 	cfg := localcluster.Config{Binary: tool(t), Dir: filepath.Join(t.TempDir(), "c"), Engine: engines.AionDB, Spares: 1,
 		Env: Environ("AIONDB_HA_AIONDB_BIN="+Server(t), "AIONDB_HA_AIONDB_CHECKPOINT_BYTES=128kB",
 			"AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=600", "AIONDB_HA_ELECTION_TIMEOUT_MS=1500"),
-		NodeEnv: func(n localcluster.Node) []string { return append(c.env, "AIONDB_STORAGE_DATA_DIR="+n.DataDir) }}
+		NodeEnv: func(n localcluster.Node) []string {
+			return append(c.env, "AIONDB_STORAGE_DATA_DIR="+n.DataDir, "AIONDB_OBSERVABILITY_PORT="+c.probePort(n.ID))
+		}}
 	if linked {
 		bin, library := linkedServer(t)
 		cfg.Binary, cfg.Args = bin, []string{"--allow-unencrypted-storage"}

@@ -17,6 +17,10 @@ import (
 )
 
 func main() {
+	if len(os.Args) == 2 && os.Args[1] == "--version" {
+		fmt.Println("aiondb 0.0.0-standin")
+		return
+	}
 	fmt.Println("- WARN this is a stand-in for tests, not AionDB")
 	db := openStore(os.Getenv("AIONDB_STORAGE_DATA_DIR"))
 	if role := "role " + os.Getenv("AIONDB_BOOTSTRAP_USER"); db.catalog[role] == nil && role != "role " {
