@@ -2,6 +2,7 @@ package aiondb
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -10,8 +11,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-
-	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
@@ -41,9 +40,12 @@ func Owner(dataDir string) (string, error) {
 	return filepath.Join(resolve(dataDir), cmp.Or(m.Database, "..")), err
 }
 
-// HasDatabase reports whether a directory has the files of a lone server.
+// HasDatabase reports whether a directory has the files of a lone server. The file aiondb.storage alone is no
+// database: `aiondb upgrade` creates it in any directory.
 func HasDatabase(dataDir string) bool {
-	return exists(filepath.Join(dataDir, format.Storage)) || exists(filepath.Join(dataDir, format.Catalog.Dir()))
+	_, err := format.ReadStorage(dataDir)
+	return errors.Is(err, format.ErrBackend) || exists(filepath.Join(dataDir, format.Catalog.Dir())) ||
+		exists(filepath.Join(dataDir, format.Storage)) && exists(filepath.Join(dataDir, format.Rows.Dir()))
 }
 
 // checkOwnDirectory refuses the database of a lone server where a node keeps its own files. The node would begin empty
@@ -84,8 +86,9 @@ func fingerprint(dataDir string) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)[:16]), nil
 }
 
-// adopt marks the directory from, and copies its database to dir if that has none. It never changes that database.
-func adopt(dir, from string, log hclog.Logger) error {
+// adopt marks the directory Config.Adopt, and copies its database if the node has none. It never changes that database.
+func (db *DB) adopt() error {
+	dir, from := db.cfg.Dir, db.cfg.Adopt
 	if from == "" {
 		return nil
 	}
@@ -116,8 +119,8 @@ func adopt(dir, from string, log hclog.Logger) error {
 			"check that all disks are mounted. To get a copy from that cluster, move %s out of %[2]s. To adopt the old "+
 			"data again, remove %[4]s there", dir, from, strings.Join(databaseFiles(), ", "), markerName)
 	case now.Adopted != "" && end.LSN == 0:
-		log.Info("adopting a database", "from", from)
-		if err := copyDatabase(dir, from, now.Adopted, func() error { return mark(true) }); err != nil {
+		db.logger.Info("adopting a database", "from", from)
+		if err := db.copyDatabase(from, now.Adopted, func() error { return mark(true) }); err != nil {
 			return fmt.Errorf("adopt %s: %w", from, err)
 		}
 		return mark(false)
@@ -131,10 +134,14 @@ func adopt(dir, from string, log hclog.Logger) error {
 		"kept. %s", dir, from, continueWith(dir, from))
 }
 
+// continueWith returns the remedies for a node with two databases. None removes the cluster's.
 func continueWith(dir, from string) string {
-	return fmt.Sprintf("To continue with the cluster's, move %s out of %s. To continue with the other, begin a new "+
-		"cluster with empty directories in place of %s, and remove the marker %s", strings.Join(databaseFiles(), ", "),
-		from, filepath.Dir(dir), filepath.Join(from, markerName))
+	first := fmt.Sprintf("To continue with the cluster's, move %s out of %s", strings.Join(databaseFiles(), ", "), from)
+	if found, err := mirror.Survey(from); err == nil && !found.Tables {
+		return "The lone server's has no table. " + first
+	}
+	return fmt.Sprintf("%s. To serve the other as well, move those to a new directory, and let a second cluster adopt "+
+		"that. Keep %s in both cases", first, dir)
 }
 
 // databaseFiles returns the names that a database has in the directory of a lone server.
@@ -142,8 +149,10 @@ func databaseFiles() []string {
 	return []string{format.Rows.Dir(), format.Catalog.Dir(), format.Storage}
 }
 
-// copyDatabase builds the database beside dir, and renames it when it is durable and from is marked.
-func copyDatabase(dir, from, print string, mark func() error) (err error) {
+// copyDatabase builds the database beside Config.Dir, and renames it when it is durable, a server has started from
+// it, and from is marked.
+func (db *DB) copyDatabase(from, print string, mark func() error) (err error) {
+	dir := db.cfg.Dir
 	if err := checkUnused(from); err != nil {
 		return err
 	}
@@ -152,7 +161,15 @@ func copyDatabase(dir, from, print string, mark func() error) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(staged)) }()
-	if err := mirror.Adopt(staged, from); errors.Is(err, format.ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
+	found, err := mirror.Adopt(staged, from, func(dataDir string) error {
+		db.logger.Info("trying whether a server starts from the copy")
+		if err := db.tryStart(context.Background(), dataDir); err != nil {
+			return fmt.Errorf("a server cannot use the copy: %w: the original is unchanged: correct that with a lone "+
+				"server, and run CHECKPOINT before you stop it", err)
+		}
+		return nil
+	})
+	if errors.Is(err, format.ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%w: check the directory with `aiondb doctor`", err)
 	} else if err != nil {
 		return err
@@ -163,12 +180,40 @@ func copyDatabase(dir, from, print string, mark func() error) (err error) {
 	if err := mark(); err != nil {
 		return err
 	}
+	if warning := adoptionWarning(found, from, print); warning != "" {
+		db.logger.Warn(warning)
+		db.adopted.Store(warning + "; the next start of this node ends this warning")
+	}
 	if exists(dir) { // of an earlier start without data
 		if err := durable.Rename(dir, durable.AsideName(dir, "empty")); err != nil {
 			return err
 		}
 	}
 	return durable.Rename(staged, dir)
+}
+
+// adoptionWarning returns how the copy of a database may differ from the last answers of its lone server, or "".
+func adoptionWarning(found mirror.Findings, from, print string) string {
+	if origin, _ := os.ReadFile(filepath.Join(from, originName)); string(origin) == print {
+		return "" // a cluster has written these logs
+	}
+	var doubts []string
+	if found.LateCommits > 0 {
+		doubts = append(doubts, fmt.Sprintf("has commits after its last CHECKPOINT (%d), of which a start also replays "+
+			"what ROLLBACK TO SAVEPOINT or an exception handler had undone: check the rows", found.LateCommits))
+	}
+	if len(found.DroppedKeys) > 0 {
+		doubts = append(doubts, "had lost the indexes of these keys, as after DROP CONSTRAINT, so the copy does not "+
+			"enforce them: "+strings.Join(found.DroppedKeys, ", "))
+	}
+	if len(found.Overloaded) > 0 {
+		doubts = append(doubts, "has dropped an overload of these functions, and a start drops all: create the others "+
+			"again: "+strings.Join(found.Overloaded, ", "))
+	}
+	if len(doubts) == 0 {
+		return ""
+	}
+	return "the adopted database " + strings.Join(doubts, "; it ")
 }
 
 // checkUnused fails if a process that this one can see has opened the catalog log in a directory. A server takes no

@@ -108,6 +108,7 @@ func (db *DB) Condition() failover.Condition {
 	warn("", db.sizeWarning.Load())
 	warn("", db.program.warning())
 	c.Version = db.program.first.Load()
+	warn("", db.adopted.Load())
 	if db.tls != nil {
 		warn("", db.tls.warning.Load())
 	}

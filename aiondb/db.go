@@ -65,6 +65,7 @@ type DB struct {
 	aside     sync.Mutex  // held while a second server runs, so that there is no third
 
 	changed, startFailure, checkpointFailure, sizeWarning, portFailure note
+	adopted                                                            note // the warning of an adoption by this process
 
 	// roles is held while the role changes. A tenure that runs owns server and hosted.
 	roles           sync.Mutex
@@ -91,7 +92,7 @@ func Open(cfg Config) (_ *DB, err error) {
 	if err := errors.Join(checkNotReleased(cfg.Dir), checkOwnDirectory(cfg.Dir)); err != nil {
 		return nil, err
 	}
-	if err := adopt(cfg.Dir, cfg.Adopt, db.logger); err != nil {
+	if err := db.adopt(); err != nil {
 		return nil, err
 	}
 	db.log, err = replog.Open(replog.Config{
@@ -106,6 +107,7 @@ func Open(cfg Config) (_ *DB, err error) {
 	for _, name := range append(left, serverName) {
 		db.removeWorkingFiles(filepath.Join(cfg.Dir, name))
 	}
+	keepToolsOut(cfg.Dir)
 	db.standby = &standby{db: db}
 	db.unproven.Store(cfg.ColdStandby)
 	db.startMaintenance()
@@ -132,6 +134,7 @@ func (db *DB) startMaintenance() {
 	tasks.Go(func() { every(ctx, inspectInterval, db.checkEntrance) })
 	tasks.Go(func() { db.scrub(ctx) })
 	tasks.Go(func() { db.program.watch(ctx, db.cfg.Bin) })
+	tasks.Go(func() { every(ctx, inspectInterval, db.noteCurrent) })
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.watchSpace) })
 	db.stopMaintenance = func() { cancel(); tasks.Wait() }
 }

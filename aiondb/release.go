@@ -2,6 +2,7 @@ package aiondb
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,7 +25,7 @@ const (
 // ErrNotLastPrimary is wrapped by the error of Release for a node that may lack acknowledged writes.
 var ErrNotLastPrimary = errors.New("this node was not the last primary that it knows of")
 
-// Released describes a release.
+// Released describes a release or a backup.
 type Released struct {
 	// To is the data directory for a lone server.
 	To       string            `json:"to"`
@@ -33,6 +34,8 @@ type Released struct {
 	Before string `json:"before,omitempty"`
 	// Role is the cluster's own role, which may be dropped.
 	Role string `json:"role,omitempty"`
+	// Checked means that a server has started from the files in To.
+	Checked bool `json:"checked"`
 }
 
 // notePrimary records an epoch of this node for Release. If the note is lost, Release only asks for force.
@@ -54,14 +57,21 @@ func checkNotReleased(dir string) error {
 //
 // The directory to must have no database, except one that this node has adopted. Release moves that aside. A release
 // that was interrupted can be repeated.
-func Release(dir, to string, force bool) (r Released, err error) {
+//
+// Release starts no server, so its result is not Checked. Tool.Release does.
+func Release(dir, to string, force bool) (Released, error) {
+	return Tool{Force: force}.Release(context.Background(), dir, to)
+}
+
+// Release is the function Release with a check by a start. If that fails, the node can start again.
+func (t Tool) Release(ctx context.Context, dir, to string) (r Released, err error) {
 	dir, r.To = resolve(dir), resolve(to)
 	if r.Position, err = End(dir); err != nil || r.Position.LSN == 0 {
 		return r, cmp.Or(err, fmt.Errorf("%s has no database of the engine aiondb", dir))
 	}
 	var epoch protocol.Epoch
 	_ = durable.ReadJSON(filepath.Join(dir, primaryName), &epoch) // 0 if it never was primary
-	if epoch != r.Position.Timeline && !force {
+	if epoch != r.Position.Timeline && !t.Force {
 		return r, fmt.Errorf("%w: its log ends at %v", ErrNotLastPrimary, r.Position)
 	}
 	owner, err := Owner(r.To)
@@ -86,9 +96,13 @@ func Release(dir, to string, force bool) (r Released, err error) {
 		return r, err
 	}
 	r.Role = login.User
+	if r.Checked, err = t.finishPlain(ctx, staged); err != nil {
+		return r, err
+	}
 	if err := durable.ReplaceJSON(filepath.Join(dir, releasedName), r); err != nil {
 		return r, err
 	}
+	letToolsIn(dir)
 	err = r.publish(dir, staged)
 	return r, err
 }

@@ -12,8 +12,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/aiondb/aiondb-ha/aiondb"
-	"github.com/aiondb/aiondb-ha/internal/daemon"
-	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -25,7 +23,8 @@ func (a *app) releaseCommand() *cobra.Command {
 		Use: "release DIR", Short: "turn a cluster's AionDB database into a plain one",
 		Long: "Stop the standbys first, so that none takes over, and then the primary. Run the command there. DIR is the\n" +
 			"data directory of the node, or that of a linked server. Afterwards it is a data directory for a lone\n" +
-			"AionDB server.\n" +
+			"AionDB server. The command first starts a server from the new files. If it finds no program for that, it\n" +
+			"says that it has not checked them.\n" +
 			"\n" +
 			"Nothing is deleted. The node keeps its files, and does not start again. Do not start the other nodes\n" +
 			"either: they would continue with their copies.",
@@ -36,17 +35,15 @@ func (a *app) releaseCommand() *cobra.Command {
 func setupRelease(fs *pflag.FlagSet) runner {
 	to := fs.String("to", "", "write the plain database to `DIR` instead")
 	force := fs.Bool("force", false, "release a node that may lack acknowledged writes")
+	flags := addToolFlags(fs)
 	return func(a *app, in *input) error {
-		dir, err := aiondb.Owner(in.args[0])
-		if err != nil {
+		dir, err := databaseDir(in.args[0])
+		if err = cmp.Or(err, checkRootOwns(*to)); err != nil {
 			return err
 		}
-		dir = cmp.Or(dir, filepath.Join(in.args[0], engines.AionDB.Dir))
-		if err := daemon.CheckOwner(dir); err != nil {
-			return err
-		}
-		if err := checkRootOwns(*to); err != nil {
-			return err
+		tool, missing := flags.tool(a, *force)
+		if missing != nil && flags.named(a) != "" {
+			return missing
 		}
 		end, err := aiondb.End(dir)
 		switch {
@@ -59,17 +56,23 @@ func setupRelease(fs *pflag.FlagSet) runner {
 				return err
 			}
 		}
-		r, err := aiondb.Release(dir, cmp.Or(*to, in.args[0]), *force)
+		r, err := tool.Release(a.ctx, dir, cmp.Or(*to, in.args[0]))
 		switch {
 		case errors.Is(err, aiondb.ErrNotLastPrimary):
 			return fmt.Errorf("%w: run the command on the primary of that epoch, or accept missing writes with --force", err)
+		case errors.Is(err, aiondb.ErrCheckFailed):
+			return fmt.Errorf("%w: nothing is released, and the node can start again: to get the files anyway, add "+
+				"--unchecked", err)
 		case err != nil:
 			return err
 		case in.json:
 			return a.object(r)
 		}
-		fmt.Fprintf(a.stdout, "%s is a plain AionDB directory, with the data up to %s\n", term.Safe(r.To),
-			describePosition(&r.Position))
+		fmt.Fprintf(a.stdout, "%s is a plain AionDB directory, with the data up to %s\n%s\n", term.Safe(r.To),
+			describePosition(&r.Position), describeCheck(r.Checked))
+		if missing != nil {
+			fmt.Fprintln(a.stdout, "AionDB's server is not on the PATH: keep the nodes' directories until it has started here")
+		}
 		if r.Before != "" {
 			fmt.Fprintf(a.stdout, "the files from before the adoption are in %s\n", term.Safe(r.Before))
 		}

@@ -34,6 +34,8 @@ func (a *app) nodeCommands() []*cobra.Command {
 		a.tokenCommand(),
 		a.certCommand(),
 		a.recoverCommand(),
+		a.backupCommand(),
+		a.doctorCommand(),
 		a.releaseCommand(),
 		a.postgresCommand(),
 		a.logCommand(),

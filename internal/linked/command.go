@@ -2,11 +2,15 @@ package linked
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"os/signal"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/aiondb"
 	"github.com/aiondb/aiondb-ha/internal/daemon"
@@ -90,18 +94,42 @@ func (c *command) enabled() (bool, error) {
 	return on, nil
 }
 
-// checkAlone refuses to write to the directory of a cluster without that cluster. Tools that only read get a warning.
-func (c *command) checkAlone(stderr io.Writer) error {
+// checkAlone refuses to write to the directory of a cluster without that cluster. It does the work of doctor and
+// upgrade there itself, and then reports that the process is done.
+func (c *command) checkAlone(stdout io.Writer) (done bool, err error) {
 	dir := c.dataDir()
 	owner, err := aiondb.Owner(dir)
-	if c.tool == "help" || owner == "" && err == nil {
-		return nil
+	switch {
+	case c.tool == "help" || owner == "" && err == nil:
+		return false, nil
+	case err == nil && (c.tool == "doctor" || c.tool == "upgrade"):
+		return true, c.checkNode(stdout, owner)
 	}
-	err = cmp.Or(err, fmt.Errorf("%s belongs to a cluster, whose data is in %s: to use it without HA, stop all nodes "+
-		"and run `aiondb-ha release %[1]s` on the last primary", dir, owner))
-	if c.tool == "doctor" || c.tool == "upgrade" {
-		fmt.Fprintln(stderr, "aiondb-ha: warning:", err)
-		return nil
+	return true, cmp.Or(err, fmt.Errorf("%s belongs to a cluster, whose data is in %s: to use it without HA, stop all "+
+		"nodes and run `aiondb-ha release %[1]s` on the last primary", dir, owner))
+}
+
+// checkNode checks the database of a node, and whether this program starts from it. The server's own tools know
+// neither the mirror's checksums nor its place.
+func (c *command) checkNode(stdout io.Writer, dir string) (err error) {
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	tool, untried := aiondb.Tool{Environ: c.environ}, daemon.CheckOwner(dir)
+	if untried == nil {
+		tool.Bin, untried = os.Executable()
+	}
+	started, err := tool.Check(ctx, dir)
+	if errors.Is(err, aiondb.ErrCheckFailed) {
+		return fmt.Errorf("%w: nothing is changed: if the former program can, keep that, and upgrade a backup instead: "+
+			"see `aiondb-ha help backup`", err)
+	} else if err != nil {
+		return err
+	}
+	fmt.Fprintf(stdout, "aiondb-ha: the files in %s are as the cluster wrote them, and stay unchanged\n", dir)
+	if started {
+		_, err = fmt.Fprintln(stdout, "aiondb-ha: this server has started from them, so they need no upgrade")
+	} else {
+		_, err = fmt.Fprintln(stdout, "aiondb-ha: NOT CHECKED by a start:", cmp.Or(untried, errors.New("they are empty")))
 	}
 	return err
 }

@@ -32,7 +32,7 @@ func Enter(version string, takeSignals func() (wait func())) {
 	c := parseCommand(os.Args[1:], os.Environ())
 	on, err := c.enabled()
 	if c.tool != "" || err == nil && !on {
-		if err := c.checkAlone(os.Stderr); err != nil {
+		if done, err := c.checkAlone(os.Stdout); done {
 			exit(err)
 		}
 		return

@@ -59,6 +59,7 @@ func FuzzFiles(f *testing.F) {
 				p.Text()
 				p.Columns()
 			}
+			Record(b).Obstacle()
 		}
 		if once, err := copyOf(b, 0); err == nil {
 			if twice, err := copyOf(once, 0); err != nil || !bytes.Equal(once, twice) {

@@ -71,6 +71,7 @@ const (
 	lengthBytes    = 4
 	payloadOffset  = lengthBytes + 8
 	frameBytes     = 19
+	databaseOffset = 11 // in a frame
 	minRecordBytes = payloadOffset + 1 + ChecksumBytes
 )
 
@@ -79,6 +80,8 @@ const (
 	logVersion  = 3
 	frameMarker = 0xff
 	modeBytes   = 2 // LSNs count bytes, not records
+
+	firstDatabase = 1 // that of a record without a frame
 )
 
 var (
@@ -120,12 +123,12 @@ func (r Record) LSN() uint64 { return binary.LittleEndian.Uint64(r[lengthBytes:]
 // Checksum returns the last bytes of the record.
 func (r Record) Checksum() [ChecksumBytes]byte { return [ChecksumBytes]byte(r[len(r)-ChecksumBytes:]) }
 
-// Payload returns what the record says, in its memory. It is nil for a compressed record, and for one of a later
-// version.
+// Payload returns what the record says, in its memory. It is nil for a compressed record, for one of a later
+// version, and for one of another database than the first, because Chain.Encode writes no frame.
 func (r Record) Payload() Payload {
 	p := Payload(r[payloadOffset : len(r)-ChecksumBytes])
 	if p[0] == frameMarker {
-		if len(p) <= frameBytes || p[1] != logVersion || p[2] != 0 {
+		if len(p) <= frameBytes || p[1] != logVersion || p[2] != 0 || databaseOf(p) != firstDatabase {
 			return nil
 		}
 		p = p[frameBytes:]
@@ -134,6 +137,20 @@ func (r Record) Payload() Payload {
 		return nil
 	}
 	return p
+}
+
+func databaseOf(frame []byte) uint32 { return binary.LittleEndian.Uint32(frame[databaseOffset:]) }
+
+// Obstacle returns why Payload is nil, as the end of a sentence about the record.
+func (r Record) Obstacle() string {
+	p := r[payloadOffset : len(r)-ChecksumBytes]
+	switch framed := len(p) > frameBytes && p[0] == frameMarker && p[1] == logVersion; {
+	case framed && p[2] != 0:
+		return "is compressed, and aiondb-ha reads only what a server has written without WAL compression"
+	case framed && databaseOf(p) != firstDatabase:
+		return fmt.Sprintf("belongs to database %d, and this aiondb-ha keeps only database %d", databaseOf(p), firstDatabase)
+	}
+	return "is of a later AionDB than this aiondb-ha knows"
 }
 
 // Chain checks that records follow each other. A server ends its log at the first one that does not.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -20,6 +21,9 @@ const (
 	storageHeader   = len(storageMagic) + 8
 	maxStorageBytes = 64 << 10
 )
+
+// ErrBackend is wrapped by the error for a data directory with another storage backend than durable.
+var ErrBackend = errors.New("the storage backend")
 
 // ReadStorage returns the file Storage of a data directory whose logs this package can read.
 func ReadStorage(dataDir string) ([]byte, error) {
@@ -50,7 +54,7 @@ func checkStorage(b []byte) error {
 	case storage.Major != 1:
 		return fmt.Errorf("%w: storage format %d, want 1", ErrVersion, storage.Major)
 	case storage.Backend != "durable":
-		return fmt.Errorf("the storage backend is %q: dump the data, and restore it with the backend durable",
+		return fmt.Errorf("%w is %q: dump the data, and restore it with the backend durable", ErrBackend,
 			storage.Backend)
 	}
 	return nil

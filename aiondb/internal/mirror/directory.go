@@ -58,9 +58,9 @@ func (d directory) save(s, before state) error {
 }
 
 func (d directory) changed(name, how string) error {
-	return fmt.Errorf("the files of the database were damaged, or %w: %s %s. They are kept. If the other nodes have "+
-		"the data, stop this node, move %s away, and start it to get a copy", ErrChanged, d.path(name), how,
-		filepath.Dir(string(d)))
+	return fmt.Errorf("the files of the database were damaged, or %w: %s %s. They are kept. Only if `aiondb-ha "+
+		"status` shows another node as primary: stop this node, move %s away, and start it to get a copy",
+		ErrChanged, d.path(name), how, filepath.Dir(string(d)))
 }
 
 // append is the sink that writes.
@@ -150,8 +150,13 @@ func (d directory) read(w io.Writer, name string, want content) error {
 		return err
 	}
 	defer file.Close()
+	return d.readFile(w, file, name, want)
+}
+
+// readFile is read for an open file.
+func (d directory) readFile(w io.Writer, file io.ReaderAt, name string, want content) error {
 	var got content
-	if _, err := io.Copy(io.MultiWriter(w, &got), io.LimitReader(file, want.Size)); err != nil {
+	if _, err := io.Copy(io.MultiWriter(w, &got), io.NewSectionReader(file, 0, want.Size)); err != nil {
 		return err
 	}
 	if got != want {

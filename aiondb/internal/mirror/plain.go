@@ -12,25 +12,46 @@ import (
 	"path/filepath"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
-	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/internal/replog"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// trialName is the data directory of a server that proves an adoption or a plain directory.
+const trialName = ".trial"
+
 // Adopt creates a database in the new directory dir from the data directory of a stopped server, which it only
 // reads. The database is at LSN 1 of timeline 0. Equal directories result in the same identity.
-func Adopt(dir, from string) error {
-	files, s := New(dir).files, state{Format: manifestFormat, Lineage: protocol.Lineage{{End: 1}}}
+//
+// start must start a server in the directory that it gets, which has what the first primary's server will find.
+func Adopt(dir, from string, start func(dataDir string) error) (Findings, error) {
+	m := New(dir)
+	f, err := m.adopt(from)
+	if err != nil {
+		return f, err
+	}
+	trial := filepath.Join(dir, trialName)
+	if _, err = m.Stage(trial); err == nil {
+		err = start(trial)
+	}
+	return f, errors.Join(err, os.RemoveAll(trial))
+}
+
+func (m *Mirror) adopt(from string) (f Findings, err error) {
+	files, s := m.files, &m.state
+	*s = state{Format: manifestFormat, Lineage: protocol.Lineage{{End: 1}}}
 	storage, err := format.ReadStorage(from)
 	if err = cmp.Or(err, files.create()); err != nil {
-		return err
+		return f, err
 	}
 	first := [format.Logs]uint64{1, 1}
 	snapshot, lsn, err := copySnapshot(files.path(format.Snapshot), filepath.Join(from, format.Snapshot), 0)
 	if err == nil {
 		s.Snapshot, first[format.Rows] = snapshot, lsn
 	} else if !errors.Is(err, fs.ErrNotExist) {
-		return err
+		return f, err
+	}
+	if f, err = Survey(from); err != nil {
+		return f, err
 	}
 	identity := sha256.New()
 	fmt.Fprintln(identity, s.Snapshot.Size, s.Snapshot.CRC32)
@@ -41,21 +62,39 @@ func Adopt(dir, from string) error {
 	}}
 	r.add(pieceStorage, 0, storage)
 	for l := range format.Logs {
-		if err := adoptLog(&r, directory(from), l, first[l]); err != nil {
-			return err
+		if err := adoptLog(&r, directory(from), l, first[l], f); err != nil {
+			return f, err
 		}
 	}
 	if err := r.finish(); err != nil {
-		return err
+		return f, err
 	}
-	if err := files.save(s, state{}); err != nil {
-		return err
+	if err := files.save(*s, state{}); err != nil {
+		return f, err
 	}
-	return replog.WriteIdentity(dir, hex.EncodeToString(identity.Sum(nil)[:16]))
+	return f, replog.WriteIdentity(m.dir, hex.EncodeToString(identity.Sum(nil)[:16]))
 }
 
-// adoptLog adds the records of a log from an LSN on. Like a server, it leaves out an incomplete last one.
-func adoptLog(to *round, from directory, l format.Log, first uint64) error {
+// adoptLog adds the records of a log from an LSN on. The catalog also gets the end of each dropped key, as early as
+// possible, because a later index may take its name.
+func adoptLog(to *round, from directory, l format.Log, first uint64, f Findings) error {
+	var chain format.Chain
+	return readLone(from, l, first, func(mode byte, r format.Record, p format.Payload) error {
+		if l != format.Catalog || len(f.forgetAfter) == 0 {
+			return to.record(l, mode, r, false)
+		}
+		err := to.record(l, mode, chain.Encode(nil, mode, p), false)
+		if index, dropped := f.forgetAfter[r.LSN()]; dropped && err == nil {
+			end := format.NewPayload(format.ForgetIndex, p.Transaction(), index)
+			return to.record(l, mode, chain.Encode(nil, mode, end), false)
+		}
+		return err
+	})
+}
+
+// readLone calls visit for the records of a stopped server's log from an LSN on. Like a server, it leaves out an
+// incomplete last one.
+func readLone(from directory, l format.Log, first uint64, visit func(byte, format.Record, format.Payload) error) error {
 	numbers, err := l.Segments(string(from))
 	if err != nil || len(numbers) == 0 {
 		return cmp.Or(err, fmt.Errorf("%s has no log segment", from.path(l.Dir())))
@@ -72,7 +111,11 @@ func adoptLog(to *round, from directory, l format.Log, first uint64) error {
 		func(mode byte, r format.Record) error {
 			switch found = found || r.LSN() == first; {
 			case found:
-				return to.record(l, mode, r, false)
+				p, err := payloadOf(l, r)
+				if err != nil {
+					return err
+				}
+				return visit(mode, r, p)
 			case r.LSN() > first:
 				return gap
 			}
@@ -84,42 +127,43 @@ func adoptLog(to *round, from directory, l format.Log, first uint64) error {
 	return err
 }
 
-// WritePlain writes a data directory for a lone server to the new directory to, durably. It has every whole round
-// of the log, because a stopped node does not know which of the last ones were acknowledged. Its catalog log has only
-// the last value of each sequence.
-func (m *Mirror) WritePlain(to string) (_ Login, err error) {
-	whole := New(to)
-	defer func() { err = errors.Join(err, os.RemoveAll(string(whole.files))) }()
-	if whole.state, err = m.writeWhole(whole.files); err != nil {
-		return Login{}, err
-	}
-	if whole.state.Storage.Size == 0 {
-		return Login{}, errors.New("this node has no database yet")
-	}
-	if _, err := whole.Stage(to); err != nil {
-		return Login{}, err
-	}
-	return whole.state.Login, filepath.WalkDir(to, func(path string, _ fs.DirEntry, err error) error {
-		if path == string(whole.files) {
-			return fs.SkipDir
-		}
-		return cmp.Or(err, durable.Sync(path))
-	})
-}
-
-// writeWhole copies the files to d, and adds the rounds that only the replicated log has.
-func (m *Mirror) writeWhole(d directory) (state, error) {
+// WritePlain is Still.WritePlain for a loaded mirror. The result has every whole round of the log, because a stopped
+// node does not know which of the last ones were acknowledged.
+func (m *Mirror) WritePlain(to string) (Login, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s := m.state.clone()
-	if err := d.create(); err != nil {
-		return s, err
+	s := &Still{dir: m.files, state: m.state, log: m.log, files: map[string]*os.File{}}
+	defer s.Close()
+	if err := s.open(); err != nil {
+		return Login{}, err
 	}
-	for name, c := range s.files() {
-		if err := durable.Create(d.path(name), func(w io.Writer) error { return m.files.read(w, name, c) }); err != nil {
-			return s, err
+	return s.WritePlain(to, io.Discard)
+}
+
+// TryPlain calls start with a data directory that has the files of the result of WritePlain. A server can run there
+// without changing that result.
+func TryPlain(plain string, start func(dataDir string) error) (err error) {
+	from, trial := directory(plain), directory(filepath.Join(plain, trialName))
+	sizes, err := from.sizes()
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(string(trial))) }()
+	err = trial.create()
+	for name, size := range sizes {
+		if err != nil {
+			return err
+		}
+		if size > format.HeaderBytes { // a server appends only to the empty last segments
+			err = linkOrCopy(trial.path(name), from.path(name), size)
+		} else {
+			var header []byte
+			header, err = os.ReadFile(from.path(name))
+			err = cmp.Or(err, os.WriteFile(trial.path(name), header, 0o600))
 		}
 	}
-	err := s.replay(m.log, d.append)
-	return s, err
+	if err != nil {
+		return err
+	}
+	return start(string(trial))
 }

@@ -70,8 +70,7 @@ func payloadOf(l format.Log, r format.Record) (format.Payload, error) {
 	if p := r.Payload(); p != nil {
 		return p, nil
 	}
-	return nil, fmt.Errorf("%w: the record with LSN %d in %s is compressed, or of a later AionDB than this aiondb-ha "+
-		"knows", format.ErrVersion, r.LSN(), l.Dir())
+	return nil, fmt.Errorf("%w: the record with LSN %d in %s %s", format.ErrVersion, r.LSN(), l.Dir(), r.Obstacle())
 }
 
 // add takes the next record, and returns the transaction that it commits, if any. It copies what it keeps.

@@ -1,0 +1,150 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/aiondb/aiondb-ha/aiondb"
+	"github.com/aiondb/aiondb-ha/internal/daemon"
+	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/internal/term"
+)
+
+// stepEvery is the time between two lines about one step of an aiondb.Tool.
+const stepEvery = 2 * time.Second
+
+func (a *app) backupCommand() *cobra.Command {
+	return a.data(&cobra.Command{
+		Use: "backup DIR COPY", Short: "copy the AionDB database of a running node",
+		Long: "DIR is the data directory of any node with data, or that of a linked server. The node keeps running, and\n" +
+			"nothing in DIR is locked or changed. Run the command as the node's user.\n" +
+			"\n" +
+			"The new directory COPY has every write that was acknowledged before the command began. It gets its name\n" +
+			"when a server has started from its files. To restore it, start a new cluster with --aiondb-adopt COPY.\n" +
+			"For the cluster's own state, use snapshot save.",
+		Example: "aiondb-ha backup /var/lib/aiondb-ha /var/backups/aiondb/monday",
+	}, setupBackup)
+}
+
+func setupBackup(fs *pflag.FlagSet) runner {
+	flags := addToolFlags(fs)
+	force := fs.Bool("force", false, "copy a node that is stopped or may lack acknowledged writes")
+	return func(a *app, in *input) error {
+		dir, err := databaseDir(in.args[0])
+		if err = cmp.Or(err, checkRootOwns(in.args[1])); err != nil {
+			return err
+		}
+		tool, err := flags.tool(a, *force)
+		if err != nil {
+			return err
+		}
+		r, err := tool.Backup(a.ctx, dir, in.args[1])
+		switch {
+		case err != nil && a.ctx.Err() != nil:
+			return errors.New("interrupted: there is no backup")
+		case errors.Is(err, aiondb.ErrNotCurrent):
+			return fmt.Errorf("%w: use another node, or accept missing writes with --force", err)
+		case errors.Is(err, aiondb.ErrCheckFailed):
+			return fmt.Errorf("%w: there is no backup: see `aiondb-ha status`, or keep such files with --unchecked", err)
+		case err != nil:
+			return err
+		}
+		return a.result(in, r, "%s is a backup with the data up to %s\n%s", term.Safe(r.To),
+			describePosition(&r.Position), describeCheck(r.Checked))
+	}
+}
+
+func (a *app) doctorCommand() *cobra.Command {
+	return a.data(&cobra.Command{
+		Use: "doctor DIR", Short: "check the AionDB database of a node",
+		Long: "DIR is the data directory of a node, which may run, or that of a linked server. The command compares all\n" +
+			"checksums, and starts a server from a temporary copy in DIR. Run it as the node's user.\n" +
+			"\n" +
+			"Before you upgrade AionDB, run it with the new program.",
+		Example: "aiondb-ha doctor /var/lib/aiondb-ha --aiondb-bin ./aiondb-new",
+	}, setupDoctor)
+}
+
+func setupDoctor(fs *pflag.FlagSet) runner {
+	flags := addToolFlags(fs)
+	return func(a *app, in *input) error {
+		dir, err := databaseDir(in.args[0])
+		if err != nil {
+			return err
+		}
+		tool, err := flags.tool(a, false)
+		if err != nil {
+			return err
+		}
+		started, err := tool.Check(a.ctx, dir)
+		if err != nil {
+			return err
+		}
+		return a.result(in, map[string]bool{"checked": started}, "the files in %s are as the cluster wrote them\n%s",
+			term.Safe(dir), describeCheck(started))
+	}
+}
+
+// databaseDir returns the directory of the engine aiondb for the data directory of a node or of a linked server. It
+// refuses root for that of another user, whose data would run in a server of root.
+func databaseDir(dataDir string) (string, error) {
+	dir, err := aiondb.Owner(dataDir)
+	dir = cmp.Or(dir, filepath.Join(dataDir, engines.AionDB.Dir))
+	return dir, cmp.Or(err, daemon.CheckOwner(dir))
+}
+
+// toolFlags are the flags of the commands that check a database by a start.
+type toolFlags struct {
+	bin       *string
+	unchecked *bool
+}
+
+func addToolFlags(fs *pflag.FlagSet) toolFlags {
+	return toolFlags{
+		fs.String("aiondb-bin", "", "the `PATH` of AionDB's server, for the check (default: aiondb on the PATH)"),
+		fs.Bool("unchecked", false, "start no server from the data"),
+	}
+}
+
+// named returns the program that the user has named, or "".
+func (f toolFlags) named(a *app) string {
+	return cmp.Or(*f.bin, a.getenv(settings.EnvPrefix+"AIONDB_BIN"))
+}
+
+// tool returns a Tool that reports its progress on stderr. After an error, that Tool has no program.
+func (f toolFlags) tool(a *app, force bool) (t aiondb.Tool, err error) {
+	var shown string
+	var last time.Time
+	t = aiondb.Tool{Environ: a.environ, Force: force, Progress: func(step string, done, total int64) {
+		switch {
+		case step == shown && time.Since(last) < stepEvery:
+			return
+		case total > 0:
+			fmt.Fprintf(a.stderr, "%s: %s of %s MiB\n", step, megabytes(done), megabytes(total+1<<20-1))
+		default:
+			fmt.Fprintln(a.stderr, step)
+		}
+		shown, last = step, time.Now()
+	}}
+	if *f.unchecked {
+		return t, nil
+	}
+	if t.Bin, err = aiondb.FindBin(f.named(a)); err != nil {
+		return t, fmt.Errorf("%w, or do without the check with --unchecked", err)
+	}
+	return t, nil
+}
+
+func describeCheck(checked bool) string {
+	if checked {
+		return "checked: a server has started from these files"
+	}
+	return "NOT CHECKED: no server has started from these files"
+}
