@@ -61,7 +61,7 @@ func (db *DB) makeCheckpoints(ctx context.Context) {
 		defer db.aside.Unlock()
 		dir, began := filepath.Join(db.cfg.Dir, checkpointName), time.Now()
 		err := db.mirror.Checkpoint(dir, func() error { return db.snapshot(ctx, dir) },
-			func() error { return db.runAside(ctx, dir, "") })
+			func(schema *mirror.Schema) error { return db.trySnapshot(ctx, dir, schema) })
 		if err == nil {
 			retry = backoff{}
 			db.checkpointFailure.Store("")
@@ -70,7 +70,7 @@ func (db *DB) makeCheckpoints(ctx context.Context) {
 		} else if ctx.Err() == nil {
 			retry.failed()
 			if db.checkpointFailure.Load() == "" {
-				db.unproven.Store(true)
+				db.suspect()
 			}
 			db.checkpointFailure.Store(err.Error())
 			db.logger.Warn("cannot make a checkpoint", "error", err)
@@ -79,14 +79,43 @@ func (db *DB) makeCheckpoints(ctx context.Context) {
 }
 
 func (db *DB) snapshot(ctx context.Context, dir string) error {
-	if err := checkSpace(dir, db.mirror.Summary()); err != nil {
+	s := db.mirror.Summary()
+	s.LogBytes[format.Rows] -= s.UnquietBytes
+	if err := checkSpace(dir, snapshotSpace(s)); err != nil {
 		return err
 	}
 	return db.runAside(ctx, dir, "CHECKPOINT")
 }
 
+// trySnapshot starts a server from a new snapshot. Its catalog may be ahead of its rows, so a table that fails only
+// calls for a trial of the whole mirror.
+func (db *DB) trySnapshot(ctx context.Context, dir string, schema *mirror.Schema) error {
+	return db.withAside(ctx, dir, func(c *control) error {
+		if failing, _ := c.useAll(ctx, schema); len(failing) > 0 {
+			db.changes.Add(1)
+		}
+		return nil
+	})
+}
+
+// suspect calls for a trial of the mirror.
+func (db *DB) suspect() {
+	db.unproven.Store(true)
+	db.way.doubt.Store(db.tenure.Load() != nil)
+}
+
 // runAside starts a second server, which has no clients, runs a statement unless it is empty, and ends that server.
 func (db *DB) runAside(ctx context.Context, dir, statement string) error {
+	return db.withAside(ctx, dir, func(c *control) (err error) {
+		if statement != "" {
+			_, err = c.query(ctx, statement)
+		}
+		return err
+	})
+}
+
+// withAside is runAside with a function in place of the statement.
+func (db *DB) withAside(ctx context.Context, dir string, use func(*control) error) error {
 	login, env := newLogin(), db.env.without("AIONDB_SECURITY_AUTH_") // the audit log is the first server's
 	env["AIONDB_LIMITS_STATEMENT_TIMEOUT_MS"] = strconv.FormatInt(time.Hour.Milliseconds(), 10)
 	p, err := spawn(db.cfg.Bin, env, dir, dir, login, hclog.NewNullLogger())
@@ -102,38 +131,5 @@ func (db *DB) runAside(ctx context.Context, dir, statement string) error {
 	}
 	c := &control{addr: p.addr, login: login, first: first}
 	defer c.close()
-	if statement != "" {
-		_, err = c.query(ctx, statement)
-	}
-	return err
-}
-
-// makeTrialStarts lets a standby find out whether a server starts from its mirror, whenever that is in doubt.
-func (db *DB) makeTrialStarts(ctx context.Context) {
-	var retry backoff
-	every(ctx, maintenanceInterval, func() {
-		inDoubt := db.startFailure.Load() != "" || db.unproven.Load() && !db.mirror.Summary().Empty()
-		if !inDoubt || !db.isStandby() || !retry.due() || !db.aside.TryLock() {
-			return
-		}
-		defer db.aside.Unlock()
-		dir := filepath.Join(db.cfg.Dir, checkpointName)
-		defer db.removeWorkingFiles(dir)
-		_, err := db.mirror.Stage(dir)
-		if err == nil {
-			err = db.runAside(ctx, dir, "")
-		}
-		switch {
-		case err == nil:
-			retry = backoff{}
-			db.startFailure.Store("")
-		case ctx.Err() != nil:
-			return
-		default:
-			retry.failed()
-			db.startFailure.Store(err.Error())
-			db.logger.Error("no server starts from the mirror", "error", err)
-		}
-		db.unproven.Store(false)
-	})
+	return use(c)
 }

@@ -121,6 +121,7 @@ func (db *DB) Condition() failover.Condition {
 		return c
 	}
 	warn(startFailed, db.startFailure.Load())
+	warn("", db.way.warning())
 	if c.Fault = cmp.Or(c.Fault, t.fault()); !t.serving.Load() {
 		return c
 	}

@@ -57,7 +57,9 @@ type Config struct {
 	// Logger also receives the output of a child process. Default: no log.
 	Logger hclog.Logger
 
-	maxLogBytes int64 // only tests set it
+	// Only tests set these.
+	maxLogBytes int64
+	uncorrected bool
 }
 
 // Host is a process that contains the server. Its methods must not block.

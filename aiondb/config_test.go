@@ -59,5 +59,5 @@ func TestEncrypted(t *testing.T) {
 }
 
 func TestCheckpointNeedsSpace(t *testing.T) {
-	wantError(t, checkSpace(t.TempDir(), mirror.Summary{SnapshotBytes: 1 << 56}), "free space")
+	wantError(t, checkSpace(t.TempDir(), snapshotSpace(mirror.Summary{SnapshotBytes: 1 << 56})), "free space")
 }

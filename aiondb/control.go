@@ -177,6 +177,14 @@ func (c *control) overloads(ctx context.Context, name string) (all []mirror.Over
 	return all, err
 }
 
+// hasIndex implements mirror.Shipping.HasIndex. The random text keeps the answer from coming out of the server's cache.
+func (c *control) hasIndex(ctx context.Context, id uint64) (bool, error) {
+	const firstOID = 32768
+	rows, err := c.query(ctx, fmt.Sprintf("SELECT %s FROM pg_catalog.pg_index WHERE indexrelid = %d", literal(rand.Text()),
+		firstOID+id))
+	return len(rows) > 0, err
+}
+
 // silent reports whether the server leaves a new connection without any reaction for some time. A busy server is
 // not silent.
 func (c *control) silent(limit time.Duration) bool {

@@ -64,6 +64,9 @@ type DB struct {
 	unproven  atomic.Bool // only a trial start can show that a server starts from the mirror
 	aside     sync.Mutex  // held while a second server runs, so that there is no third
 
+	way     wayOut
+	changes atomic.Uint64 // counts the rounds of this node that call for a trial
+
 	changed, startFailure, checkpointFailure, sizeWarning, portFailure note
 	adopted                                                            note // the warning of an adoption by this process
 
@@ -95,10 +98,12 @@ func Open(cfg Config) (_ *DB, err error) {
 	if err := db.adopt(); err != nil {
 		return nil, err
 	}
+	db.mirror.Uncorrected = cfg.uncorrected
 	db.log, err = replog.Open(replog.Config{
 		Dir: cfg.Dir, NodeID: cfg.NodeID, Machine: db.mirror, Listener: cfg.Listener, Dial: db.dial,
 		Logger: db.logger.Named("log"), Clock: clock.Boot, PeerTimeout: peerTimeout, SendEarly: true,
 		CompactBytes: min(compactBytes, cmp.Or(cfg.CheckpointBytes, compactBytes)),
+		Alerted:      func() { db.way.alerted.Store(true) },
 	})
 	if err != nil {
 		return nil, err

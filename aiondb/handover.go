@@ -2,6 +2,7 @@ package aiondb
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -17,8 +18,17 @@ const (
 	stopGrace = time.Second
 )
 
-// PrepareHandover implements failover.Drainer. AionDB needs no preparation, because its server is not shut down.
-func (db *DB) PrepareHandover(context.Context, failover.Handover) error { return nil }
+// PrepareHandover implements failover.Drainer. It waits for a new mirror if the present one has a fault, because only
+// this node's server has the sound rows.
+func (db *DB) PrepareHandover(ctx context.Context, _ failover.Handover) error {
+	for db.way.fault.Load() != nil {
+		if db.way.obstacle.Load() != "" || ctx.Err() != nil {
+			return errors.New(db.way.warning())
+		}
+		time.Sleep(holdPause)
+	}
+	return nil
+}
 
 // Drain implements failover.Drainer. It holds new transactions at the gate.
 func (db *DB) Drain(ctx context.Context) {

@@ -3,6 +3,7 @@ package aiondb
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -27,6 +28,9 @@ const (
 	// startPoll is the time between two attempts to reach a server that starts.
 	startPoll = 2 * time.Millisecond
 )
+
+// errKilled is wrapped by the cause of a server that another program or the kernel has killed.
+var errKilled = errors.New("signal: killed")
 
 // process is a server at a private address.
 type process struct {
@@ -70,6 +74,9 @@ func spawn(bin string, env environment, home, dir string, login mirror.Login, lo
 		if started <- err; err == nil {
 			_ = cmd.Wait() // ProcessState has the result
 			err = fmt.Errorf("the server has ended (%v)%s", cmd.ProcessState, out.cause(cmd.ProcessState))
+			if cmd.ProcessState.String() == errKilled.Error() {
+				err = fmt.Errorf("the server has ended (%w)", errKilled)
+			}
 		}
 		ended(err)
 	}()

@@ -37,11 +37,15 @@ func (db *DB) watchSpace() {
 	}
 }
 
-// checkSpace keeps a checkpoint from filling the disk, which it would do on all nodes at once. The server writes its
-// rows three times and its indexes once, and the mirror copies the snapshot.
-func checkSpace(dir string, s mirror.Summary) error {
+// snapshotSpace returns the disk space for a snapshot of all rows. The server writes its rows three times and its
+// indexes once, and the mirror copies the snapshot.
+func snapshotSpace(s mirror.Summary) int64 {
 	const copies = 5
-	need := copies * (s.SnapshotBytes + s.LogBytes[format.Rows] - s.UnquietBytes)
+	return copies * (s.SnapshotBytes + s.LogBytes[format.Rows])
+}
+
+// checkSpace keeps a snapshot from filling the disk, which a checkpoint would do on all nodes at once.
+func checkSpace(dir string, need int64) error {
 	if lacksSpace(dir, need) {
 		return fmt.Errorf("it may need %d MiB in %s: free space on that disk", need>>20+1, filepath.Dir(dir))
 	}

@@ -28,6 +28,8 @@ type standby struct {
 	current *warm // nil if there is none
 	next    *warm // loads while current still follows, and holds DB.aside
 	retry   backoff
+	quiet   uint64 // mirror.Summary.Quiet at the last step
+	failed  bool   // the primary has not heard of the last failure
 
 	loaded       atomic.Bool // current has loaded the database
 	lag, failure note
@@ -50,6 +52,9 @@ func (s *standby) run(ctx context.Context) {
 	every(ctx, maintenanceInterval, func() {
 		if wanted, second := s.step(); wanted {
 			s.add(second)
+		}
+		if s.takeFailure() {
+			s.db.alert(ctx)
 		}
 	})
 	s.mu.Lock()
@@ -77,6 +82,9 @@ func (s *standby) step() (wanted, second bool) {
 	}
 	s.lag.Store(lag)
 	s.loaded.Store(loaded)
+	if quiet := s.db.mirror.Summary().Quiet; quiet != s.quiet { // a renewal may have come
+		s.quiet, s.retry.next = quiet, time.Now().Add(-time.Nanosecond)
+	}
 	if s.next != nil || !s.retry.due() || !s.db.isStandby() || s.db.mirror.Summary().Empty() || s.db.changed.Load() != "" {
 		return false, false
 	}
@@ -158,8 +166,16 @@ func (s *standby) failLocked(err error) {
 		s.retry = backoff{}
 	}
 	s.retry.failed()
+	s.failed = true
 	s.db.unproven.Store(true)
 	s.failure.Store(err.Error())
+}
+
+func (s *standby) takeFailure() (failed bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	failed, s.failed = s.failed, false
+	return failed
 }
 
 func (s *standby) takeNext() *warm {

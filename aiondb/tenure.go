@@ -30,12 +30,13 @@ type tenure struct {
 	rounds rounds
 	server *server
 
-	serving  atomic.Bool // the gate is open; server is set
-	readOnly atomic.Bool
-	busy     atomic.Bool               // the probe waits for the work of clients
-	stuck    atomic.Bool               // it waits neither for them nor for a quorum
-	asked    atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
-	held     atomic.Pointer[func()]    // ends the hold of a handover at the gate; nil: there is none
+	serving   atomic.Bool // the gate is open; server is set
+	readOnly  atomic.Bool
+	busy      atomic.Bool               // the probe waits for the work of clients
+	stuck     atomic.Bool               // it waits neither for them nor for a quorum
+	snapshots atomic.Bool               // it waits for the server's own snapshot
+	asked     atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
+	held      atomic.Pointer[func()]    // ends the hold of a handover at the gate; nil: there is none
 }
 
 func (db *DB) newTenure(p failover.Promotion) *tenure {
@@ -54,6 +55,8 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 	})
 	shipping := mirror.Shipping{Append: t.append, QuietBytes: db.checkpointBytes, MaxLogBytes: db.cfg.maxLogBytes,
 		AwaitCommits:     func() error { return t.server.control.awaitCommits(t.ctx) },
+		HasIndex:         func(id uint64) (bool, error) { return t.server.control.hasIndex(t.ctx, id) },
+		Shipped:          t.shipped,
 		AwaitDefinitions: func() { t.gate.AwaitDefinitions(t.ctx) },
 		Overloads:        func(name string) ([]mirror.Overload, error) { return t.server.control.overloads(t.ctx, name) }}
 	t.rounds.run = func() error {
@@ -82,6 +85,7 @@ func (t *tenure) run(l net.Listener) {
 		t.serving.Store(true)
 		watchers.Go(t.probe)
 		watchers.Go(t.watch)
+		watchers.Go(t.takeWayOut)
 		t.gate.Serve(t.ctx, l)
 	}
 	cause := context.Cause(t.ctx)
@@ -96,6 +100,14 @@ func (t *tenure) run(l net.Listener) {
 	watchers.Wait()
 	if failed {
 		t.db.dropServer()
+	}
+}
+
+// shipped calls for a trial after a round that no standby server would show to be faulty: it replays only rows, and
+// answers no queries.
+func (t *tenure) shipped(defines bool) {
+	if t.serving.Load() && (defines || t.db.cfg.ColdStandby) {
+		t.db.changes.Add(1)
 	}
 }
 

@@ -84,11 +84,12 @@ func (t *tenure) watch() {
 		case t.server.control.silent(watchInterval):
 			silent++
 		case log.CommitLSN != log.Position.LSN: // the probe waits for a quorum
-		case answers != answered, clients && (allowed == 0 || ticks >= before+computingTicks):
+		case answers != answered, t.snapshots.Load() && ticks != before,
+			clients && (allowed == 0 || ticks >= before+computingTicks):
 			silent, stuck, busy = 0, 0, true
 		default:
 			silent, stuck = 0, stuck+1
-			busy = clients && stuck <= allowed
+			busy = (clients || t.snapshots.Load()) && stuck <= allowed
 		}
 		answered, committed = answers, log.CommitLSN
 		t.stuck.Store(!busy && stuck > 0 && log.CommitLSN == log.Position.LSN)

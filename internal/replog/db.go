@@ -60,6 +60,8 @@ type Config struct {
 	// SendEarly lets replicas flush a record while the primary does. A failed write then ends the primacy,
 	// because a replica may have that LSN. Default: only flushed records are sent, and a write may be tried again.
 	SendEarly bool
+	// Alerted is called when a replica has called Alert. It must not block, and may be nil.
+	Alerted func()
 	// Storage replaces the files in Dir; nil means real files.
 	Storage Storage
 

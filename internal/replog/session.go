@@ -121,6 +121,10 @@ func (db *DB) serve(conn net.Conn) error {
 		return err
 	}
 	in := bufio.NewReaderSize(conn, 4<<10)
+	if head, _ := in.Peek(frameHeader); len(head) == frameHeader && head[4] == frameAlert && db.cfg.Alerted != nil {
+		db.cfg.Alerted()
+		return nil
+	}
 	var buf []byte
 	p, err := readFrame(in, frameHello, helloBytes, &buf)
 	if err != nil {

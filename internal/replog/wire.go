@@ -20,6 +20,7 @@ import (
 //	batch:    epoch (8) | commit (8) | echo (8) | count (4) | records                   count 0 keeps alive
 //	ack:      epoch (8) | flushed (8) | stamp (8)                                       answers every batch
 //	copy:     size (8) | bytes                                                          no bytes: the end
+//	alert:    nothing                                                                   in place of a hello
 //
 // The reason of a welcome that accepts is the identity of the database, a space, and a sample at the
 // replica's position. After the status welcomeCopy it has no sample, and the frames of a copy take
@@ -37,6 +38,7 @@ const (
 	frameBatch   = 3
 	frameAck     = 4
 	frameCopy    = 5
+	frameAlert   = 6
 
 	frameHeader   = 5
 	helloBytes    = 4 + 2 + 4*8

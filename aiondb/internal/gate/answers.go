@@ -92,6 +92,13 @@ func (a *answers) idle() bool {
 	return a.seen == 0 && len(a.open) == 0 && a.status == 'I'
 }
 
+// waiting reports whether the client lacks an answer.
+func (a *answers) waiting() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return !a.delivered()
+}
+
 // size returns the size of the present message, as far as it is known.
 func (a *answers) size() int64 {
 	if a.seen < headerBytes {

@@ -166,6 +166,29 @@ func (g *Gate) AwaitIdle(ctx context.Context, limit time.Duration) bool {
 	return false
 }
 
+// Idle reports whether the server has answered every request that a session had sent at the call.
+func (g *Gate) Idle() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for s := range g.sessions {
+		if !s.answers.idle() {
+			return false
+		}
+	}
+	return true
+}
+
+// EndTransactions ends the sessions that are in a statement or a transaction.
+func (g *Gate) EndTransactions() {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for s := range g.sessions {
+		if s.busy {
+			s.cancel(errInTheWay)
+		}
+	}
+}
+
 // AwaitDefinitions returns when no statement runs that may commit its steps one by one, or when ctx ends.
 func (g *Gate) AwaitDefinitions(ctx context.Context) {
 	if none := g.definitions.zero(); none != nil {

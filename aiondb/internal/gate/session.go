@@ -25,6 +25,9 @@ const (
 // errLimit ends the session of a client that sends too much.
 var errLimit = errors.New("a limit is exceeded")
 
+// errInTheWay ends a session for Gate.EndTransactions.
+var errInTheWay = errors.New("no failover is possible without a snapshot, so this transaction is rolled back")
+
 // session is the connection of one client.
 type session struct {
 	gate           *Gate
@@ -134,7 +137,7 @@ func (s *session) passAnswers() {
 func (s *session) farewell() {
 	switch cause := context.Cause(s.ctx); {
 	case cause == nil || s.answers.seen > 0:
-	case errors.Is(cause, errUntracked):
+	case errors.Is(cause, errUntracked), errors.Is(cause, errInTheWay) && !s.answers.waiting():
 		_ = s.refuse(stateRolledBack, cause.Error())
 	case errors.Is(cause, errLimit):
 		_ = s.refuse(stateLimit, cause.Error())

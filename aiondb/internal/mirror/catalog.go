@@ -15,11 +15,12 @@ type compactor struct {
 	values       map[uint64]format.Payload // not written yet, by sequence
 	sequences    *sequences
 	functions    functions
+	schema       *Schema
 }
 
 func newCompactor(d directory) *compactor {
 	return &compactor{out: logWriter{dir: d, log: format.Catalog}, transactions: newAssembler(format.Catalog),
-		values: map[uint64]format.Payload{}, sequences: newSequences(), functions: functions{}}
+		values: map[uint64]format.Payload{}, sequences: newSequences(), functions: functions{}, schema: newSchema()}
 }
 
 // read takes the records of a view after a cursor.
@@ -27,6 +28,7 @@ func (c *compactor) read(v *view, at *cursor) error {
 	return v.read(at, c.transactions.committing(func(t *transaction) error {
 		c.out.mode = at.mode
 		c.sequences.apply(t)
+		c.schema.apply(t)
 		c.functions.apply(t, false)
 		if !slices.ContainsFunc(t.changes, func(p change) bool { return p.Kind() != format.SetSequence }) {
 			for _, p := range t.changes {

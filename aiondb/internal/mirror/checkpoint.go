@@ -19,7 +19,7 @@ import (
 // It makes the new directory scratch the data directory of a server whose log ends at that record. snapshot must
 // run that server and make it write a snapshot. Then start must start a server from nothing but that snapshot: a
 // server can write one that it cannot read, for example of a table with duplicate keys. Rounds are applied meanwhile.
-func (m *Mirror) Checkpoint(scratch string, snapshot, start func() error) (err error) {
+func (m *Mirror) Checkpoint(scratch string, snapshot func() error, start func(*Schema) error) (err error) {
 	if m.current().lastQuiet() == 0 {
 		return nil
 	}
@@ -42,7 +42,7 @@ func (m *Mirror) Checkpoint(scratch string, snapshot, start func() error) (err e
 	if err := stageTrial(directory(scratch), c, made); err != nil {
 		return err
 	}
-	if err := start(); err != nil {
+	if err := start(c.schema); err != nil {
 		return fmt.Errorf("no server starts from the new snapshot, so the log is kept: %w", err)
 	}
 	return m.installSnapshot(c, made)
@@ -64,6 +64,7 @@ type checkpoint struct {
 	lsn        uint64 // of that record
 	first      []byte // the segment up to the end of that record
 	snapshot   content
+	schema     *Schema // which may be ahead of the rows
 }
 
 // stageCheckpoint makes d the data directory of a server whose rows end at the last quiet record.
@@ -83,7 +84,7 @@ func (m *Mirror) stageCheckpoint(d directory) (c checkpoint, err error) {
 	if err != nil {
 		return c, err
 	}
-	c.first = append(format.Header(staged.rows.mode), c.first...)
+	c.first, c.schema = append(format.Header(staged.rows.mode), c.first...), staged.catalog.schema
 	_, err = staged.seal()
 	return c, err
 }

@@ -109,10 +109,7 @@ func (c *collector) collect(s Shipping) error {
 
 // noteSteps records whether a transaction is one step of a statement that changes definitions.
 func (c *collector) noteSteps(t *transaction) {
-	plain := []format.Kind{format.Insert, format.Update, format.Delete, format.SetSequence}
-	for i := 0; t.id >= automatic && !c.steps && i < len(t.changes); i++ {
-		c.steps = !slices.Contains(plain, t.changes[i].Kind())
-	}
+	c.steps = c.steps || t.id >= automatic && t.defines()
 }
 
 func (c *collector) collectOnce(awaitCommits func() error) error {

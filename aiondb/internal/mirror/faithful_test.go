@@ -120,7 +120,7 @@ func TestAlteredTableIsWrittenAgain(t *testing.T) {
 			scratch := filepath.Join(t.TempDir(), "scratch")
 			r.Must(r.mirror.Checkpoint(scratch, func() error {
 				return os.WriteFile(filepath.Join(scratch, format.Snapshot), aionfiles.Snapshot(1, steps[0]...), 0o600)
-			}, func() error { return nil }))
+			}, func(*Schema) error { return nil }))
 		}
 		r.commit(r.rows, 2, steps[1]...)
 		r.commit(r.rows, 3, steps[2]...)

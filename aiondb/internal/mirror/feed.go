@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"os"
@@ -22,6 +23,10 @@ const (
 	// A portion is due when it has a part of the database's size, and at least minPortionBytes.
 	portionShare    = 256
 	minPortionBytes = 16 << 10
+	// It is also due at an age, because only a server can tell whether it replays a record: minPortionAge, or a part
+	// of the time in which the server has loaded. So its replacements take a hundredth of the time at most.
+	minPortionAge   = time.Second
+	portionAgeShare = 4
 	// minWornBytes is the least log for which a server is replaced.
 	minWornBytes = 8 << 20
 	// pipeTimeout limits the time in which a server reads a MiB from the pipe.
@@ -43,6 +48,9 @@ type Feed struct {
 	index   bool // the portion creates an index, which takes long for a few bytes
 	loaded  bool
 
+	created, filled time.Time     // the Feed, and the first record of the portion
+	maxAge          time.Duration // of a portion
+
 	replayed  int64 // bytes of log that the server has got
 	shortened bool  // a checkpoint has replaced its snapshot
 }
@@ -53,7 +61,8 @@ func (m *Mirror) NewFeed(dir string) (*Feed, error) {
 	if err != nil {
 		return nil, err
 	}
-	f := &Feed{staging: s, first: s.rows.number + 1, replayed: bytesOf(s.began.Logs[format.Rows])}
+	f := &Feed{staging: s, first: s.rows.number + 1, replayed: bytesOf(s.began.Logs[format.Rows]),
+		created: time.Now()}
 	err = errors.Join(f.replacePipe(f.dir.path(feedName)), f.replacePipe(f.segment(placeholders)))
 	for i := 0; i < placeholders && err == nil; i++ {
 		err = os.Symlink(filepath.Join("..", feedName), f.segment(i))
@@ -103,7 +112,8 @@ func (f *Feed) Worn() bool {
 
 func (f *Feed) due() bool {
 	size := f.began.Snapshot.Size + f.replayed
-	return f.index || int64(len(f.portion)) >= min(max(minPortionBytes, size/portionShare), format.SegmentBytes)
+	return f.index || f.loaded && len(f.portion) > 0 && time.Since(f.filled) > f.maxAge ||
+		int64(len(f.portion)) >= min(max(minPortionBytes, size/portionShare), format.SegmentBytes)
 }
 
 // Step reads the new rounds, and gives them to the server if that is due and the server waits.
@@ -142,6 +152,12 @@ func (f *Feed) pull() (all bool, err error) {
 	err = views[format.Rows].read(&f.at[format.Rows], func(p format.Payload) error {
 		if len(f.note(p)) > 0 {
 			return fmt.Errorf("%w: a primary of an earlier release has altered a table", ErrOutdated)
+		}
+		if bytes.Equal(p, renewalMark) {
+			return fmt.Errorf("%w: the primary has made a new mirror", ErrOutdated)
+		}
+		if len(f.portion) == 0 {
+			f.filled = time.Now()
 		}
 		f.index = f.index || p.Kind() == format.CreateIndex
 		if f.portion = f.rows.chain.Encode(f.portion, f.rows.mode, p); len(f.portion) >= format.SegmentBytes {
@@ -187,6 +203,7 @@ func (f *Feed) look(path string) (err error) {
 	if err != nil || f.loaded {
 		return err
 	}
+	f.maxAge = max(minPortionAge, time.Since(f.created)/portionAgeShare)
 	f.loaded = true // so the links need not keep the mirror's old files on the disk
 	return errors.Join(remove(f.dir.path(format.Snapshot)), f.dir.removeBefore(format.Rows, f.first))
 }

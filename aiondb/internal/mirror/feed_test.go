@@ -68,7 +68,7 @@ func TestFeedSkipsNothingThatACheckpointRemoves(t *testing.T) {
 	r.ship()
 	r.Must(r.mirror.Checkpoint(scratch, func() error {
 		return os.WriteFile(filepath.Join(scratch, format.Snapshot), aionfiles.Snapshot(1), 0o600)
-	}, func() error { return nil }))
+	}, func(*Schema) error { return nil }))
 	if err := f.Step(); !errors.Is(err, ErrOutdated) {
 		t.Error(err)
 	}

@@ -38,6 +38,9 @@ const maxWorthBytes = 256 << 20
 
 // Mirror is the copy of the server's files on one node. It implements replog.Machine.
 type Mirror struct {
+	// Uncorrected leaves altered tables as the server logs them. Only tests set it, to get a log that does not replay.
+	Uncorrected bool
+
 	dir   string
 	files directory
 
@@ -195,8 +198,10 @@ type Summary struct {
 	LogBytes [format.Logs]int64
 	// UnquietBytes is how much of the rows follows the last place at which a snapshot is possible.
 	UnquietBytes int64
+	// Quiet changes when there is a new place of that kind.
+	Quiet  uint64
+	Rounds uint64
 
-	rounds  uint64
 	storage bool
 	segment [format.Logs]int64
 }
@@ -209,8 +214,11 @@ func (m *Mirror) Summary() Summary {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	s := &m.state
-	sum := Summary{Login: s.Login, SnapshotBytes: s.Snapshot.Size, rounds: s.Rounds, storage: s.Storage.Size > 0,
+	sum := Summary{Login: s.Login, SnapshotBytes: s.Snapshot.Size, Rounds: s.Rounds, storage: s.Storage.Size > 0,
 		UnquietBytes: bytesOf(s.Logs[format.Rows][s.lastQuiet():])}
+	if rows := s.Logs[format.Rows]; len(rows) > 0 {
+		sum.Quiet = rows[s.lastQuiet()].Number
+	}
 	for l := range format.Logs {
 		sum.LogBytes[l], sum.segment[l] = bytesOf(s.Logs[l]), s.last(l).Size
 	}

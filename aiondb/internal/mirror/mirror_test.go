@@ -35,6 +35,7 @@ func newRig(t *testing.T) *rig {
 		return replog.Open(replog.Config{Dir: r.Dir(id), NodeID: id, Machine: r.mirror, Listener: l})
 	})
 	r.shipping = Shipping{MaxLogBytes: 1 << 30, AwaitCommits: func() error { return nil }, AwaitDefinitions: func() {},
+		HasIndex:   func(uint64) (bool, error) { return false, nil },
 		QuietBytes: func(Summary) int64 { return 1 << 30 },
 		Append:     func(change []byte) error { _, _, err := r.DBs[1].Append(t.Context(), change); return err }}
 	r.Start(1)
@@ -211,7 +212,7 @@ func TestCheckpointDividesNoTransaction(t *testing.T) {
 				t.Errorf("a snapshot of %s", rows)
 			}
 			return os.WriteFile(filepath.Join(scratch, format.Snapshot), aionfiles.Snapshot(log.LSN), 0o600)
-		}, func() error {
+		}, func(*Schema) error {
 			lsn, _ := aionfiles.ReadSnapshot(scratch)
 			if _, rows := r.open(scratch, format.Rows); rows != "C2" || lsn != 6 {
 				t.Errorf("a trial of LSN %d and %s", lsn, rows)
@@ -335,7 +336,7 @@ func TestSnapshotIsTried(t *testing.T) {
 	write := func() error {
 		return os.WriteFile(filepath.Join(scratch, format.Snapshot), aionfiles.Snapshot(3), 0o600)
 	}
-	if err := r.mirror.Checkpoint(scratch, write, func() error { return io.EOF }); !errors.Is(err, io.EOF) {
+	if err := r.mirror.Checkpoint(scratch, write, func(*Schema) error { return io.EOF }); !errors.Is(err, io.EOF) {
 		t.Error(err)
 	}
 	r.want("W1 C1", "")

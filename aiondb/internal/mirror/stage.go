@@ -36,6 +36,16 @@ func (m *Mirror) Stage(dir string) (*Tail, error) {
 	return s.seal()
 }
 
+// StageTrial makes dir the data directory for a server whose writes do not count. Rounds are applied meanwhile.
+func (m *Mirror) StageTrial(dir string) (*Schema, error) {
+	s, err := m.stage(directory(dir), nil)
+	if err != nil {
+		return nil, err
+	}
+	_, err = s.seal()
+	return s.catalog.schema, err
+}
+
 // Unstage removes the logs of a server that has ended. Its other files stay, such as its audit log.
 func Unstage(dir string) error {
 	d := directory(dir)
@@ -88,20 +98,26 @@ func (s *staging) link(shorten func(*state) error) (rows, catalog *view, err err
 	err = errors.Join(m.files.check(m.state, m.state), remove(d.path(format.Storage)),
 		remove(d.path(format.Storage+".tmp")), os.MkdirAll(d.path(format.Rows.Dir()), 0o700),
 		os.MkdirAll(d.path(format.Catalog.Dir()), 0o700))
-	linked := files
-	linked.Logs[format.Catalog] = nil
-	for name, c := range linked.files() {
-		if err == nil {
-			err = linkOrCopy(d.path(name), m.files.path(name), c.Size)
-		}
-	}
 	if err == nil {
 		rows, err = m.view(files, format.Rows, cursor{})
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	if catalog, err = m.view(files, format.Catalog, cursor{}); err != nil {
+	linked := files
+	if linked.Logs = [format.Logs][]segment{format.Rows: rows.segments}; rows.renewed {
+		linked.Snapshot = content{}
+		err = os.WriteFile(d.path(format.Snapshot), format.EmptySnapshot(rows.snapshotLSN), 0o600)
+	}
+	for name, c := range linked.files() {
+		if err == nil {
+			err = linkOrCopy(d.path(name), m.files.path(name), c.Size)
+		}
+	}
+	if err == nil {
+		catalog, err = m.view(files, format.Catalog, cursor{})
+	}
+	if err != nil {
 		rows.Close()
 	}
 	return rows, catalog, err
@@ -111,7 +127,7 @@ func (s *staging) link(shorten func(*state) error) (rows, catalog *view, err err
 // earlier release or of a lone server has such a commit: a Tail ships a rebuild instead.
 func (s *staging) note(p format.Payload) (altered []uint64) {
 	switch kind, id := p.Kind(), p.Transaction(); {
-	case kind == format.AlterTable:
+	case kind == format.AlterTable && !s.mirror.Uncorrected:
 		s.altering[id] = append(s.altering[id], p.Table())
 	case kind == format.Commit:
 		altered = s.altering[id]

@@ -3,6 +3,7 @@ package mirror
 import (
 	"bytes"
 	"fmt"
+	"slices"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
@@ -21,6 +22,14 @@ type transaction struct {
 type change struct {
 	format.Payload
 	mark uint64 // assembler.mark when it was read
+}
+
+// defines reports whether t changes more than rows and the values of sequences.
+func (t *transaction) defines() bool {
+	return slices.ContainsFunc(t.changes, func(c change) bool {
+		kind := c.Kind()
+		return kind != format.Insert && kind != format.Update && kind != format.Delete && kind != format.SetSequence
+	})
 }
 
 // encode calls write for each record that makes a recovery apply t. The first one makes the recovery forget an

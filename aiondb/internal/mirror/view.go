@@ -34,6 +34,7 @@ type view struct {
 	snapshot     *os.File
 	snapshotSize int64
 	snapshotLSN  uint64
+	renewed      bool // it begins at a Renewal instead, whose first record has snapshotLSN
 }
 
 // view opens what a state has of a log after a cursor. The caller holds mu.
@@ -60,6 +61,9 @@ func (m *Mirror) view(s state, l format.Log, from cursor) (_ *view, err error) {
 		}
 		v.snapshotSize = s.Snapshot.Size
 		v.snapshotLSN, err = format.SnapshotLSN(v.snapshot)
+	}
+	if l == format.Rows && from.number == 0 && err == nil {
+		err = v.skipToRenewal()
 	}
 	return v, err
 }
@@ -104,17 +108,8 @@ func (v *view) read(at *cursor, visit func(format.Payload) error) (err error) {
 // transactions after it. It returns those that stay open.
 func (v *view) replay(snapshot func(format.Payload) error,
 	visit func(*transaction) error) (map[uint64]*transaction, error) {
-	if v.snapshot != nil {
-		err := format.ReadSnapshot(v.snapshot, v.snapshotSize, func(r format.Record) error {
-			p, err := payloadOf(format.Rows, r)
-			if err != nil {
-				return err
-			}
-			return snapshot(p)
-		})
-		if err != nil {
-			return nil, err
-		}
+	if err := v.readSnapshot(snapshot); err != nil {
+		return nil, err
 	}
 	var at cursor
 	transactions := newAssembler(format.Rows)
@@ -126,4 +121,18 @@ func (v *view) replay(snapshot func(format.Payload) error,
 		return next(p)
 	})
 	return transactions.open, err
+}
+
+// readSnapshot calls visit for each record of the snapshot, if there is one. A payload is valid during that call.
+func (v *view) readSnapshot(visit func(format.Payload) error) error {
+	if v.snapshot == nil {
+		return nil
+	}
+	return format.ReadSnapshot(v.snapshot, v.snapshotSize, func(r format.Record) error {
+		p, err := payloadOf(format.Rows, r)
+		if err != nil {
+			return err
+		}
+		return visit(p)
+	})
 }

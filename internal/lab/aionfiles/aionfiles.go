@@ -134,6 +134,9 @@ func (l *Log) read() (records []Record, err error) {
 		if err != nil || rest > 0 && i < len(paths)-1 {
 			return nil, cmp.Or(err, fmt.Errorf("%s is damaged", path))
 		}
+		if bytes.Contains(b, []byte("jsonb_build_object(")) { // which stands for a value of 128 levels
+			return nil, fmt.Errorf("%s has a value that is nested too deeply", path)
+		}
 		records, l.size = append(records, more...), len(b)-rest
 		_, _ = fmt.Sscanf(filepath.Base(path), "wal_%d.log", &l.number)
 	}
