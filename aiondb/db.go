@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -191,7 +192,7 @@ func (db *DB) Promote(ctx context.Context, p failover.Promotion) error {
 	if db.dropOldServer(); db.restartHost(0) {
 		return errHostHasOldData
 	}
-	l, err := new(net.ListenConfig).Listen(ctx, "tcp", db.cfg.Addr)
+	l, err := db.listen(ctx)
 	if err != nil {
 		return fmt.Errorf("open the port for SQL clients: %w", err)
 	}
@@ -203,6 +204,18 @@ func (db *DB) Promote(ctx context.Context, p failover.Promotion) error {
 	db.tenure.Store(t)
 	go t.run(l)
 	return nil
+}
+
+// listen opens the port for clients. A child that is being started has the last listener until it runs its program.
+func (db *DB) listen(ctx context.Context) (net.Listener, error) {
+	const attempts = 10
+	for i := 1; ; i++ {
+		l, err := new(net.ListenConfig).Listen(ctx, "tcp", db.cfg.Addr)
+		if i == attempts || !errors.Is(err, syscall.EADDRINUSE) {
+			return l, err
+		}
+		time.Sleep(controlPause)
+	}
 }
 
 // Demote implements failover.Database. It closes the gate. The server runs until that of another node has started.
