@@ -63,9 +63,21 @@ func (t Tool) watch(ctx context.Context, step string, total int64) io.Writer {
 	})
 }
 
-// tryStart fails unless a server starts in a data directory and can use its database. The server changes the files.
+// tryStart fails unless a server starts in a data directory and can use every table and index. It changes the files.
 func (db *DB) tryStart(ctx context.Context, dataDir string) error {
-	return db.runAside(ctx, dataDir, "")
+	schema, err := mirror.ReadSchema(dataDir)
+	if err != nil {
+		return err
+	}
+	return db.withAside(ctx, dataDir, func(c *control) error {
+		failing, err := c.useAll(ctx, schema)
+		for _, table := range schema.Tables() {
+			if cause, broken := failing[table.ID]; broken {
+				err = errors.Join(err, fmt.Errorf("the table %s fails: %s", table.Name.Name, cause))
+			}
+		}
+		return err
+	})
 }
 
 // finishPlain completes a directory for a lone server, and reports whether a server has started from its files.

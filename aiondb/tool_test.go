@@ -88,6 +88,20 @@ func TestAdoptionOfWhatOnlyTheRealServerWrites(t *testing.T) {
 	adopting(t, home).wantRefusal(home, "a server cannot use the copy")
 }
 
+// A handled error leaves the end of an index in the log. A server starts from that, and the table fails.
+func TestAdoptionRefusesABrokenTable(t *testing.T) {
+	if os.Getenv("AIONDB_BIN") == "" {
+		t.Skip("AIONDB_BIN is not set, and the stand-in does not know these statements")
+	}
+	home := t.TempDir()
+	alone(t, home, "CREATE TABLE h (n INT PRIMARY KEY, a TEXT UNIQUE)",
+		"CREATE FUNCTION f() RETURNS trigger AS $$ BEGIN RETURN new; END $$ LANGUAGE plpgsql",
+		"CREATE TRIGGER g BEFORE UPDATE OF a ON h FOR EACH ROW EXECUTE FUNCTION f()",
+		"BEGIN", "INSERT INTO h VALUES (1, 'a')",
+		"DO $$ BEGIN ALTER TABLE h DROP COLUMN a; EXCEPTION WHEN others THEN NULL; END $$", "COMMIT")
+	adopting(t, home).wantRefusal(home, "the table h fails")
+}
+
 func TestReleaseIsCheckedByAStart(t *testing.T) {
 	g, to := newGroup(t, 1), t.TempDir()
 	g.begin(1).Do(insert(1, 1))

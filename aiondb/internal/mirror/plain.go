@@ -140,6 +140,18 @@ func (m *Mirror) WritePlain(to string) (Login, error) {
 	return s.WritePlain(to, io.Discard)
 }
 
+// ReadSchema returns the Schema in the data directory of a stopped server.
+func ReadSchema(dataDir string) (*Schema, error) {
+	schema := newSchema()
+	take := newAssembler(format.Catalog).committing(func(t *transaction) error {
+		schema.apply(t)
+		return nil
+	})
+	return schema, readLone(directory(dataDir), format.Catalog, 1, func(_ byte, _ format.Record, p format.Payload) error {
+		return take(p)
+	})
+}
+
 // TryPlain calls start with a data directory that has the files of the result of WritePlain. A server can run there
 // without changing that result.
 func TryPlain(plain string, start func(dataDir string) error) (err error) {
