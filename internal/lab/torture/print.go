@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -130,6 +131,9 @@ func (r *run) printVerdict() {
 	table.Row("failovers, and those without a fault", fmt.Sprintf("%d, %d", len(v.Failovers), v.UnprovokedFailovers))
 	r.Table(table)
 	r.Line("")
+	if r.engine.Name == engines.AionDB.Name {
+		r.Line("  %s  the reads avoid AionDB's cache of results, which can return an old row", r.Yellow("note"))
+	}
 	for _, text := range v.Violations {
 		r.Line("  %s  %s", r.Red("wrong"), term.Safe(text))
 	}
