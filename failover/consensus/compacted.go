@@ -15,7 +15,8 @@ import (
 // would send its own snapshot, which may be older, again and again.
 //
 // Entries in a snapshot are committed, and every later leader has the same ones. So there is
-// nothing to compare.
+// nothing to compare. That also holds for the last one: if a deleted log has ended at the same index,
+// Raft would compare with the term that it had there.
 func (r *replication) withoutCompacted(command *raft.AppendEntriesRequest) *raft.AppendEntriesRequest {
 	if command.PrevLogEntry == 0 && len(command.Entries) == 0 {
 		return command // a heartbeat
@@ -28,7 +29,7 @@ func (r *replication) withoutCompacted(command *raft.AppendEntriesRequest) *raft
 	if first == 0 { // the log is empty, and Raft has what the snapshot contains
 		first = cmp.Or(r.replaced.gone(), last+1)
 	}
-	if first <= 1 || command.PrevLogEntry >= first || command.PrevLogEntry == last {
+	if first <= 1 || command.PrevLogEntry >= first || command.PrevLogEntry == last && len(command.Entries) == 0 {
 		return command
 	}
 	short := *command

@@ -265,6 +265,32 @@ func TestLogDivergesAfterSnapshot(t *testing.T) {
 	})
 }
 
+// A snapshot replaces a log that differs from the leader's and ends at the same index.
+func TestSnapshotEndsWithALogThatDiffers(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, all []*member) {
+		leader, follower := all[0], all[1]
+		leader.write(t, 5)
+		for _, other := range []*member{leader, all[2]} {
+			other.inner.Disconnect(follower.inner.LocalAddr())
+		}
+		leader.write(t, 5)
+		request, snapshot := leader.takeSnapshot(t)
+		end, err := follower.trans.log.LastIndex()
+		if err != nil || end >= request.LastLogIndex {
+			t.Fatalf("the follower's log ends at %d: %v", end, err)
+		}
+		var tail []*raft.Log
+		for index := end + 1; index <= request.LastLogIndex; index++ {
+			tail = append(tail, &raft.Log{Index: index, Term: request.Term - 1, Type: raft.LogNoop})
+		}
+		appendTo(t, follower, request, follower.entries(t, end, end)[0], tail)
+		if err := sendTo(follower, request, &raft.InstallSnapshotResponse{}, bytes.NewReader(snapshot)); err != nil {
+			t.Fatal(err)
+		}
+		followsAgain(t, follower, leader, all[2])
+	})
+}
+
 // followsAgain connects a follower to the others, and checks that it gets everything the leader has.
 func followsAgain(t *testing.T, follower, leader, other *member) {
 	t.Helper()
