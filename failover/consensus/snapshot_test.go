@@ -287,6 +287,8 @@ func TestSnapshotEndsWithALogThatDiffers(t *testing.T) {
 		if err := sendTo(follower, request, &raft.InstallSnapshotResponse{}, bytes.NewReader(snapshot)); err != nil {
 			t.Fatal(err)
 		}
+		appendTo(t, follower, request, &raft.Log{Index: request.LastLogIndex, Term: request.LastLogTerm},
+			[]*raft.Log{{Index: request.LastLogIndex + 1, Term: request.Term - 1, Type: raft.LogNoop}})
 		followsAgain(t, follower, leader, all[2])
 	})
 }
