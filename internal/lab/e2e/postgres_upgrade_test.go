@@ -57,12 +57,15 @@ func watchSenders(t *testing.T, c *localcluster.Cluster) (stop func()) {
 	return func() { cancel(); watching.Wait() }
 }
 
-// turnOnTLS gives all servers a certificate, as an operator would.
-func turnOnTLS(t *testing.T, c *localcluster.Cluster) {
+// setTLS gives all servers a certificate, or turns TLS off, as an operator would.
+func setTLS(t *testing.T, c *localcluster.Cluster, on bool) {
 	for _, node := range c.Nodes() {
 		data := filepath.Join(node.PostgresDir(), "data")
 		script := `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -days 1 \
 			-keyout server.key -out server.crt && chown --reference=. server.* && echo 'ssl = on' >> postgresql.conf`
+		if !on {
+			script = "echo 'ssl = off' >> postgresql.conf"
+		}
 		shell := exec.Command("sh", "-c", script)
 		shell.Dir = data
 		if out, err := shell.CombinedOutput(); err != nil {
@@ -88,9 +91,12 @@ func upgradePostgres(t *testing.T, old string, ssl bool) {
 	check(n.StartAll())
 	first := n.whole()
 	second, third := first%3+1, (first+1)%3+1
-	if ssl {
-		turnOnTLS(t, n.Cluster)
+	// The releases that give a new database a certificate are those with direct streams.
+	withOldPrimary := "release without direct streams"
+	if _, err := os.Stat(filepath.Join(n.Node(first).PostgresDir(), "data", "server.crt")); err == nil {
+		withOldPrimary = ""
 	}
+	setTLS(t, n.Cluster, ssl)
 	defer watchSenders(t, n.Cluster)()
 	// streams waits until a replica uses the relay for a reason, or with TLS streams directly if that is "".
 	streams := func(id protocol.NodeID, reason string) {
@@ -119,7 +125,7 @@ func upgradePostgres(t *testing.T, old string, ssl bool) {
 	check(load.WaitAcks(ctx, 50))
 	stop(second)
 	start(second, binary)
-	streams(second, "release without direct streams")
+	streams(second, withOldPrimary)
 	stop(third)                                                                  // an old primary, a new replica
 	check(errors.Join(n.Switchover(ctx, first, second), load.WaitAcks(ctx, 50))) // and the other way round
 	start(third, binary)
