@@ -203,3 +203,14 @@ func TestHeldRequestIsCheckedBeforeItIsSent(t *testing.T) {
 		t.Error("the request was sent")
 	}
 }
+
+// The outcome of a request on the link to a former primary would be unknown.
+func TestRequestWaitsOnceTheNextEpochIsKnown(t *testing.T) {
+	s := &session{link: &link{epoch: 1, reign: t.Context()}}
+	if s.mustHold('Q', &view{belief: belief{epoch: 1}, admission: admitAll}) {
+		t.Error("a request waits for its own primary")
+	}
+	if !s.mustHold('Q', &view{belief: belief{epoch: 2}, admission: admitAll}) {
+		t.Error("a request goes to the former primary")
+	}
+}

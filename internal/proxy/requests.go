@@ -146,7 +146,8 @@ func (s *session) admit(r *request, waited bool) (l *link, mark bool, err error)
 // mustHold reports whether a message has to wait. The caller holds mu.
 func (s *session) mustHold(kind byte, v *view) bool {
 	switch {
-	case s.link.gone() && s.flow.begins(kind):
+	// The feed publishes the next view before it ends the link's reign.
+	case (s.link.gone() || s.link.epoch < v.epoch) && s.flow.begins(kind):
 		return true
 	case v.admission == admitAll || s.replication || !s.flow.begins(kind):
 		return false
