@@ -73,6 +73,9 @@ var layers = map[string][]string{
 	"jsonlstore/logview": {"github.com/hashicorp/raft"},
 }
 
+// unpaced lists the packages that keep their own durations. All others may import internal/pace.
+var unpaced = []string{"api", "fencing/...", "jsonlstore/...", "logstore/..."}
+
 // belowRoot lists the internal packages that the root package may use, and that
 // must not import it. The other internal packages, cmd and examples may.
 var belowRoot = []string{
@@ -116,6 +119,7 @@ func TestImportsPointDown(t *testing.T) {
 			case imp == module && (slices.Contains(belowRoot, pkg) || strict):
 				t.Errorf("%s imports the root package: only cmd, examples and the internal packages above the root may", pkg)
 			case !strict || !strings.Contains(imp, "."):
+			case ours == "internal/pace" && !slices.ContainsFunc(unpaced, func(u string) bool { return matches(u, pkg) }):
 			case !slices.ContainsFunc(allowed,
 				func(a string) bool { return matches(a, ours) || strings.HasPrefix(imp, a+"/") }):
 				t.Errorf("%s imports %s: docs/adr/0001-layout.md does not allow it", pkg, imp)
