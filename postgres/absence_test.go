@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -33,7 +34,7 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 	for {
 		c.untilWay(2, from, "")
 		resume = c.suspend(2, "backend_type = 'startup'")
-		c.configure(2, waySetting+" = "+to)
+		c.configure(2, decide.WaySetting+" = "+to)
 		var lags bool
 		c.until("node 2 to give up its stream", func() error {
 			if c.must(1, "SELECT count(*) FROM pg_stat_replication")[0][0] == "1" {
@@ -47,8 +48,8 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 		if !lags {
 			return resume
 		}
-		c.configure(2, waySetting+" = "+from)
-		c.untilAnswer(2, "SHOW "+waySetting, from)
+		c.configure(2, decide.WaySetting+" = "+from)
+		c.untilAnswer(2, "SHOW "+decide.WaySetting, from)
 		c.until("node 2 to see the setting", func() error {
 			if way := c.nodes[1].monitor.look().way; way != from {
 				return errors.New("it has " + way)
@@ -62,11 +63,11 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 func TestHandoverDuringAReturnToTheRelay(t *testing.T) {
 	c := directCluster(t, "")
 	c.untilRows(2, "1")
-	c.handOverWithout(2, c.stallMove(directWay, relayWay))
+	c.handOverWithout(2, c.stallMove(decide.DirectWay, decide.RelayWay))
 }
 
 func TestHandoverDuringARestartInAdvance(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilRows(2, "1")
 	resume := c.suspend(2, "backend_type = 'background writer'")
 	c.outdate(2)
@@ -74,7 +75,7 @@ func TestHandoverDuringARestartInAdvance(t *testing.T) {
 }
 
 func TestHandoverDuringAnOrderedRestart(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilRows(2, "1")
 	resume := c.suspend(2, "backend_type = 'background writer'")
 	restarted, ctx := make(chan error), c.within()
@@ -84,8 +85,8 @@ func TestHandoverDuringAnOrderedRestart(t *testing.T) {
 }
 
 func TestReplicaKeepsItsStreamDuringAHandover(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
-	c.untilWay(2, relayWay, waySetting)
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilRows(2, "1")
 	primary, replica := c.nodes[0], c.nodes[1]
 	server := replica.server.postmaster.Current()
@@ -94,7 +95,7 @@ func TestReplicaKeepsItsStreamDuringAHandover(t *testing.T) {
 	c.outdate(2)
 	next, err := replica.follower.takeStep()
 	replica.unlock()
-	if kept := replica.server.postmaster.Current() == server; next != renew || err != nil || !kept {
+	if kept := replica.server.postmaster.Current() == server; next != decide.Renew || err != nil || !kept {
 		t.Fatalf("the step %q ends with %v, and the server runs on: %t", next, err, kept)
 	}
 	hurry, cancel := context.WithTimeout(t.Context(), time.Second)
@@ -108,7 +109,7 @@ func TestReplicaKeepsItsStreamDuringAHandover(t *testing.T) {
 
 // A failover takes much longer while the replicas count by an old quorum, and commits must not wait for the cure.
 func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	primary, replica := c.nodes[0], c.nodes[1]
 	renews := func() bool {
 		check(t, replica.lock(c.within()))
@@ -121,12 +122,12 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 		defer replica.PrepareQuorum(c.quorum())
 		server := replica.server.postmaster.Current()
 		replica.follower.refused = time.Time{}
-		if next, err := replica.follower.takeStep(); next != renew || err != nil {
+		if next, err := replica.follower.takeStep(); next != decide.Renew || err != nil {
 			t.Fatalf("the step %q ends with %v", next, err)
 		}
 		return replica.server.postmaster.Current() != server
 	}
-	c.untilWay(2, relayWay, waySetting)
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
 	c.must(1, "INSERT INTO t VALUES (2)")
@@ -160,7 +161,7 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 }
 
 func TestOneReplicaAtATimeIsSpared(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	ask := func(id protocol.NodeID) error { return c.nodes[id-1].server.askSpare(c.nodes[id-1].look().target) }
 	c.until("a turn for node 2", func() error { return ask(2) })
 	err := ask(3)

@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -429,8 +430,8 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	}
 	c.demote(former, epoch, next)
 	c.until("the former primary keeps its data", func() error {
-		if r := c.observe(former); !r.diverged || !r.Asking || decide(r.observation) != await {
-			return fmt.Errorf("it does not: %+v", r.observation)
+		if r := c.observe(former); !r.Diverged || !r.Asking || decide.Replica(r.ReplicaState) != decide.Await {
+			return fmt.Errorf("it does not: %+v", r.ReplicaState)
 		}
 		return nil
 	})
@@ -694,7 +695,7 @@ func TestNewWriteQuorum(t *testing.T) {
 		c.demote(id, 2, first) // a quorum has the timeline now
 		changed := time.Now()
 		db.PrepareQuorum(prepared)
-		if c.observe(id).renewDue && time.Since(changed) < renewAfter {
+		if c.observe(id).RenewDue && time.Since(changed) < renewAfter {
 			t.Errorf("node %d does not wait for its turn", id)
 		}
 		db.mu.Lock()

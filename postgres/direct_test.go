@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -17,6 +15,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -60,7 +59,7 @@ const (
 func directCluster(t *testing.T, settings string) *cluster {
 	c := workingCluster(t, settings)
 	for _, id := range others(1) {
-		c.untilWay(id, directWay, "")
+		c.untilWay(id, decide.DirectWay, "")
 	}
 	c.untilAnswer(1, directSenders, "2")
 	return c
@@ -70,12 +69,12 @@ func directCluster(t *testing.T, settings string) *cluster {
 func TestDirectStreams(t *testing.T) {
 	c := directCluster(t, "")
 	c.must(1, "INSERT INTO t VALUES (2)")
-	c.configure(2, waySetting+" = relay")
-	c.untilWay(2, relayWay, waySetting)
+	c.configure(2, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilAnswer(1, directSenders, "1")
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "2")
-	c.configure(2, waySetting+" = direct")
-	c.untilWay(2, directWay, "")
+	c.configure(2, decide.WaySetting+" = direct")
+	c.untilWay(2, decide.DirectWay, "")
 
 	c.must(1, "INSERT INTO t VALUES (3)")
 	c.kill(1)
@@ -83,7 +82,7 @@ func TestDirectStreams(t *testing.T) {
 	other := 5 - second
 	c.must(second, "INSERT INTO t VALUES (4)")
 	c.demote(other, 3, second)
-	c.untilWay(other, directWay, "")
+	c.untilWay(other, decide.DirectWay, "")
 	c.must(second, "INSERT INTO t VALUES (5)")
 	c.untilRows(other, "5")
 }
@@ -130,7 +129,7 @@ func TestDirectSenderEndsBeforeTheNext(t *testing.T) {
 		c.nodes = append(c.nodes, c.open(id, nil))
 	}
 	c.work("")
-	c.untilWay(2, directWay, "")
+	c.untilWay(2, decide.DirectWay, "")
 	const senders = " FROM pg_stat_replication WHERE application_name LIKE '%node2'"
 	resume := c.stall(1, "SELECT pid"+senders)
 	c.nodes[1].relay.Leave("a test")
@@ -150,7 +149,7 @@ func TestDirectSenderEndsBeforeTheNext(t *testing.T) {
 
 // A receiver that arrives at a later start of the server, with the name that an earlier one has given, does not count.
 func TestLateDirectStreamDoesNotCount(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	db := c.nodes[0]
 	var name string
 	c.until("an offer", func() (err error) { name, err = db.offer(2, 2); return err })
@@ -170,7 +169,7 @@ func TestLateDirectStreamDoesNotCount(t *testing.T) {
 // Each cause that keeps a replica on the relay is named, and none ends the stream that works.
 func TestReasonsForTheRelay(t *testing.T) {
 	c := workingCluster(t, "ssl = off")
-	c.untilWay(2, relayWay, "ssl = off")
+	c.untilWay(2, decide.RelayWay, "ssl = off")
 	receiver := c.must(2, receiverPID)[0][0]
 	probe := func(address, want string) {
 		t.Helper()
@@ -243,7 +242,7 @@ func TestStandstillReturnsToTheRelay(t *testing.T) {
 			Lineage: c.lineage(2), Established: true}))
 	}
 	for _, id := range others(1) {
-		c.untilWay(id, directWay, "")
+		c.untilWay(id, decide.DirectWay, "")
 	}
 	shut.Store(true)
 	c.must(1, "INSERT INTO t VALUES (2)")
@@ -264,34 +263,6 @@ func TestServicesOfTheUserAreKept(t *testing.T) {
 	_, ours, _ := strings.Cut(contentOf(service.Path), "["+stream.ServiceName+"]\n")
 	if ours, theirs, _ := strings.Cut(ours, "["); ours != "host=/r\n" || !strings.Contains(theirs, "[other]\nhost=h\n") {
 		t.Errorf("the file has:\n%s", contentOf(service.Path))
-	}
-}
-
-func TestChooseWay(t *testing.T) {
-	var o wayState
-	for _, c := range []struct {
-		event  string
-		change func()
-		want   step
-		reason string
-	}{
-		{"a new stream", func() {}, rest, "begins there"},
-		{"it works, but the replay lags", func() { o.Working, o.counted, o.settled = true, true, true }, rest, "catch up"},
-		{"the replay is delayed", func() { o.keepsUp, o.delayed = true, true }, rest, "delayed"},
-		{"it keeps up", func() { o.delayed = false }, goDirect, ""},
-		{"the move has failed", func() { o.failure = "no TLS" }, rest, "no TLS"},
-		{"another system", func() { o.failure, o.impossible = "", io.EOF }, rest, "EOF"},
-		{"a misspelled setting", func() { o.impossible, o.setting = nil, "relai" }, rest, `"relai"`},
-		{"it is direct, and another replica leaves first", func() { o.Direct = true }, rest, ""},
-		{"its turn, but the replay lags", func() { o.turn, o.keepsUp = true, false }, rest, ""},
-		{"it keeps up again", func() { o.keepsUp = true }, goBack, waySetting},
-		{"its disk is slow", func() { o.setting, o.Behind, o.onDisk = directWay, math.MaxInt64, true }, rest, ""},
-		{"the network is", func() { o.onDisk = false }, fallBack, "stood still"},
-	} {
-		c.change()
-		if next, reason := chooseWay(o); next != c.want || !strings.Contains(reason, c.reason) {
-			t.Errorf("%s: %s because %q; want %s because %q", c.event, next, reason, c.want, c.reason)
-		}
 	}
 }
 

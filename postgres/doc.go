@@ -13,11 +13,11 @@
 // A failover needs no SQL. Positions come from the WAL files, and a promotion is a file and a signal. Each owner
 // observes, lets a pure function decide, and takes one step:
 //
-//	follower    decide           how a replica comes to follow; only follower.replace destroys data
-//	promoter    decidePromotion  how it becomes primary
-//	mover       chooseWay        whether its WAL goes directly or through the relay
-//	configurer  sortOut          which of the cluster's settings it gets
-//	monitor     diagnose         whether it works; planSlots keeps its slots in order
+//	follower    decide.Replica    how a replica comes to follow; only follower.replace destroys data
+//	promoter    decide.Promotion  how it becomes primary
+//	mover       decide.Way        whether its WAL goes directly or through the relay
+//	configurer  sortOut           which of the cluster's settings it gets
+//	monitor     diagnose          whether it works; planSlots keeps its slots in order
 //
 // The inner packages know nothing of these owners: wal reads the WAL files, process runs the programs, stream has the
 // relay and its counterpart on the primary, conf reads and writes the configuration, and files is below them all.

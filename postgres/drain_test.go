@@ -12,6 +12,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -165,7 +166,7 @@ func slowCheckpointDisturbsNobody(c *cluster) {
 func stalledReceiversAreNotAwaited(c *cluster) {
 	c.client("replication", "true", "application_name", "backup")
 	c.suspend(1, "application_name = 'backup'")
-	c.untilWay(3, directWay, "") // it has no receiver while it moves
+	c.untilWay(3, decide.DirectWay, "") // it has no receiver while it moves
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
 	if took := c.handOver(lastGrace); took >= stopWritesLimit {
 		c.t.Errorf("the shutdown took %v", took)
@@ -226,10 +227,10 @@ func TestHandoverKeepsTheLastWAL(t *testing.T) {
 
 // The next primary has given up its stream for a move, and is slow to open the next one.
 func TestHandoverDuringAMove(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
-	c.untilWay(2, relayWay, waySetting)
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilRows(2, "1")
-	time.AfterFunc(500*time.Millisecond, c.stallMove(relayWay, directWay))
+	time.AfterFunc(500*time.Millisecond, c.stallMove(decide.RelayWay, decide.DirectWay))
 	c.handOver(lastGrace)
 	c.untilLevel(2)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -37,7 +38,7 @@ type follower struct {
 	// Guarded by op:
 	about        context.Context // of the target that the rest is about
 	worked       time.Time       // when the replica last worked, or got a remedy
-	tried        attempts
+	tried        decide.Attempts
 	limitedSince time.Time
 	refused      time.Time // when the primary last did not allow a restart in advance
 	unblocker    unblocker
@@ -51,7 +52,7 @@ type follower struct {
 
 // round is an observation with the details that its step needs.
 type round struct {
-	observation
+	decide.ReplicaState
 	standing standing
 	end      wal.End          // zero unless the data is usable and counts
 	unwanted []protocol.Epoch // see misled
@@ -80,12 +81,12 @@ func (f *follower) run() {
 			}
 			f.update(func() { f.trouble = err })
 			pause, backoff = backoff, min(2*backoff, retryMax)
-		case next == rest || next == keep:
+		case next == decide.Rest || next == decide.Keep:
 			f.update(func() { f.trouble = nil })
 			pause, backoff, logged = f.next(lookEvery), retryMin, ""
-		case next == await && !f.relay.Progress().Open:
+		case next == decide.Await && !f.relay.Progress().Open:
 			pause = f.next(idleEvery)
-		case next == await || next == unblock:
+		case next == decide.Await || next == decide.Unblock:
 			pause = unblockEvery
 		}
 		select {
@@ -110,17 +111,17 @@ func (f *follower) recordQuorum() {
 	}
 }
 
-func (f *follower) takeStep() (step, error) {
+func (f *follower) takeStep() (decide.Step, error) {
 	f.recordQuorum()
 	if f.look().primacy != nil {
-		return rest, nil
+		return decide.Rest, nil
 	}
 	r, err := f.observe()
 	if err != nil {
-		return await, err
+		return decide.Await, err
 	}
-	next, released := decide(r.observation), f.release(r)
-	if err := errors.Join(f.act(next, r), released); err != nil && (!r.named || r.standing.target.named()) {
+	next, released := decide.Replica(r.ReplicaState), f.release(r)
+	if err := errors.Join(f.act(next, r), released); err != nil && (!r.Named || r.standing.target.named()) {
 		return next, err
 	}
 	return next, nil // or it has failed because there is another primary
@@ -132,41 +133,41 @@ func (f *follower) observe() (r round, err error) {
 	r.standing = f.look()
 	t := r.standing.target
 	if t.current != f.about {
-		f.about, f.worked, f.tried, f.following = t.current, time.Now(), attempts{}, false
+		f.about, f.worked, f.tried, f.following = t.current, time.Now(), decide.Attempts{}, false
 	}
 	if err := f.store.finish(); err != nil {
 		return r, err
 	}
 	data := f.store.look()
-	r.named, r.established = t.named(), t.Established
-	r.usable, r.rejoining = data.state == hasData, data.rejoin != nil
-	r.rewound, r.restored = r.rejoining && data.rejoin.Source != 0, data.restored()
-	if r.named {
-		r.ordered = r.standing.recopy == t.epoch()
-		r.orphaned = r.rewound && data.rejoin.Source != t.epoch()
-		if r.connected = f.relay.Follows(t.epoch(), t.peer(), !r.rejoining); !r.connected {
+	r.Named, r.Established = t.named(), t.Established
+	r.Usable, r.Rejoining = data.state == hasData, data.rejoin != nil
+	r.Rewound, r.Restored = r.Rejoining && data.rejoin.Source != 0, data.restored()
+	if r.Named {
+		r.Ordered = r.standing.recopy == t.epoch()
+		r.Orphaned = r.Rewound && data.rejoin.Source != t.epoch()
+		if r.Connected = f.relay.Follows(t.epoch(), t.peer(), !r.Rejoining); !r.Connected {
 			f.disconnect()
 		}
 	}
 	r.Progress = f.relay.Progress()
-	if r.usable && !r.rejoining && data.origin.Foreign == "" {
-		if err := f.observeWAL(&r, data.origin); err != nil && !r.ordered {
+	if r.Usable && !r.Rejoining && data.origin.Foreign == "" {
+		if err := f.observeWAL(&r, data.origin); err != nil && !r.Ordered {
 			return r, err
 		}
 	}
-	r.foreign = f.Contents().Foreign != ""
+	r.Foreign = f.Contents().Foreign != ""
 	f.observeServer(&r)
 	if r.Working {
-		f.worked, f.tried, f.unblocker = time.Now(), attempts{}, unblocker{}
+		f.worked, f.tried, f.unblocker = time.Now(), decide.Attempts{}, unblocker{}
 	}
-	if r.Open && r.onTimeline && r.Flushed != 0 && r.Fruitless == 0 && !f.following {
+	if r.Open && r.OnTimeline && r.Flushed != 0 && r.Fruitless == 0 && !f.following {
 		f.following = true
 		if err := f.server.save(followedFile, t.epoch()); err != nil {
 			f.log.Warn("cannot record the epoch of the primary", "error", err)
 		}
 		f.log.Info("follows the primary", "primary", t.Primary, "epoch", t.epoch(), "took", time.Since(t.since))
 	}
-	r.stalled, r.tried = time.Since(f.worked), f.tried
+	r.Stalled, r.Tried = time.Since(f.worked), f.tried
 	return r, nil
 }
 
@@ -179,73 +180,73 @@ func (f *follower) disconnect() {
 
 // observeWAL compares the WAL with the lineage of the primary.
 func (f *follower) observeWAL(r *round, o origin) (err error) {
-	if r.Open && !r.connected {
-		r.named = false // the WAL may still grow
+	if r.Open && !r.Connected {
+		r.Named = false // the WAL may still grow
 		return nil
 	}
 	if r.end, err = f.receivedEnd(f.relay.Progress()); err != nil {
 		return f.server.damaged(err)
 	}
-	if !r.named {
+	if !r.Named {
 		return nil
 	}
 	t := r.standing.target
 	if o.Unused && r.end.Timeline == 1 {
-		r.usable = false
+		r.Usable = false
 		return nil
 	}
-	r.onTimeline, r.mayReplace = r.end.Timeline == t.epoch(), t.mayReplace(r.end.Timeline)
-	if r.connected {
+	r.OnTimeline, r.MayReplace = r.end.Timeline == t.epoch(), t.mayReplace(r.end.Timeline)
+	if r.Connected {
 		return nil
 	}
 	f.object(o.objectToFollowing(r.end, t.Lineage))
-	r.diverged = t.Lineage.CommonPrefix(r.end.Own()) < r.end.LSN
-	r.shared = r.diverged && f.server.sharesPlaces()
+	r.Diverged = t.Lineage.CommonPrefix(r.end.Own()) < r.end.LSN
+	r.Shared = r.Diverged && f.server.sharesPlaces()
 	// A primary can die after a replica has learned of its timeline, and before it has received a
 	// record of it. PostgreSQL would wait for that timeline for ever.
 	r.unwanted, err = f.server.wal().TimelinesAfter(r.end.Timeline)
 	r.unwanted = slices.DeleteFunc(r.unwanted, func(id protocol.Epoch) bool {
 		return slices.ContainsFunc(t.Lineage, func(s protocol.Segment) bool { return s.Epoch == id })
 	})
-	r.misled = len(r.unwanted) > 0
+	r.Misled = len(r.unwanted) > 0
 	return err
 }
 
 func (f *follower) observeServer(r *round) {
 	s, p := f.server, f.server.postmaster.Current()
-	if r.running = p != nil; !r.running {
+	if r.Running = p != nil; !r.Running {
 		return
 	}
-	r.hangs, r.delayed = hangs(p), f.monitor.delayed.Load() && !p.Launch.undelayed
+	r.Hangs, r.Delayed = hangs(p), f.monitor.delayed.Load() && !p.Launch.undelayed
 	if v := f.monitor.look(); v.server == p && v.replayStill > replayPatience {
 		if v.replayed != f.stuckAt {
 			f.stuckAt, f.stuckBefore = v.replayed, 0
 		}
-		r.stuck, r.stuckBefore = true, f.stuckBefore
+		r.Stuck, r.StuckBefore = true, f.stuckBefore
 	}
 	if c := p.Launch.catchUp; c != nil {
-		r.misled = r.named && c.epoch != r.standing.target.epoch()
-		r.complete = s.postmaster.Ready() && r.Working && r.Epoch == c.epoch && r.Flushed >= c.until
-	} else if r.rejoining {
-		r.complete = s.postmaster.Ready() || !r.rewound && r.Asking || r.rewound && s.consistentAt(f.ctx, r.Replayed)
+		r.Misled = r.Named && c.epoch != r.standing.target.epoch()
+		r.Complete = s.postmaster.Ready() && r.Working && r.Epoch == c.epoch && r.Flushed >= c.until
+	} else if r.Rejoining {
+		r.Complete = s.postmaster.Ready() || !r.Rewound && r.Asking || r.Rewound && s.consistentAt(f.ctx, r.Replayed)
 	}
-	if !r.named || time.Since(r.standing.target.since) < quickPatience { // a failover starts no program
+	if !r.Named || time.Since(r.standing.target.since) < quickPatience { // a failover starts no program
 		return
 	}
-	if r.limited = s.limited(f.ctx, p.Launch); !r.limited || f.limitedSince.IsZero() {
+	if r.Limited = s.limited(f.ctx, p.Launch); !r.Limited || f.limitedSince.IsZero() {
 		f.limitedSince = time.Now()
 	}
 	q, since := r.standing.quorum, r.standing.outdated
-	if r.limited {
+	if r.Limited {
 		since = f.limitedSince
 	}
 	// If a write needs all replicas, a restart would hold up writes now, and there may be no failover.
-	needed := r.limited || !p.Launch.counts(q) && q.Copies < len(q.Nodes)
+	needed := r.Limited || !p.Launch.counts(q) && q.Copies < len(q.Nodes)
 	t := r.standing.target
 	r.ownTurn = time.Since(since) >= time.Duration(1+slices.Index(q.Nodes, s.cfg.NodeID))*renewalTurn
 	steady := min(time.Since(since), time.Since(t.since))
-	early := !r.limited && steady >= renewAfter+turnOf(s.cfg.NodeID, t.Primary, q.Nodes)
-	r.renewDue = needed && r.established && (r.ownTurn || early) && time.Since(f.refused) >= renewalRetry
+	early := !r.Limited && steady >= renewAfter+turnOf(s.cfg.NodeID, t.Primary, q.Nodes)
+	r.RenewDue = needed && r.Established && (r.ownTurn || early) && time.Since(f.refused) >= renewalRetry
 }
 
 // object records why this node keeps its data, if there is a reason, and reports whether there is.

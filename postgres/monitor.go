@@ -14,6 +14,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -96,7 +97,7 @@ type vitals struct {
 	replayed    protocol.LSN
 	replayStill time.Duration // see replayWatch
 	keepsUp     bool          // the replica has replayed all that it had at the sample before
-	way         string        // the value of waySetting
+	way         string        // the value of decide.WaySetting
 	senders     senders       // of a primary
 	idle        bool          // the primary has flushed nothing since the sample before
 }
@@ -286,7 +287,7 @@ func (m *monitor) sampleReplay(ctx context.Context, v *vitals) (time.Time, error
 		m.db.relay.NoteArrival()
 	}
 	rows, err := m.db.quick.query(ctx, sampleEvery,
-		"SELECT pg_last_wal_replay_lsn(), current_setting('"+waySetting+"', true)")
+		"SELECT pg_last_wal_replay_lsn(), current_setting('"+decide.WaySetting+"', true)")
 	p := m.db.relay.Progress()
 	if err == nil {
 		p.Replayed, m.way = wal.LSNOrZero(rows[0][0]), rows[0][1]

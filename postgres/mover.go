@@ -7,14 +7,27 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// moveEvery is the time between two decisions about the way of the WAL.
-const moveEvery = sampleEvery
+const (
+	// moveEvery is the time between two decisions about the way of the WAL.
+	moveEvery = sampleEvery
+	// moveAfter is how long a quorum must have had a timeline before replicas move. That spares a failover the load.
+	moveAfter = 2 * time.Second
+	// moveRetryMin and moveRetryMax bound the time from a failed move to the next attempt. It doubles.
+	moveRetryMin, moveRetryMax = time.Second, time.Minute
+	// steadyDirect is how long a direct stream must last for its end not to count as a failed move.
+	steadyDirect = time.Minute
+	// wayTurn is the time from one replica to the next when all of them have to move.
+	wayTurn = time.Second
+	// cheapMove is how much of its last WAL file a replica may have to receive again while commits wait for it.
+	cheapMove = 4 << 20
+)
 
-// mover moves the stream of a replica between the relay and a direct connection. chooseWay decides.
+// mover moves the stream of a replica between the relay and a direct connection. decide.Way decides.
 type mover struct {
 	db *DB
 
@@ -28,7 +41,7 @@ type mover struct {
 	setting  string
 	setAt    time.Time
 
-	reason atomic.Pointer[string] // see chooseWay
+	reason atomic.Pointer[string] // see decide.Way
 }
 
 // way returns the way of the WAL and the reason for it, or nothing if there is no stream.
@@ -37,11 +50,11 @@ func (m *mover) way() (way, reason string) {
 	case !p.Open:
 		return "", ""
 	case p.Direct:
-		return directWay, ""
+		return decide.DirectWay, ""
 	case reason == nil:
-		return relayWay, ""
+		return decide.RelayWay, ""
 	default:
-		return relayWay, *reason
+		return decide.RelayWay, *reason
 	}
 }
 
@@ -53,17 +66,17 @@ func (m *mover) tend(ctx context.Context) {
 		m.reason.Store(nil)
 		return
 	}
-	next, reason := chooseWay(m.observe(ctx, now))
+	next, reason := decide.Way(m.observe(ctx, now))
 	switch next {
-	case goBack:
+	case decide.GoBack:
 		if m.db.server.askLeave(t) != nil { // the next decision asks again
 			return
 		}
 		fallthrough
-	case fallBack:
+	case decide.FallBack:
 		m.db.log.Info("returning to the relay", "reason", reason)
 		m.db.relay.Leave(reason)
-	case goDirect:
+	case decide.GoDirect:
 		route, err := m.db.server.probeDirect(t)
 		if err == nil {
 			err = m.db.relay.Move(t.current, m.db.server.cfg.NodeID, t.epoch(), route)
@@ -82,7 +95,7 @@ func (m *mover) tend(ctx context.Context) {
 	m.reason.Store(&reason)
 }
 
-func (m *mover) observe(ctx context.Context, now standing) wayState {
+func (m *mover) observe(ctx context.Context, now standing) decide.WayState {
 	db, t := m.db, now.target
 	if t.current != m.about {
 		m.about, m.unproven, m.failures, m.failure, m.retryAt = t.current, t.since, 0, "", time.Time{}
@@ -101,20 +114,20 @@ func (m *mover) observe(ctx context.Context, now standing) wayState {
 		m.fail(cmp.Or(last.Why, "the last direct stream has ended, and the replica will move again"))
 	}
 	turn := turnOf(db.server.cfg.NodeID, t.Primary, now.quorum.Nodes)
-	o := wayState{Progress: db.relay.Progress(), impossible: stream.CanWatch(), setting: v.way,
-		turn:    time.Since(m.setAt) >= turn,
-		counted: db.store.look().rejoin == nil && db.store.wal.Mark().Timeline == t.epoch(),
-		settled: time.Since(m.unproven) >= moveAfter+turn,
-		delayed: db.monitor.delayed.Load(), keepsUp: v.keepsUp}
+	o := decide.WayState{Progress: db.relay.Progress(), Impossible: stream.CanWatch(), Setting: v.way,
+		Turn:    time.Since(m.setAt) >= turn,
+		Counted: db.store.look().rejoin == nil && db.store.wal.Mark().Timeline == t.epoch(),
+		Settled: time.Since(m.unproven) >= moveAfter+turn,
+		Delayed: db.monitor.delayed.Load(), KeepsUp: v.keepsUp}
 	if !db.server.cfg.TrustListener {
-		o.impossible = errors.New("direct streams need nodes that authenticate each other")
+		o.Impossible = errors.New("direct streams need nodes that authenticate each other")
 	}
 	if time.Now().Before(m.retryAt) {
-		o.failure = m.failure
+		o.Failure = m.failure
 	}
-	if o.Behind >= stream.StandstillAfter {
+	if o.Behind >= decide.StandstillAfter {
 		rows, _ := db.quick.query(ctx, quickPatience, receiverOnDisk) // without an answer, the relay is the safer way
-		o.onDisk = len(rows) > 0
+		o.OnDisk = len(rows) > 0
 	}
 	return o
 }

@@ -3,6 +3,7 @@ package postgres
 import (
 	"fmt"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -57,12 +58,12 @@ func (o origin) objectToFollowing(end wal.End, lineage protocol.Lineage) string 
 
 // objectToReplacing returns why the data must not be rewound or copied from a primary with a system
 // identifier, or "".
-func (h holding) objectToReplacing(how step, end wal.End, system string) string {
+func (h holding) objectToReplacing(how decide.Step, end wal.End, system string) string {
 	switch {
 	case h.system == "" || h.origin.Unused && end.Timeline == 1:
 	case h.system != system:
 		return fmt.Sprintf("it is another database: its system identifier is %s, the primary's is %s", h.system, system)
-	case how == copyAgain && h.origin.Adopted.LSN != 0 && end.Timeline == h.origin.Adopted.Timeline:
+	case how == decide.CopyAgain && h.origin.Adopted.LSN != 0 && end.Timeline == h.origin.Adopted.Timeline:
 		return "it was adopted and has never been able to follow the primary, so it may be a fork"
 	}
 	return ""

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
@@ -133,7 +134,7 @@ func (s *source) identify() (identity, error) {
 func (s *source) awaitIdentity() (identity, error) {
 	for began := time.Now(); ; {
 		found, err := s.identify()
-		if err == nil || time.Since(began) > followPatience || sleep(s.target.current, retryMin) != nil {
+		if err == nil || time.Since(began) > decide.FollowPatience || sleep(s.target.current, retryMin) != nil {
 			return found, err
 		}
 	}

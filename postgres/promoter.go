@@ -8,12 +8,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// promoter makes the server primary. Each round observes, decides with decidePromotion, and takes one step.
+// promoter makes the server primary. Each round observes, decides with decide.Promotion, and takes one step.
 type promoter struct {
 	db      *DB
 	primacy *primacy
@@ -22,7 +23,7 @@ type promoter struct {
 	launch   launch           // for the next start
 	empty    []protocol.Epoch // timelines without records, which the next start removes
 	server   *process.Postmaster[launch]
-	unfit    bool // see promotionState
+	unfit    bool // see decide.PromotionState
 	replay   replayWatch
 	failures int
 	failure  error            // the last one
@@ -51,18 +52,18 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 		}
 	})
 	for err == nil {
-		switch decidePromotion(p.observe()) {
-		case rest:
+		switch decide.Promotion(p.observe()) {
+		case decide.Rest:
 			return p.unused, nil
-		case giveUp:
+		case decide.GiveUp:
 			err = p.failure
-		case abandon:
+		case decide.Abandon:
 			err = fmt.Errorf("the promotion of PostgreSQL has stood still for %s: see %s", replayPatience, s.path(logFile))
-		case stopServer:
+		case decide.StopServer:
 			p.stop()
-		case start:
+		case decide.Start:
 			err = p.start(ctx)
-		case promote:
+		case decide.Promote:
 			err = p.db.during(p.primacy, p.promote)
 		default:
 			err = sleep(ctx, promotePoll)
@@ -71,7 +72,7 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 	return nil, err
 }
 
-func (p *promoter) observe() promotionState {
+func (p *promoter) observe() decide.PromotionState {
 	s := p.db.server
 	if p.server != nil && p.server != s.postmaster.Current() {
 		p.fail(cmp.Or(p.db.look().crash, errors.New("PostgreSQL was stopped")))
@@ -79,12 +80,12 @@ func (p *promoter) observe() promotionState {
 	p.replay.observe(time.Now(), 0, p.server != nil, func() string { return process.ReplayWork(s.path(dataDir)) },
 		func() bool { return false })
 	if p.server == nil {
-		return promotionState{failures: p.failures, standby: files.Exists(s.dataPath(standbyFile))}
+		return decide.PromotionState{Failures: p.failures, Standby: files.Exists(s.dataPath(standbyFile))}
 	}
-	o := promotionState{running: true, unfit: p.unfit, told: p.server.Promoted.Load(),
-		asking: p.db.relay.Progress().Asking, stuck: p.replay.still > replayPatience}
-	o.primary = o.told && s.inProduction()
-	o.ready = s.postmaster.Status(p.server) == "ready"
+	o := decide.PromotionState{Running: true, Unfit: p.unfit, Told: p.server.Promoted.Load(),
+		Asking: p.db.relay.Progress().Asking, Stuck: p.replay.still > replayPatience}
+	o.Primary = o.Told && s.inProduction()
+	o.Ready = s.postmaster.Status(p.server) == "ready"
 	return o
 }
 

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -54,7 +55,7 @@ func (f *follower) prepareCatchUp(t target) (*catchUp, error) {
 	}
 	defer source.close()
 	primary, err := source.awaitIdentity()
-	if err != nil || f.object(f.store.look().objectToReplacing(rewind, wal.End{}, primary.system)) {
+	if err != nil || f.object(f.store.look().objectToReplacing(decide.Rewind, wal.End{}, primary.system)) {
 		return nil, err
 	}
 	control, err := f.server.control(t.current, f.server.path(dataDir))

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -13,48 +14,48 @@ import (
 )
 
 // act takes a step.
-func (f *follower) act(next step, r round) error {
+func (f *follower) act(next decide.Step, r round) error {
 	t := r.standing.target
 	switch next {
-	case keep:
+	case decide.Keep:
 		f.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
-	case start:
+	case decide.Start:
 		return f.start(r, false)
-	case admit:
-		if r.restored { // no fence stops the WAL from an archive
+	case decide.Admit:
+		if r.Restored { // no fence stops the WAL from an archive
 			f.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
 			f.log.Info("the restored backup has caught up with the primary")
 		}
 		return f.store.endRejoin()
-	case connect:
-		if !r.rejoining {
+	case decide.Connect:
+		if !r.Rejoining {
 			f.server.spoolUnarchived(t.current)
 		}
 		_ = f.repairRelay() // a failover does not wait for the next review, which reports an error
-		if !f.relay.Follow(t.epoch(), t.peer(), !r.rejoining) {
+		if !f.relay.Follow(t.epoch(), t.peer(), !r.Rejoining) {
 			return fmt.Errorf("epoch %d is fenced", t.epoch())
 		}
-	case unblock:
+	case decide.Unblock:
 		f.continueReplay(r)
-	case renew:
+	case decide.Renew:
 		if f.prepareRenewal(r) != nil || !t.named() {
 			f.refused = time.Now()
 			return nil
 		}
 		fallthrough
-	case restart:
-		f.log.Info("restarting PostgreSQL", "in_advance", next == renew, "limits_too_low", r.limited, "hangs", r.hangs,
-			"timelines_without_records", r.unwanted, "fruitless_connections", r.Fruitless, "replay_stuck", r.stuck)
-		if f.tried.restarts++; r.stuck {
+	case decide.Restart:
+		f.log.Info("restarting PostgreSQL", "in_advance", next == decide.Renew, "limits_too_low", r.Limited, "hangs", r.Hangs,
+			"timelines_without_records", r.unwanted, "fruitless_connections", r.Fruitless, "replay_stuck", r.Stuck)
+		if f.tried.Restarts++; r.Stuck {
 			f.stuckBefore++
 		}
 		how := process.FastShutdown
-		if r.stuck { // a clean shutdown would wait for the replay
+		if r.Stuck { // a clean shutdown would wait for the replay
 			how = process.ImmediateShutdown
 		}
 		f.server.postmaster.Stop(how, shutdownLimit)
-		return f.start(r, r.delayed && next == restart)
-	case rewind, copyAgain:
+		return f.start(r, r.Delayed && next == decide.Restart)
+	case decide.Rewind, decide.CopyAgain:
 		return f.replace(next, r)
 	}
 	return nil
@@ -63,7 +64,7 @@ func (f *follower) act(next step, r round) error {
 // prepareRenewal returns nil if the server may restart in advance now.
 func (f *follower) prepareRenewal(r round) error {
 	t := r.standing.target
-	if r.limited { // its WAL piles up, so it restarts even if commits wait
+	if r.Limited { // its WAL piles up, so it restarts even if commits wait
 		return f.server.askLeave(t)
 	}
 	_, _ = f.chores.query(t.current, shutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
@@ -77,14 +78,14 @@ func (f *follower) prepareRenewal(r round) error {
 func (f *follower) start(r round, undelayed bool) (err error) {
 	if crash := f.look().crash; errors.Is(crash, process.ErrEnded) && !errors.Is(crash, f.reported) {
 		f.reported = crash
-		if f.tried.crashes++; f.tried.crashes >= maxCrashes {
+		if f.tried.Crashes++; f.tried.Crashes >= decide.MaxCrashes {
 			return f.server.damaged(crash)
 		}
 		return crash
 	}
 	f.worked, f.limitedSince = time.Now(), time.Time{}
 	l := launch{quorum: r.standing.quorum, undelayed: undelayed}
-	if t := r.standing.target; r.restored {
+	if t := r.standing.target; r.Restored {
 		if !t.named() {
 			return nil
 		}
@@ -101,7 +102,7 @@ func (f *follower) start(r round, undelayed bool) (err error) {
 
 // continueReplay ends what holds up the replay. Meanwhile, PostgreSQL connects to no other primary.
 func (f *follower) continueReplay(r round) {
-	if r.stalled < unblockEvery { // most replicas need no help
+	if r.Stalled < unblockEvery { // most replicas need no help
 		f.unblocker = unblocker{}
 		return
 	}
@@ -115,7 +116,7 @@ func (f *follower) continueReplay(r round) {
 }
 
 // replace rewinds or copies the data. It is the only place where this engine destroys any.
-func (f *follower) replace(how step, r round) error {
+func (f *follower) replace(how decide.Step, r round) error {
 	t, began := r.standing.target, time.Now()
 	_ = f.repairRelay() // after an error, the source cannot be opened
 	source, err := openSource(f.server, t)
@@ -139,11 +140,11 @@ func (f *follower) replace(how step, r round) error {
 	}
 	cut := func() error { return f.startCutting(t, had) }
 	defer f.update(func() { f.cutting = 0 })
-	if how == rewind {
+	if how == decide.Rewind {
 		diverges := t.Lineage.CommonPrefix(r.end.Own())
 		f.log.Info("this node has WAL that the primary does not have, and that was never acknowledged",
 			"from", wal.FormatLSN(diverges), "to", wal.FormatLSN(r.end.LSN), "primary", t.Primary)
-		f.tried.rewinds++
+		f.tried.Rewinds++
 		if err := f.store.rewind(source, diverges, cut); err != nil {
 			return err
 		}
@@ -151,13 +152,13 @@ func (f *follower) replace(how step, r round) error {
 			time.Since(began))
 		return nil
 	}
-	if r.usable && !r.ordered {
+	if r.Usable && !r.Ordered {
 		f.log.Warn("this replica cannot follow; it keeps its data until a new copy is complete", "refusal", r.Refusal)
 	}
 	if err := f.store.copy(source, cut); err != nil {
 		return fmt.Errorf("copy the data of node %d at %s: %w", t.Primary, t.Address, err)
 	}
-	f.tried = attempts{}
+	f.tried = decide.Attempts{}
 	f.update(func() { f.recopy = 0 })
 	f.log.Info("copied the data of the primary", "primary", t.Primary, "epoch", t.epoch(), "took", time.Since(began))
 	return nil

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
@@ -43,11 +44,11 @@ func (c *cluster) leadAstray() (pid int) {
 }
 
 func TestFenceOfAStrayReceiver(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	db := c.nodes[1]
 	runs := func(pid int) bool { return process.Serves(pid, db.server.path(dataDir)) }
 	c.leadAstray()
-	c.untilWay(2, relayWay, waySetting) // without a fence
+	c.untilWay(2, decide.RelayWay, decide.WaySetting) // without a fence
 
 	check(t, c.nodes[2].Fence(c.within(), 3))
 	pid := c.leadAstray()
@@ -76,7 +77,7 @@ func TestFenceOfAStrayReceiver(t *testing.T) {
 
 // Streams and orders go on whatever happens to the relay's directory.
 func TestRelayDirectoryIsRepaired(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	dir := c.nodes[1].server.path(relayDir)
 	for name, damage := range map[string]func() error{
 		"no socket":    func() error { return os.Remove(pgwire.SocketPath(dir, relayPort)) },

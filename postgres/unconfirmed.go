@@ -37,7 +37,7 @@ func (s *server) withhold() error {
 // release lets clients read a former primary if it has no commit that can still be lost: it follows a primary whose
 // timeline is on a quorum, or a quorum has confirmed its last commit.
 func (f *follower) release(r round) error {
-	if !f.server.withheld.Load() || !r.running || !(r.connected && r.established || f.allConfirmed(r.end)) {
+	if !f.server.withheld.Load() || !r.Running || !(r.Connected && r.Established || f.allConfirmed(r.end)) {
 		return nil
 	}
 	err := files.Remove(f.server.path(unconfirmedFile))

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -218,7 +219,7 @@ func (r *Relay) beat(s *stream, b Beat) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, d := time.Now(), s.direct
-	if now.Sub(d.beaten) > StandstillAfter { // a node was suspended, so nobody has watched the stream
+	if now.Sub(d.beaten) > decide.StandstillAfter { // a node was suspended, so nobody has watched the stream
 		d.behind = time.Time{}
 	}
 	if b.Written != 0 && (b.Flushed >= b.Primary || b.Written != d.last.Written || b.Flushed != d.last.Flushed) {

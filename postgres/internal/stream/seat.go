@@ -27,8 +27,6 @@ const (
 
 	// moveTurn is the time from one move to the next, so that one replica at a time has no stream.
 	moveTurn = 700 * time.Millisecond
-	// StandstillAfter is how long WAL may fail to arrive on a direct stream before the relay is the better way.
-	StandstillAfter = time.Second
 )
 
 var errOldPrimary = errors.New("the primary's node is of a release without direct streams")
