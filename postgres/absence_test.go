@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -14,8 +17,8 @@ import (
 func (c *cluster) outdate(id protocol.NodeID) {
 	db := c.nodes[id-1]
 	db.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
-	db.update(func() { db.outdated = db.outdated.Add(-time.Hour) })
-	db.follower.poke()
+	db.role.Update(func(cur *role.Standing) { cur.Outdated = cur.Outdated.Add(-time.Hour) })
+	db.role.Wake.Ring()
 }
 
 // handOverWithout hands over to node 2 when a replica has lost its stream. resume lets it open the next one.
@@ -23,7 +26,7 @@ func (c *cluster) handOverWithout(id protocol.NodeID, resume func()) {
 	c.t.Helper()
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
 	time.AfterFunc(time.Second, resume)
-	c.handOver(lastGrace)
+	c.handOver(primary.LastGrace)
 	c.untilLevel(id)
 }
 
@@ -51,7 +54,7 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 		c.configure(2, decide.WaySetting+" = "+from)
 		c.untilAnswer(2, "SHOW "+decide.WaySetting, from)
 		c.until("node 2 to see the setting", func() error {
-			if way := c.nodes[1].monitor.look().way; way != from {
+			if way := c.nodes[1].monitor.Vitals.Look().Way; way != from {
 				return errors.New("it has " + way)
 			}
 			return nil
@@ -88,44 +91,44 @@ func TestReplicaKeepsItsStreamDuringAHandover(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilRows(2, "1")
-	primary, replica := c.nodes[0], c.nodes[1]
-	server := replica.server.postmaster.Current()
-	primary.update(func() { primary.phase = handingOver })
-	check(t, replica.lock(c.within()))
+	primary, second := c.nodes[0], c.nodes[1]
+	server := second.server.Current()
+	primary.role.Update(func(cur *role.Standing) { cur.Phase = role.HandingOver })
+	check(t, second.role.Lock(c.within()))
 	c.outdate(2)
-	next, err := replica.follower.takeStep()
-	replica.unlock()
-	if kept := replica.server.postmaster.Current() == server; next != decide.Renew || err != nil || !kept {
+	next, err := second.follower.TakeStep()
+	second.role.Unlock()
+	if kept := second.server.Current() == server; next != decide.Renew || err != nil || !kept {
 		t.Fatalf("the step %q ends with %v, and the server runs on: %t", next, err, kept)
 	}
 	hurry, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if err := replica.restartServer(hurry); err == nil || replica.server.postmaster.Current() != server {
+	if err := second.restartServer(hurry); err == nil || second.server.Current() != server {
 		t.Fatalf("an ordered restart ends with %v", err)
 	}
-	primary.update(func() { primary.phase = serving })
+	primary.role.Update(func(cur *role.Standing) { cur.Phase = role.Serving })
 	c.untilAnswer(2, "SELECT current_setting('synchronous_standby_names') LIKE '%node4%'", "t")
 }
 
 // A failover takes much longer while the replicas count by an old quorum, and commits must not wait for the cure.
 func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
-	primary, replica := c.nodes[0], c.nodes[1]
+	primary, second := c.nodes[0], c.nodes[1]
 	renews := func() bool {
-		check(t, replica.lock(c.within()))
-		defer replica.unlock()
-		replica.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
-		replica.update(func() {
-			replica.outdated = replica.outdated.Add(-renewAfter)
-			replica.target.since = replica.target.since.Add(-renewAfter)
+		check(t, second.role.Lock(c.within()))
+		defer second.role.Unlock()
+		second.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
+		second.role.Update(func(cur *role.Standing) {
+			cur.Outdated = cur.Outdated.Add(-replica.RenewAfter)
+			cur.Target.Since = cur.Target.Since.Add(-replica.RenewAfter)
 		})
-		defer replica.PrepareQuorum(c.quorum())
-		server := replica.server.postmaster.Current()
-		replica.follower.refused = time.Time{}
-		if next, err := replica.follower.takeStep(); next != decide.Renew || err != nil {
+		defer second.PrepareQuorum(c.quorum())
+		server := second.server.Current()
+		second.follower.Refused = time.Time{}
+		if next, err := second.follower.TakeStep(); next != decide.Renew || err != nil {
 			t.Fatalf("the step %q ends with %v", next, err)
 		}
-		return replica.server.postmaster.Current() != server
+		return second.server.Current() != server
 	}
 	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 
@@ -147,7 +150,7 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	if renews() {
 		t.Fatal("it has given up its stream although the next one cannot log in")
 	}
-	if replica.server.askLeave(replica.look().target) == nil {
+	if replica.AskLeave(second.peers, second.role.Look().Target) == nil {
 		t.Fatal("it may give up its stream for another reason")
 	}
 	check(t, holder.Close())
@@ -162,33 +165,12 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 
 func TestOneReplicaAtATimeIsSpared(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
-	ask := func(id protocol.NodeID) error { return c.nodes[id-1].server.askSpare(c.nodes[id-1].look().target) }
+	ask := func(id protocol.NodeID) error {
+		return replica.AskSpare(c.nodes[id-1].peers, c.nodes[id-1].role.Look().Target)
+	}
 	c.until("a turn for node 2", func() error { return ask(2) })
 	err := ask(3)
 	if _, absent := c.nodes[0].usher.Expected(2); absent && err == nil {
 		t.Error("both replicas may leave")
-	}
-}
-
-func TestCanSpare(t *testing.T) {
-	type absent = map[protocol.NodeID]string
-	primary, two, three := sender{"", 1, 9, 9, 9, 0}, sender{"two", 2, 9, 9, 9, 0}, sender{"three", 3, 9, 9, 9, 0}
-	for name, c := range map[string]struct {
-		all    senders
-		absent absent
-		copies int
-		want   bool
-	}{
-		"the target still has its last sender": {senders{primary, two, three}, absent{2: ""}, 2, false},
-		"it has asked for the next":            {senders{primary, three}, absent{2: "two"}, 2, false},
-		"it is back":                           {senders{primary, two}, absent{2: "two"}, 2, true},
-		"commits can do without a node":        {senders{primary, two}, absent{3: ""}, 2, true},
-		"they need it":                         {senders{primary, two, three}, absent{3: ""}, 3, false},
-		"they need a node that is dead":        {senders{primary, two}, absent{2: "two"}, 3, true},
-	} {
-		q := protocol.WriteQuorum{Nodes: []protocol.NodeID{1, 2, 3}, Copies: c.copies}
-		if got := c.all.canSpare(c.absent, q, 2); got != c.want {
-			t.Errorf("%s: got %t", name, got)
-		}
 	}
 }

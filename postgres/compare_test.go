@@ -3,6 +3,8 @@ package postgres
 import (
 	"strings"
 	"testing"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 )
 
 func TestOwnSettingsAreCompared(t *testing.T) {
@@ -11,12 +13,12 @@ func TestOwnSettingsAreCompared(t *testing.T) {
 	c.untilAnswer(1, "SHOW wal_sender_timeout", "1min")
 	differences := func(want string) {
 		t.Helper()
-		if got := strings.Join(c.nodes[1].monitor.compare(c.nodes[1].look().target), " "); got != want {
+		if got := strings.Join(c.nodes[1].reviewer.Compare(c.nodes[1].role.Look().Target), " "); got != want {
 			t.Errorf("%q differ, want %q", got, want)
 		}
 	}
 	c.configure(2, "port = 1\nprimary_conninfo = 'host=old'") // the node overrides these
-	c.edit(2, "pg_hba.conf", func(text string) string { return accessRules + text })
+	c.edit(2, "pg_hba.conf", func(text string) string { return conf.AccessRules + text })
 	differences("")
 	c.must(1, "ALTER SYSTEM SET shared_preload_libraries = pg_stat_statements")
 	c.configure(1, "app.tenant = a")

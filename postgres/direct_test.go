@@ -15,8 +15,10 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -39,7 +41,7 @@ func (c *cluster) stall(id protocol.NodeID, query string) (resume func()) {
 	c.t.Helper()
 	var pids []int
 	for _, row := range c.must(id, query) {
-		pids = append(pids, number(row[0]))
+		pids = append(pids, process.Number(row[0]))
 	}
 	if len(pids) == 0 {
 		c.t.Fatalf("node %d has no process for %s", id, query)
@@ -152,8 +154,8 @@ func TestLateDirectStreamDoesNotCount(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
 	db := c.nodes[0]
 	var name string
-	c.until("an offer", func() (err error) { name, err = db.offer(2, 2); return err })
-	if _, err := db.offer(2, 1); err == nil {
+	c.until("an offer", func() (err error) { name, err = db.handover.Streams.Offer(2, 2); return err })
+	if _, err := db.handover.Streams.Offer(2, 1); err == nil {
 		t.Error("the primary offers a stream for another epoch")
 	}
 	counts := func() bool { return strings.Contains(c.must(1, "SHOW synchronous_standby_names")[0][0], name) }
@@ -173,17 +175,18 @@ func TestReasonsForTheRelay(t *testing.T) {
 	receiver := c.must(2, receiverPID)[0][0]
 	probe := func(address, want string) {
 		t.Helper()
-		target := c.nodes[1].look().target
+		target := c.nodes[1].role.Look().Target
 		target.Address = address
 		c.until("the reason "+want, func() error {
-			if _, err := c.nodes[1].server.probeDirect(target); err == nil || !strings.Contains(err.Error(), want) {
+			_, err := replica.ProbeDirect(c.nodes[1].server.Home, target)
+			if err == nil || !strings.Contains(err.Error(), want) {
 				return fmt.Errorf("it is %v", err)
 			}
 			return nil
 		})
 	}
 	rules := func(text string) {
-		c.edit(1, "pg_hba.conf", func(string) string { return text + "\n" + hostRules })
+		c.edit(1, "pg_hba.conf", func(string) string { return text + "\n" + conf.HostRules })
 	}
 	rules("host replication all all reject")
 	c.configure(1, "ssl = on")
@@ -192,11 +195,11 @@ func TestReasonsForTheRelay(t *testing.T) {
 	rules("host replication all all trust") // anybody could pose as the primary
 	c.untilAnswer(1, "SELECT pg_conf_load_time() > '"+loaded+"'", "t")
 	probe(c.addrs[0], "needs the rule")
-	c.must(1, "ALTER ROLE "+replicationRole+" PASSWORD 'other'")
+	c.must(1, "ALTER ROLE "+process.ReplicationRole+" PASSWORD 'other'")
 	rules("")
 	probe(c.addrs[0], "refuses the password")
 	c.configure(3, "ssl = on")
-	c.must(1, "ALTER ROLE "+replicationRole+" PASSWORD 'it''s a secret'")
+	c.must(1, "ALTER ROLE "+process.ReplicationRole+" PASSWORD 'it''s a secret'")
 	probe(c.addrs[2], "hot standby")
 	if now := c.must(2, receiverPID)[0][0]; now != receiver && !c.nodes[1].relay.Progress().Direct {
 		t.Errorf("the receiver %s has been replaced by %s", receiver, now)
@@ -263,33 +266,5 @@ func TestServicesOfTheUserAreKept(t *testing.T) {
 	_, ours, _ := strings.Cut(contentOf(service.Path), "["+stream.ServiceName+"]\n")
 	if ours, theirs, _ := strings.Cut(ours, "["); ours != "host=/r\n" || !strings.Contains(theirs, "[other]\nhost=h\n") {
 		t.Errorf("the file has:\n%s", contentOf(service.Path))
-	}
-}
-
-// A replica that commits need moves only when its new stream has little to send again.
-func TestMayMove(t *testing.T) {
-	const file, late, early = 1 << 30, 5<<30 - 1, 4<<30 + 1
-	q := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3}, nil)
-	for name, c := range map[string]struct {
-		own, third protocol.LSN
-		idle, want bool
-	}{
-		"the other replica has all": {late, late, false, true}, "it is down": {late, 0, false, false},
-		"it lags": {late, early, false, false}, "nothing is written": {late, 0, true, true},
-		"the file is new": {early, 0, false, true},
-	} {
-		all := senders{{node: 1, flushed: c.own}, {node: 2, flushed: c.own}, {node: 3, flushed: c.third}}
-		if got := all.mayMove(2, q, file, c.idle); got != c.want {
-			t.Errorf("%s: %t", name, got)
-		}
-	}
-}
-
-func TestReplicasMoveOneAfterTheOther(t *testing.T) {
-	nodes := []protocol.NodeID{1, 4, 9, 12, 13}
-	for turn, id := range []protocol.NodeID{1, 9, 12, 13} {
-		if got := turnOf(id, 4, nodes); got != time.Duration(turn)*wayTurn {
-			t.Errorf("node %d waits for %v", id, got)
-		}
 	}
 }

@@ -34,16 +34,13 @@ var layers = map[string][]string{
 	"failover/consensus": {"protocol", "failover", "failover/machine", "fencing", "fsm", "fsm/command",
 		"internal/failstop", "internal/raftversion",
 		"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
-	"postgres": {"protocol", "failover", "postgres/internal/...", "internal/pace", "internal/pgwire", "internal/durable",
-		"github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"},
+	"postgres": {"protocol", "failover", "postgres/internal/...", "internal/pgwire", "github.com/hashicorp/go-hclog"},
 	"aiondb": {"protocol", "failover", "fencing", "aiondb/internal/format", "aiondb/internal/gate",
 		"aiondb/internal/mirror", "internal/replog", "internal/durable", "internal/clock", "internal/term",
 		"internal/textinput", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5"},
-	"postgres/internal/decide":  {"protocol", "internal/pgwire"},
-	"postgres/internal/files":   {"internal/durable"},
-	"postgres/internal/wal":     {"protocol", "postgres/internal/files", "internal/durable"},
-	"postgres/internal/process": {"postgres/internal/files", "golang.org/x/sys/unix"},
-	"postgres/internal/conf":    {"postgres/internal/files", "postgres/internal/process"},
+	"postgres/internal/decide": {"protocol", "internal/pgwire"},
+	"postgres/internal/files":  {"internal/durable"},
+	"postgres/internal/wal":    {"protocol", "postgres/internal/files", "internal/durable"},
 	"postgres/internal/stream": {"protocol", "postgres/internal/files", "internal/pgwire", "github.com/hashicorp/go-hclog",
 		"postgres/internal/decide", "golang.org/x/sys/unix"},
 	"internal/failstop": {"logstore", "internal/durable", "github.com/hashicorp/raft"},
@@ -114,6 +111,9 @@ func TestImportsPointDown(t *testing.T) {
 	for _, p := range list(t, "work") {
 		pkg := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 		allowed, strict := layers[pkg]
+		if !strict {
+			allowed, strict = belowRoom(pkg)
+		}
 		for _, imp := range p.Imports {
 			ours := strings.TrimPrefix(imp, module+"/")
 			switch {

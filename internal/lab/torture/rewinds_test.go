@@ -69,7 +69,7 @@ func TestSlowRewindIsAViolation(t *testing.T) {
 }
 
 func TestTheEngineLogsItsRewinds(t *testing.T) {
-	source, err := os.ReadFile("../../../postgres/steps.go")
+	source, err := os.ReadFile("../../../postgres/internal/replica/steps.go")
 	for _, text := range []string{rewindBegins, rewindEnds} {
 		if !strings.Contains(string(source), `Info("`+strings.TrimPrefix(text, ": ")) {
 			t.Errorf("the engine does not log %q: %v", text, err)

@@ -7,10 +7,9 @@ import (
 	"os"
 	"sync"
 	"time"
-)
 
-// acceptPause is the time from a failed Accept to the next.
-const acceptPause = 50 * time.Millisecond
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 // Accept returns the next connection of a listener. It fails only when the listener is closed or ctx has ended,
 // because other errors pass, such as a lack of file descriptors.
@@ -21,7 +20,7 @@ func Accept(ctx context.Context, l net.Listener) (net.Conn, error) {
 			return conn, err
 		}
 		select {
-		case <-time.After(acceptPause):
+		case <-time.After(pace.Tick):
 		case <-ctx.Done():
 			return nil, err
 		}
