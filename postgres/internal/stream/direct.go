@@ -32,7 +32,7 @@ func fatal(code, message string) []byte {
 
 // move is a change from the relayed stream to a direct one. The mutex of the relay guards it.
 type move struct {
-	change <-chan struct{} // of the relay, when the move began
+	change context.Context // of the relay, when the move began
 	armed  chan struct{}   // closed when the service file leads to the primary, or the move is over
 	taken  chan struct{}   // closed when a stream has got the seat
 	over   chan struct{}   // closed when the move no longer changes the service file
@@ -50,7 +50,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	if err := r.seesReceiver(); err != nil {
 		return err
 	}
-	host, err := r.lastingSocket()
+	host, err := r.lasting.open()
 	if err != nil {
 		return err
 	}
@@ -61,8 +61,8 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	defer func() { err = errors.Join(err, r.endMove(m)) }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer r.onChange(m.change, cancel)()
-	if m.seat, err = r.connect(primary, m.change); err != nil {
+	defer context.AfterFunc(m.change, cancel)()
+	if m.seat, err = r.dial.connect(m.change, primary); err != nil {
 		return fmt.Errorf("connect to the primary's node: %w", err)
 	}
 	name, err := ask(ctx, m.seat, seatOrder, node, epoch)
@@ -75,7 +75,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	r.mu.Lock()
 	m.name = name
 	close(m.armed)
-	r.end(func(s *stream) bool { return s.direct == nil })
+	r.streams.end(func(s *stream) bool { return s.direct == nil })
 	r.mu.Unlock()
 	select {
 	case <-m.taken:
@@ -203,7 +203,7 @@ func (r *Relay) admitDirect(down net.Conn, hello pgwire.Startup, receiver receiv
 	defer r.mu.Unlock()
 	m := r.moving
 	who, wanted := r.conns[down]
-	if !wanted || m == nil || m.name != hello.Get("application_name") || isClosed(m.change) {
+	if !wanted || m == nil || m.name != hello.Get("application_name") || m.change.Err() != nil {
 		return nil
 	}
 	s := &stream{epoch: r.epoch, up: m.seat, done: make(chan struct{}),
@@ -248,7 +248,7 @@ func (r *Relay) LastDirect() Ended {
 func (r *Relay) Leave(why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, s := range r.end(func(s *stream) bool { return s.direct != nil }) {
+	for _, s := range r.streams.end(func(s *stream) bool { return s.direct != nil }) {
 		s.direct.why = cmp.Or(s.direct.why, why)
 	}
 }
@@ -270,9 +270,9 @@ func (r *Relay) NoteArrival() {
 	}
 }
 
-// killDirect ends the direct receivers of a server that has ended. The caller holds mu.
-func (r *Relay) killDirect() {
-	for s := range r.streams {
+// killDirect ends the direct receivers of a server that has ended.
+func (all streams) killDirect() {
+	for s := range all {
 		if s.direct != nil {
 			s.direct.receiver.signal(syscall.SIGKILL)
 		}

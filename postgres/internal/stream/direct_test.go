@@ -120,7 +120,7 @@ func TestNoReceiverIsRedirectedAfterAFence(t *testing.T) {
 	m.mu.Unlock()
 	fenced := make(chan error)
 	go func() { fenced <- m.Raise(t.Context(), 4) }()
-	<-move.change
+	<-move.change.Done()
 	if m.admitDirect(down, directHello, receiverProcess{}) != nil {
 		t.Error("a receiver is admitted after the fence")
 		clear(m.streams)

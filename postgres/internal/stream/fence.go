@@ -54,7 +54,7 @@ func (r *Relay) Stop(ctx context.Context) error {
 		r.point(r.epoch, Peer{})
 	}
 	r.mu.Unlock()
-	return r.cutOff(ctx, func(*stream) bool { return true })
+	return r.cutOff(ctx, everyStream)
 }
 
 // cutOff runs all stages for the streams that match. A stage that fails does not keep the later ones from ending what
@@ -80,7 +80,7 @@ func (r *Relay) awaitMove(ctx context.Context) error {
 	r.mu.Lock()
 	m := r.moving
 	r.mu.Unlock()
-	if m == nil || !isClosed(m.change) {
+	if m == nil || m.change.Err() == nil {
 		return nil
 	}
 	return await(ctx, m.over, "a move of the stream does not end")
@@ -123,7 +123,7 @@ func (r *Relay) controls(pid int) bool {
 
 func (r *Relay) endStreams(ctx context.Context, match func(*stream) bool) error {
 	r.mu.Lock()
-	ending := r.end(match)
+	ending := r.streams.end(match)
 	r.mu.Unlock()
 	for _, s := range ending {
 		if err := await(ctx, s.done, "the WAL receiver does not close its connection"); err != nil {
