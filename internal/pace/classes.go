@@ -2,7 +2,8 @@ package pace
 
 import "time"
 
-// Tick is the grid of all periodic work. Each period of an idle node is a multiple of it.
+// Tick is the grid of all periodic work. With the default timeouts a leader wakes at each tick, for its heartbeats.
+// All other periods of an idle node are multiples of Poll.
 const Tick = 50 * time.Millisecond
 
 // A poll is the time between two looks at something that sends no signal.
@@ -12,15 +13,15 @@ const (
 	// PollBusy is for an operation that is under way and ends soon. An idle node uses neither of these two.
 	PollBusy = 20 * time.Millisecond
 	// Poll is for what the availability of the database depends on.
-	Poll = 5 * Tick
+	Poll = 4 * Tick
 	// PollSlow is for chores and reports.
-	PollSlow = 4 * Poll
+	PollSlow = 5 * Poll
 )
 
 // A patience is how long a node waits for its own machine, or for a state to last, before it acts.
 const (
 	// PatienceBrief is for what clients wait for, and what the node can do without.
-	PatienceBrief = 2 * Poll
+	PatienceBrief = 10 * Tick
 	// PatienceShort is for what takes milliseconds on a sound machine.
 	PatienceShort = 2 * PollSlow
 	// Patience is for work such as a commit, a query or the end of a process.
@@ -45,7 +46,7 @@ type Backoff struct{ First, Most time.Duration }
 // The back-offs. Nothing assigns to them.
 var (
 	// RetryUrgent is for a cheap attempt that clients wait for, such as a dial.
-	RetryUrgent = Backoff{First: 5 * time.Millisecond, Most: Poll}
+	RetryUrgent = Backoff{First: 5 * time.Millisecond, Most: 5 * Tick}
 	// Retry is for an attempt that costs a process or a request.
 	Retry = Backoff{First: 2 * Tick, Most: Patience}
 	// RetrySlow is for an attempt that disturbs a node that works.
