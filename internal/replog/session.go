@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -269,7 +270,7 @@ func (s *session) count(a ack) error {
 // stream sends flushed and offered records in order, and keep-alives when there are none.
 func (s *session) stream() error {
 	db := s.primacy.db
-	tick := time.NewTicker(db.cfg.KeepAlive)
+	tick := time.NewTimer(pace.Next(db.cfg.NodeID, db.cfg.KeepAlive))
 	defer tick.Stop()
 	idle := false // a keep-alive is due
 	for first := true; ; first = false {
@@ -297,6 +298,7 @@ func (s *session) stream() error {
 		case <-flushed:
 		case <-answered:
 		case <-tick.C:
+			tick.Reset(pace.Next(db.cfg.NodeID, db.cfg.KeepAlive))
 			idle = true
 		case <-s.done:
 			return nil
