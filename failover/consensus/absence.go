@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -22,6 +23,7 @@ type absences struct {
 	mu      sync.Mutex
 	waiting map[raft.ServerID]chan struct{} // closed by the next answer
 	failed  map[raft.ServerID]time.Time     // the last request without an answer
+	heard   map[raft.ServerID]time.Time     // the last answer outside a pipeline
 }
 
 // missed records that a node has not answered.
@@ -38,6 +40,18 @@ func (a *absences) missedSince(id raft.ServerID, since time.Time) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.failed[id].After(since)
+}
+
+func (a *absences) answeredSince(id raft.ServerID, since time.Time) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.heard[id].After(since)
+}
+
+func (a *absences) anyMissedSince(since time.Time) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.ContainsFunc(slices.Collect(maps.Values(a.failed)), since.Before)
 }
 
 // next returns a channel that is closed when a node answers.
@@ -57,6 +71,10 @@ func (a *absences) next(id raft.ServerID) <-chan struct{} {
 func (a *absences) answered(id raft.ServerID) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if a.heard == nil {
+		a.heard = map[raft.ServerID]time.Time{}
+	}
+	a.heard[id] = time.Now()
 	if back := a.waiting[id]; back != nil {
 		close(back)
 		delete(a.waiting, id)

@@ -110,7 +110,7 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 	c.transport.apart.Store(apart)
 	c.transport.serve(r)
 	c.tasks.Go(func() { c.relay(c.change) })
-	c.tasks.Go(c.detectSilence)
+	c.tasks.Go(c.keepTime)
 	c.tasks.Go(c.stopAtFailure)
 	return nil
 }
@@ -119,6 +119,7 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 func (c *Consensus) newRaft(conf *raft.Config) (*raft.Raft, error) {
 	conf.NotifyCh = c.notify
 	c.transport.replaced.forget()
+	c.transport.heartbeat.Store(int64(conf.HeartbeatTimeout))
 	c.transport.elections.timeout.Store(int64(conf.ElectionTimeout))
 	r, err := failstop.NewRaft(c.transport.failure, conf, watchedFSM{c.state, c}, c.stores.Log, c.stores.Stable,
 		c.transport.snapshots, openTransport{c.transport})

@@ -25,6 +25,7 @@ type host struct {
 	run     atomic.Pointer[failstop.Raft] // the same, for its end
 	failure *failstop.Latch
 	outbox  atomic.Pointer[outbox] // of that Raft
+	tuning  sync.Mutex             // see retune
 	running chan struct{}          // closed by Transport.serve
 	apart   atomic.Bool            // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
 
@@ -32,6 +33,7 @@ type host struct {
 	replaced      replacedLog // between log and the store
 	writeInFlight func() time.Time
 	stallLimit    atomic.Int64 // ns
+	heartbeat     atomic.Int64 // the configured heartbeat timeout, in ns; see beat
 
 	consumer chan raft.RPC // Raft takes its messages from here
 	done     chan struct{}

@@ -42,17 +42,15 @@ func (e *elections) exclusive() time.Duration {
 // adjustPatience makes Raft wait for votes as long as patience says, from its next campaign on.
 // A campaign that is lost ends after the configured timeout.
 func (e *elections) adjustPatience(r *raft.Raft) {
-	if e.writeTime == nil {
-		return
+	configured := time.Duration(e.timeout.Load())
+	want := configured // after a lost campaign the next call lengthens it, before the next one
+	lost := r.ReloadableConfig().ElectionTimeout > configured && e.prospects.newlyLost(r)
+	if e.writeTime != nil && !lost {
+		want = patience(configured, e.writeTime())
 	}
-	is, configured := r.ReloadableConfig(), time.Duration(e.timeout.Load())
-	if is.ElectionTimeout > configured && e.prospects.newlyLost(r) {
-		is.ElectionTimeout = configured // the next call sets it back, before the next campaign
-		_ = r.ReloadConfig(is)
-		look(r) // a candidate sets its timer again
-	} else if want := patience(configured, e.writeTime()); want != is.ElectionTimeout {
-		is.ElectionTimeout = want
-		_ = r.ReloadConfig(is) // not shorter than the configured timeout, which Raft has accepted
+	e.retune(r, func(is *raft.ReloadableConfig) { is.ElectionTimeout = want })
+	if lost {
+		e.look(r) // a candidate sets its timer again
 	}
 }
 
