@@ -190,6 +190,7 @@ func (d *Driver) run() {
 				change.Campaign.LastContact = d.lastContact(change.Term)
 			}
 			d.step(change, due)
+			poll.Reset(d.nextPoll()) // a leader polls more often
 		case <-d.wake:
 			d.drain(due)
 		case <-due.C:
