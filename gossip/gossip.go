@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -259,6 +260,7 @@ func (g *Gossip) startAt(endpoint netip.AddrPort) error {
 	if err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
+	pace.Align(g.config.Local) // with the tickers of memberlist
 	g.list.Store(list)
 	g.endpoint, g.member = endpoint, true
 	return nil

@@ -205,7 +205,7 @@ func (d *Disk) watch(ctx context.Context) {
 // may hang with the disk, which watch has to notice.
 func (d *Disk) watchRoom(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
-	for ok := true; ok; ok = pause(ctx, roomInterval) {
+	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, roomInterval)) {
 		err, before := d.raft.CheckWrite(writeFiles, d.cfg.CheckRoom()), d.full.load()
 		if d.full.store(err); err == nil && before != nil {
 			log.Info("the disk of the state directory has room again")

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // Raft takes a snapshot when some time has passed and the log has many new entries. Under load
@@ -54,7 +56,7 @@ func (u DiskUse) kept(entries uint64) uint64 {
 func (d *Disk) boundSize(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
 	failing, first := false, true
-	for ok := true; ok; ok = pause(ctx, sizeInterval) {
+	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, sizeInterval)) {
 		use, err := d.cfg.DiskUse()
 		if err == nil {
 			d.use.store(use)

@@ -25,13 +25,13 @@ const (
 func (r *Reports) watchLinks() {
 	dials := map[protocol.NodeID]plan.Dials{}
 	var round time.Time // when all were last dialed
-	for wait := dialInterval; r.cfg.Dial != nil && pause(r.life, wait); {
+	for wait := dialInterval; r.cfg.Dial != nil && r.tick(wait); {
 		living := slices.DeleteFunc(slices.Clone(r.raft.Voters()), func(id protocol.NodeID) bool {
 			return id == r.cfg.Local || time.Since(r.lastSignOfLife(id)) > maxReadinessAge
 		})
 		maps.DeleteFunc(dials, func(id protocol.NodeID, _ plan.Dials) bool { return !slices.Contains(living, id) })
 		due := slices.Clone(living)
-		if time.Since(round) >= dialInterval {
+		if time.Since(round) > dialInterval-redialInterval/2 { // ticks come a little late
 			round = time.Now()
 		} else {
 			due = slices.DeleteFunc(due, func(id protocol.NodeID) bool { d := dials[id]; return !d.Failing() })

@@ -31,7 +31,7 @@ const (
 	// maxLogStill is how long the log of a replica's database may stand still behind that of this node.
 	maxLogStill = time.Second
 	// standInsPerAlive is how often a node looks for missing heartbeats within Timing.Alive.
-	standInsPerAlive = 12
+	standInsPerAlive = 6
 )
 
 // Readiness is what a node publishes about its ability to serve. It is part of the introduction, so it needs no UDP.

@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -96,12 +97,10 @@ func (k *Keeper) UseGossip(g Gossip) { k.gossip = g }
 
 // Run looks for new credentials every Interval until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
-	tick := time.NewTicker(Interval)
-	defer tick.Stop()
 	for {
 		k.logWarnings(time.Now())
 		select {
-		case <-tick.C:
+		case <-time.After(pace.Next(k.cfg.Node, Interval)):
 			_ = k.look(false)
 		case <-ctx.Done():
 			return

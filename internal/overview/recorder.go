@@ -23,13 +23,13 @@ const (
 	// fileName is the file with the failovers, in the state directory.
 	fileName = "failovers.json"
 	// observeEvery is the resolution of the timeline.
-	observeEvery = 100 * time.Millisecond
+	observeEvery = pace.Poll
 	// After the last of a series of changes, a node asks its peers so often and so far apart. So it leaves the
 	// processors to a failover that is under way. A quiet cluster that nobody watches sends nothing.
 	exchangesPerChange = 2
 	exchangeEvery      = 1500 * time.Millisecond
 	// saveEvery is how long a failover may be unsaved.
-	saveEvery = 500 * time.Millisecond
+	saveEvery = 2 * pace.Poll
 )
 
 // Config connects a Recorder to its node.
