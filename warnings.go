@@ -10,7 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/core"
-	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -139,12 +139,12 @@ func resignationWarning(voters []core.Readiness) string {
 			stalled = r.Heartbeat.NodeID
 		}
 	}
-	if stalled == protocol.NoNode || resigned < plan.MaxResignations {
+	if stalled == protocol.NoNode || resigned < succession.MaxResignations {
 		return ""
 	}
 	return fmt.Sprintf("the primary will not resign although it cannot commit, because %d primaries have resigned within "+
 		"%.0f minutes: look for a cause that all nodes share, or stop node %s to replace it", resigned,
-		plan.ResignWindow.Minutes(), stalled)
+		succession.Window.Minutes(), stalled)
 }
 
 func behindInRaft(r core.Readiness) string {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -125,4 +126,26 @@ func (c DriverConfig) withDefaults() DriverConfig {
 	c.Timeouts.Drain = cmp.Or(c.Timeouts.Drain, DefaultDrainTimeout)
 	c.PollInterval = cmp.Or(c.PollInterval, DefaultPollInterval)
 	return c
+}
+
+// rules returns the operators' rules. A node without data adds itself to the witnesses,
+// because that may not be committed yet.
+func (c *DriverConfig) rules() machine.Rules {
+	rules := c.Cluster.Rules()
+	if _, is := c.Database.(Witness); is {
+		rules = rules.WithWitness(c.Local)
+	}
+	return rules
+}
+
+// condition returns the condition of the database, zero if it reports none.
+func (c *DriverConfig) condition() Condition {
+	if reporter, reports := c.Database.(ConditionReporter); reports {
+		return reporter.Condition()
+	}
+	return Condition{}
+}
+
+func (c *DriverConfig) otherVoters() []protocol.NodeID {
+	return slices.DeleteFunc(slices.Clone(c.Raft.Voters()), func(id protocol.NodeID) bool { return id == c.Local })
 }

@@ -27,7 +27,7 @@ type Timing struct {
 	BackoffMin      time.Duration // before the first retry; doubled each time
 	BackoffMax      time.Duration
 	CoolDown        time.Duration // not eligible after a failed promotion
-	PassOver        time.Duration // how long a node that did not take an offered leadership is passed over
+	PassOver        time.Duration // how long a node that did not take an offer is passed over; at most 10 minutes
 	Lease           time.Duration // length of this node's lease as primary; 0: there is no lease
 }
 

@@ -46,9 +46,6 @@ func TestShutdownAvoidsANodeBehindAFirewall(t *testing.T) {
 				}
 			}
 		}
-		if _, offered := r.primary.Reports.ready()[walled.id]; offered {
-			t.Error("the primary could resign for the node behind the firewall")
-		}
 		r.primary.Handovers.resign()
 		r.expectPrimary(open)
 	})

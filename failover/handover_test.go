@@ -31,7 +31,7 @@ type changingRaft struct {
 func (r changingRaft) CommittedVoters() []protocol.NodeID { return *r.of.voters.Load() }
 
 func (r changingRaft) Transfer(ctx context.Context, to protocol.NodeID) error {
-	r.of.driver.notePromotion(machine.EpochSeen{Epoch: 8, Node: to})
+	r.of.driver.board.notePromotion(machine.EpochSeen{Epoch: 8, Node: to})
 	return r.fakeRaft.Transfer(ctx, to)
 }
 
@@ -254,7 +254,7 @@ func TestReplicaReportsAPrimaryOnlyAfterItsPromotion(t *testing.T) {
 
 func TestRestartIsDrained(t *testing.T) {
 	withDrainBench(t, func(b *drainBench) {
-		if err := b.promoted.Restart(b.t.Context()); err != nil || !b.driver.isPrimary(7) {
+		if err := b.promoted.Restart(b.t.Context()); err != nil || !b.driver.Status().primaryOf(7) {
 			t.Errorf("%v, status %+v", err, b.driver.Status())
 		}
 		b.steps("prepare drain stop resume")
