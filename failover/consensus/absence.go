@@ -7,11 +7,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-)
 
-// absenceCheck is how often a replication that waits for a node checks whether it is still
-// wanted.
-const absenceCheck = 25 * time.Millisecond
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 // absences lets failed replications wait until the node answers again.
 //
@@ -90,7 +88,7 @@ func (r *replication) awaitReturn(id raft.ServerID, term uint64) {
 		return
 	}
 	back := r.absences.next(id)
-	check := time.NewTicker(absenceCheck)
+	check := time.NewTicker(pace.Tick / 2)
 	defer check.Stop()
 	for r.replicatesTo(id, term) {
 		select {

@@ -12,17 +12,18 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
 
 // defaultTimeout bounds how long an entry without a deadline waits for Raft to take it.
-const defaultTimeout = 10 * time.Second
+const defaultTimeout = 2 * pace.Patience
 
 // quiesceTimeout bounds how long Close waits for pending answers of Raft. Only a Raft whose
 // disk hangs needs that long.
-const quiesceTimeout = 2 * time.Second
+const quiesceTimeout = pace.PatienceShort
 
 // Consensus is the interface to Raft for the rest of the project. It implements
 // failover.Consensus. Its methods are safe for concurrent use once Start has returned;

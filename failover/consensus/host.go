@@ -13,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -66,7 +67,7 @@ func StallLimit(heartbeatTimeout time.Duration) time.Duration {
 }
 
 // MinStallLimit is longer than a sync takes on a busy disk.
-const MinStallLimit = 500 * time.Millisecond
+const MinStallLimit = pace.PatienceBrief
 
 // Stalled returns an error that wraps failover.ErrStalled while a write takes longer than
 // the limit, or while Raft waits for room on the disk.

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -12,7 +14,7 @@ const (
 	// another node, and a write that each of the two was busy with.
 	writesPerVote = 5
 	// maxPatience bounds that wait. If a vote was lost, the next election begins only then.
-	maxPatience = 5 * time.Second
+	maxPatience = pace.Patience
 )
 
 // patience returns how long a candidate waits for votes at least. On a slow disk a vote takes longer than the
@@ -24,7 +26,7 @@ func patience(configured, write time.Duration) time.Duration {
 
 // minExclusive is the shortest time for which a pre-vote is exclusive. On an ordinary disk a vote
 // takes less, and crossing campaigns are settled by campaigns.goesFirst.
-const minExclusive = 50 * time.Millisecond
+const minExclusive = pace.Tick
 
 // exclusive returns for how long a node that has granted a pre-vote refuses those of candidates with a lower rank.
 // On a slow disk all followers would otherwise stand before the first candidate has stored its vote,

@@ -4,10 +4,12 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // maxRoundWait limits how long a round waits for the previous one, which may have no quorum.
-const maxRoundWait = 5 * time.Millisecond
+const maxRoundWait = pace.PollBusy / 4
 
 // readRounds lets concurrent reads share one confirmation of the leadership. The reads that arrive during a round
 // form the next one. A read joins only a round that has not begun, so it gets an index that its own call could

@@ -8,10 +8,8 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
-
-// settingsRetry is the pause between two attempts to read the settings of the database without a quorum.
-const settingsRetry = 250 * time.Millisecond
 
 // DatabaseSettings connects a failover.Configurable database to its part of the replicated settings.
 type DatabaseSettings struct {
@@ -77,7 +75,7 @@ func (d DatabaseSettings) Run(ctx context.Context) {
 		}
 		if err != nil {
 			select {
-			case <-time.After(settingsRetry):
+			case <-time.After(pace.RetryUrgent.Most):
 			case <-ctx.Done():
 			}
 		}

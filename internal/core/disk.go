@@ -26,12 +26,8 @@ const (
 	diskSamples = 512
 	// firstProbes is how many writes are measured when the node starts.
 	firstProbes = 24
-	// firstProbesLimit ends that measurement early on a very slow disk.
-	firstProbesLimit = 2 * time.Second
 	// slownessHolds is how long a slow write counts as recent.
-	slownessHolds = 5 * time.Second
-	// roomInterval is how often the node checks whether the disk is full.
-	roomInterval = 2 * time.Second
+	slownessHolds = pace.Patience
 	// probesPerStall is how often a leader's disk is probed within Timing.Stall.
 	probesPerStall = 2
 
@@ -179,7 +175,7 @@ func (d *Disk) watch(ctx context.Context) {
 		failing = err != nil
 	}
 	began := time.Now()
-	for i := 0; i < firstProbes && !failing && ctx.Err() == nil && time.Since(began) < firstProbesLimit; i++ {
+	for i := 0; i < firstProbes && !failing && ctx.Err() == nil && time.Since(began) < pace.PatienceShort; i++ {
 		probe()
 	}
 	for {
@@ -205,7 +201,7 @@ func (d *Disk) watch(ctx context.Context) {
 // may hang with the disk, which watch has to notice.
 func (d *Disk) watchRoom(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
-	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, roomInterval)) {
+	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, 2*pace.PollSlow)) {
 		err, before := d.raft.CheckWrite(writeFiles, d.cfg.CheckRoom()), d.full.load()
 		if d.full.store(err); err == nil && before != nil {
 			log.Info("the disk of the state directory has room again")

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -29,7 +28,7 @@ const (
 	MaxDiskBytes     = 512 << 20
 	MaxDiskSnapshots = 5
 	// sizeInterval is how often the node measures the directory.
-	sizeInterval = 2 * time.Second
+	sizeInterval = 2 * pace.PollSlow
 )
 
 // DiskUse is the size of the state directory and its parts, in bytes.

@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -189,9 +190,9 @@ func (n *Node) startUpkeep(context.Context) error {
 		n.membership.join, n.membership.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
 		n.Timing.takeTurns, n.Timing.spread, registry.register,
 		n.Reports.standInForGossip, n.Reports.watchLinks, n.membership.watchClaims, e.locateMembers,
-		e.every(progressInterval, "the commit of the primary's position", registry.commitProgress),
-		e.every(memberInterval, "the change of a member", n.Members.advance),
-		e.every(writeSetInterval, "the change of the write quorum", sets.adjust),
+		e.every(pace.PollSlow, "the commit of the primary's position", registry.commitProgress),
+		e.every(pace.Poll, "the change of a member", n.Members.advance),
+		e.every(pace.Poll, "the change of the write quorum", sets.adjust),
 	} {
 		n.tasks.Go(task)
 	}

@@ -5,17 +5,18 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// quorumInterval is the time between two checks of the quorum. It must be missing twice in a
 	// row, because a process that was stopped has not heard the others either.
-	quorumInterval = time.Second
+	quorumInterval = pace.PollSlow
 	// The node repeats that there is no quorum after quorumReminder, and then after twice as
 	// long each time, up to quorumReminderMax.
-	quorumReminder    = 5 * time.Minute
-	quorumReminderMax = 6 * time.Hour
+	quorumReminder    = pace.MemoryLong / 2
+	quorumReminderMax = 36 * pace.MemoryLong
 )
 
 // watchQuorum logs when too few voters are there to decide anything, and when enough do again.

@@ -21,17 +21,17 @@ func Next(node protocol.NodeID, interval time.Duration) time.Duration {
 	if interval <= 0 {
 		return 0
 	}
-	return interval - (sinceEpoch(node)-time.Duration(origin.Load())%interval)%interval
-}
-
-// Align moves the moments of this process so that all tasks of a node meet now. It is for a library whose ticker has
-// just started, and cannot be moved. A process with several nodes follows the last call.
-func Align(node protocol.NodeID) { origin.Store(int64(sinceEpoch(node))) }
-
-// origin is a moment at which all tasks meet, as a result of sinceEpoch.
-var origin atomic.Int64
-
-func sinceEpoch(node protocol.NodeID) time.Duration {
 	const nodes = 1000 // bounds the product
-	return time.Duration(time.Now().UnixNano()) + time.Duration(node%nodes)*stagger
+	shift := time.Duration(node%nodes) * stagger
+	if at := origin.Load(); at != 0 {
+		shift = interval - time.Duration(at)%interval
+	}
+	return interval - (time.Duration(time.Now().UnixNano())+shift)%interval
 }
+
+// Align makes all tasks of this process meet now, whatever their node is. It is for a library whose ticker has just
+// started, and cannot be moved.
+func Align() { origin.Store(time.Now().UnixNano()) }
+
+// origin is the time of the last Align in nanoseconds since 1970, or 0.
+var origin atomic.Int64

@@ -18,9 +18,6 @@ const (
 	// streamWindow limits the batches of a stream that are not acknowledged yet. Records
 	// that are written meanwhile share the next batch.
 	streamWindow = 4
-	// acceptPause is the wait after a failed accept, for instance because no file
-	// descriptors are left.
-	acceptPause = 50 * time.Millisecond
 )
 
 // listen accepts replicas until the listener is closed.
@@ -35,7 +32,7 @@ func (db *DB) listen() {
 		}
 		if err != nil {
 			db.log.Warn("accept a replica", "error", err)
-			timer := time.NewTimer(acceptPause)
+			timer := time.NewTimer(pace.Tick)
 			select {
 			case <-timer.C:
 			case <-db.ctx.Done():

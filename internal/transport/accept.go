@@ -15,19 +15,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// acceptPauseMin and acceptPauseMax bound the pause after a failed accept, for
-	// example if the process has no file descriptors left.
-	acceptPauseMin = 5 * time.Millisecond
-	acceptPauseMax = time.Second
-	// lingerTimeout and lingerBytes bound how long the connection to a rejected
-	// node stays open, so that it can read the reason.
-	lingerTimeout = 500 * time.Millisecond
-	lingerBytes   = 64 << 10
-)
+// lingerBytes bounds what is read from a rejected node while it reads the reason.
+const lingerBytes = 64 << 10
 
 // Reasons in the log for closing a connection before a protocol gets it.
 const (
@@ -50,7 +43,7 @@ const (
 )
 
 func (m *Mux) acceptLoop(l *net.TCPListener) {
-	pause := acceptPauseMin
+	pause := pace.RetryUrgent.First // after a failed accept, for example without file descriptors
 	for {
 		tcp, err := l.AcceptTCP()
 		if err != nil {
@@ -65,10 +58,10 @@ func (m *Mux) acceptLoop(l *net.TCPListener) {
 				return
 			case <-time.After(pause):
 			}
-			pause = min(2*pause, acceptPauseMax)
+			pause = pace.RetryUrgent.After(pause)
 			continue
 		}
-		pause = acceptPauseMin
+		pause = pace.RetryUrgent.First
 		raw := &muteConn{TCPConn: tcp}
 		v, out := m.gate.call(raw, sourceOf(raw.RemoteAddr()), time.Now())
 		if out != nil {
@@ -182,7 +175,7 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 // alert. Use it only for a peer that has sent a certificate.
 func (m *Mux) letRead(raw *muteConn) {
 	_ = raw.CloseWrite()
-	_ = raw.SetReadDeadline(time.Now().Add(lingerTimeout))
+	_ = raw.SetReadDeadline(time.Now().Add(pace.PatienceBrief))
 	_, _ = io.CopyN(io.Discard, raw, lingerBytes)
 }
 

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -252,7 +253,7 @@ func (s *Messenger) connect(ctx context.Context, to protocol.NodeID, addrs []str
 
 // greet sends the IDs of both nodes and checks that the right node answers.
 func (s *Messenger) greet(ctx context.Context, conn net.Conn, r io.Reader, to protocol.NodeID, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work())
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	defer context.AfterFunc(s.ctx, cancel)()
