@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -150,7 +151,7 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	if renews() {
 		t.Fatal("it has given up its stream although the next one cannot log in")
 	}
-	if replica.AskLeave(second.peers, second.role.Look().Target) == nil {
+	if replica.AskTurn(second.peers, second.role.Look().Target, decide.Insist, true) == nil {
 		t.Fatal("it may give up its stream for another reason")
 	}
 	check(t, holder.Close())
@@ -163,14 +164,30 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	})
 }
 
-func TestOneReplicaAtATimeIsSpared(t *testing.T) {
-	c := workingCluster(t, decide.WaySetting+" = relay")
-	ask := func(id protocol.NodeID) error {
-		return replica.AskSpare(c.nodes[id-1].peers, c.nodes[id-1].role.Look().Target)
+// The other replica is dead, and commits come. Neither a setting nor an operator takes the last one.
+func TestReplicaThatCommitsNeedStays(t *testing.T) {
+	c := directCluster(t, "")
+	db := c.nodes[1]
+	server, receiver := db.server.Current(), c.must(2, receiverPID)[0][0]
+	c.kill(3)
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.configure(2, decide.WaySetting+" = relay")
+	c.until("the end of node 3's last turn", func() error {
+		err := replica.AskTurn(db.peers, db.role.Look().Target, decide.Spare, false)
+		if errors.Is(err, decide.ErrNotItsTurn) {
+			return err
+		}
+		return nil
+	})
+	hurry, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	if err := db.restartServer(hurry); err == nil || !strings.Contains(err.Error(), "commits need") {
+		t.Errorf("an ordered restart ends with %v", err)
 	}
-	c.until("a turn for node 2", func() error { return ask(2) })
-	err := ask(3)
-	if _, absent := c.nodes[0].usher.Expected(2); absent && err == nil {
-		t.Error("both replicas may leave")
+	if db.server.Current() != server || c.must(2, receiverPID)[0][0] != receiver {
+		t.Error("the replica has given up its stream")
 	}
+	c.reopen(3)
+	c.demote(3, 2, 1)
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 }

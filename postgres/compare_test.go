@@ -4,7 +4,10 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
 func TestOwnSettingsAreCompared(t *testing.T) {
@@ -31,6 +34,14 @@ func TestOwnSettingsAreCompared(t *testing.T) {
 // Without a timeout, the sender for a frozen replica would keep its seat.
 func TestSenderOfAFrozenReplicaEnds(t *testing.T) {
 	c := workingCluster(t, "wal_sender_timeout = 0")
-	c.suspend(3, "backend_type = 'walreceiver'")
-	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
+	c.kill(3)
+	conn, err := c.nodes[1].peers.Dial(c.within(), stream.Peer{Node: 1})
+	check(t, err)
+	sender, err := pgwire.Start(c.within(), conn, process.ReplicationRole, "postgres", "replication", "true",
+		"application_name", "node3")
+	check(t, err)
+	defer sender.Close()
+	if rows, err := sender.Query(c.within(), "SHOW wal_sender_timeout"); err != nil || rows[0][0] != stream.SenderTimeout {
+		t.Errorf("the timeout of the sender is %q: %v", rows, err)
+	}
 }

@@ -24,7 +24,6 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 var (
@@ -95,6 +94,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.every(health.PingEvery, db.monitor.Ping)
 	db.every(pace.PollSlow, db.reviewer.Review)
 	db.every(pace.PollSlow, db.monitor.CheckRoom)
+	db.every(pace.PollSlow, db.monitor.WatchReceiver)
 	db.every(2*pace.PollSlow, db.portWatch.Check)
 	db.every(2*pace.PollSlow, db.archive.Send)
 	return db, nil
@@ -143,7 +143,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores}
 	db.monitor = &health.Monitor{Role: r, Server: s, Store: store, Tenure: tenure, Relay: relay, Quick: quick}
 	db.portWatch = &health.PortWatch{Role: r, Monitor: db.monitor}
-	db.reviewer = &health.Reviewer{Role: r, Server: s, WAL: store.WAL, Relay: relay, RepairRelay: db.repairRelay,
+	db.reviewer = &health.Reviewer{Role: r, Server: s, WAL: store.WAL, RepairRelay: db.repairRelay,
 		Peers: peers, Quick: quick, Chores: chores, TendSlots: slots.Tend, TendCopies: slots.TendCopies}
 
 	db.follower = &replica.Follower{Role: r, Server: s, Store: store, Starter: starter, Tenure: tenure,
@@ -157,16 +157,16 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Archive: db.archive, Relay: relay, Quick: quick, Chores: chores, Vitals: &db.monitor.Vitals, Slots: slots,
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
-		Streams: streams, Slots: slots}
+		Slots: slots}
 
-	host := stream.Host{Ready: s.Ready, Login: db.login, Offer: streams.Offer, EndSenders: streams.EndSenders,
-		Serves: func(epoch protocol.Epoch) error { return r.Look().Serves(epoch) }, MayLeave: streams.MayLeave,
+	host := stream.Host{Ready: s.Ready, Login: db.login, Observe: streams.Observe, EndSenders: streams.EndSenders,
+		Remind:   streams.Remind,
 		Starting: func() bool { now := r.Look(); return now.Primacy != nil && now.Phase != role.HandingOver }, Logger: s.Log}
 	if cfg.TrustListener {
 		host.Obey = db.obey
 	}
 	db.usher = stream.OpenUsher(cfg.Listener, host)
-	streams.Usher, db.monitor.Usher = db.usher, db.usher // a replica uses neither
+	db.handover.Usher, db.monitor.Usher = db.usher, db.usher // a replica uses neither
 }
 
 // login starts a session for another node.

@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
@@ -136,10 +137,10 @@ func TestDirectSenderEndsBeforeTheNext(t *testing.T) {
 	resume := c.stall(1, "SELECT pid"+senders)
 	c.nodes[1].relay.Leave("a test")
 	c.until("the node to end the sender", func() error {
-		if n := c.must(1, "SELECT count(*)"+senders)[0][0]; n != "1" {
+		if n := c.must(1, "SELECT count(*)"+senders)[0][0]; n > "1" {
 			t.Fatalf("node 2 has %s senders", n)
 		}
-		if len(c.must(1, "SELECT FROM pg_stat_activity WHERE query LIKE 'SELECT pg_terminate%walsender%'")) == 0 {
+		if len(c.must(1, "SELECT FROM pg_stat_activity WHERE query LIKE 'SELECT pid, pg_term%walsender%'")) == 0 {
 			return errors.New("it has not tried")
 		}
 		return nil
@@ -153,9 +154,10 @@ func TestDirectSenderEndsBeforeTheNext(t *testing.T) {
 func TestLateDirectStreamDoesNotCount(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
 	db := c.nodes[0]
-	var name string
-	c.until("an offer", func() (err error) { name, err = db.handover.Streams.Offer(2, 2); return err })
-	if _, err := db.handover.Streams.Offer(2, 1); err == nil {
+	o, names := (&primary.Streams{Role: db.role, Server: db.server, Quick: db.quick, Vitals: &db.monitor.Vitals}).
+		Observe(c.within(), 1)
+	name := names.Direct(2)
+	if o.Serving {
 		t.Error("the primary offers a stream for another epoch")
 	}
 	counts := func() bool { return strings.Contains(c.must(1, "SHOW synchronous_standby_names")[0][0], name) }

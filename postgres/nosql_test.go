@@ -128,8 +128,7 @@ func TestQuorumCountsMembersOnce(t *testing.T) {
 		second.Close()
 		t.Fatal("node 2 has got a second WAL sender beside its first")
 	}
-	check(t, syscall.Kill(process.Number(old), syscall.SIGCONT))
-	c.untilAnswer(1, "SELECT pid <> "+old+" AND sync_state = 'quorum'"+senders, "t")
+	c.untilAnswer(1, "SELECT pid <> "+old+" AND sync_state = 'quorum'"+senders, "t") // the usher reminds that one
 }
 
 // Servers replicate with their password if the listener is not trusted, or if there is none.

@@ -132,8 +132,8 @@ func TestPrimaryHasItsOwnTimers(t *testing.T) {
 // The process that replays WAL hangs while the stream works. The node says so, and restarts the server. A replay that
 // waits for a query is left alone.
 func TestReplayThatStandsStill(t *testing.T) {
-	setReplayPatience(t, 3*time.Second)
-	c := workingCluster(t, "max_standby_streaming_delay = -1")
+	setReplayPatience(t, 900*time.Millisecond)
+	c := workingCluster(t, "max_standby_streaming_delay = -1\naiondb_ha.stream = relay") // a move would end the stream
 	query := c.hold(3, "BEGIN; SELECT * FROM t")
 	s := c.nodes[1].server
 	check(t, s.Account().WriteFile(s.DataPath("witness"), nil))

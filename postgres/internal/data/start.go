@@ -13,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -65,7 +66,8 @@ func (s *Starter) Start(ctx context.Context, l process.Launch) (err error) {
 // prepareReplica makes the next start one of a replica.
 func (s *Starter) prepareReplica(l process.Launch) error {
 	if !files.Exists(s.Server.DataPath(process.StandbyFile)) {
-		if err := errors.Join(noteLeftSlots(s.Server.Home), s.Tenure.withhold()); err != nil {
+		if err := errors.Join(noteLeftSlots(s.Server.Home),
+			s.Tenure.Withhold(decide.ReadState{WasPrimary: true}, wal.End{})); err != nil {
 			return err
 		}
 		if err := s.Server.Account().WriteFile(s.Server.DataPath(process.StandbyFile), nil); err != nil {
@@ -90,7 +92,7 @@ type Tenure struct {
 	WAL      *wal.Tracker
 	Withheld atomic.Bool // the conf.UnconfirmedFile exists
 
-	searched [2]protocol.LSN // a part of the WAL that has a commit; owned by Release
+	searched [2]protocol.LSN // a part of the WAL that has a commit; owned by Withhold
 }
 
 // KeepMarking renews the LedFile until a primacy has ended. safe returns what a write quorum has.
@@ -117,16 +119,15 @@ type Mark struct {
 	Confirmed protocol.LSN `json:"confirmed,omitempty"`
 }
 
-// withhold must succeed before data that a primary has written gets its StandbyFile.
-func (t *Tenure) withhold() error {
-	t.Withheld.Store(true)
-	return t.Home.Account().WriteFile(t.Home.Path(conf.UnconfirmedFile), nil)
-}
-
-// Release lets clients read a former primary if it has no commit that can still be lost: it follows a primary whose
-// timeline is on a quorum, or a quorum has confirmed its last commit.
-func (t *Tenure) Release(follows bool, end wal.End) error {
-	if !t.Withheld.Load() || !follows && !t.allConfirmed(end) {
+// Withhold makes the guard refuse reads, or ends that, as decide.Withholds says. It must succeed before data that a
+// primary has written gets its StandbyFile.
+func (t *Tenure) Withhold(o decide.ReadState, end wal.End) error {
+	o.Withheld, o.Confirmed = t.Withheld.Load(), func() bool { return t.allConfirmed(end) }
+	switch withholds := decide.Withholds(o); {
+	case withholds && o.WasPrimary:
+		t.Withheld.Store(true)
+		return t.Home.Account().WriteFile(t.Home.Path(conf.UnconfirmedFile), nil)
+	case withholds || !o.Withheld:
 		return nil
 	}
 	err := files.Remove(t.Home.Path(conf.UnconfirmedFile))

@@ -2,16 +2,16 @@ package decide
 
 import (
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
 	// FollowPatience is how long a replica may make no progress before the next remedy.
-	FollowPatience = 5 * time.Second
+	FollowPatience = pace.Patience
 	// maxFruitless is how many connections the primary must have accepted in vain by then. An unreachable
 	// primary is no fault of this replica, and no remedy would help.
 	maxFruitless = 3
-	// receiverPatience is how long a WAL receiver, which reports every second, may be silent.
-	receiverPatience = 30 * time.Second
 	// maxRewinds is how many attempts to rewind for one primary may fail before the data is copied.
 	maxRewinds = 8
 	// MaxCrashes is how often the server may end on data that was just rewound before the data is copied.
@@ -89,11 +89,11 @@ func Replica(o ReplicaState) Step {
 		return Rest
 	case !o.Running:
 		return Start
-	case o.Hangs || o.Silent > receiverPatience:
+	case o.Hangs || o.Silent > pace.PatienceLong: // Hurry has not helped
 		return Restart
-	case o.Stuck && o.Named && (o.StuckBefore < maxStuck || !o.MayReplace):
+	case o.Stuck && (!o.Named || o.StuckBefore < maxStuck || !o.MayReplace):
 		return Restart
-	case o.Stuck && o.Named:
+	case o.Stuck:
 		return CopyAgain
 	case o.Rejoining && o.Complete:
 		return Admit

@@ -23,10 +23,9 @@ type WayState struct {
 	Progress
 	Impossible error  // why this node can have no direct stream
 	Setting    string // the value of WaySetting
-	Turn       bool   // since the setting has had that value, the replicas before this one have had their time
 
 	Counted bool // the data is complete, and on the timeline of the primary
-	Settled bool // a quorum has had that timeline for a while, and for the turns of the replicas before this one
+	Settled bool // a quorum has had that timeline for a while
 	Delayed bool // the replica replays late on purpose
 	KeepsUp bool // it has replayed the WAL that it had a moment ago
 	OnDisk  bool // its receiver waits for the disk
@@ -46,7 +45,7 @@ func Way(o WayState) (_ Step, reason string) {
 	switch {
 	case o.Direct && o.Behind >= StandstillAfter && !o.OnDisk:
 		return FallBack, "the direct stream stood still"
-	case o.Direct && keepRelay && o.KeepsUp && o.Turn:
+	case o.Direct && keepRelay && o.KeepsUp && o.Failure == "":
 		return GoBack, reason
 	case o.Direct:
 		return Rest, ""

@@ -74,8 +74,9 @@ type Monitor struct {
 	flush     flushWatch
 	replay    ReplayWatch
 
-	pings int                 // owned by Ping
-	full  role.Shared[string] // a directory of the server whose disk is full
+	pings   int                      // owned by Ping
+	full    role.Shared[string]      // a directory of the server whose disk is full
+	overdue role.Shared[map[int]int] // how many looks in a row have found each WAL receiver so
 }
 
 // Vitals is an observation of a running server.
@@ -113,8 +114,8 @@ func (m *Monitor) Condition() failover.Condition {
 		v.still += min(time.Since(v.at), 2*pace.Poll)
 	}
 	v.ready = v.ready && m.Server.Running()
-	c := failover.Condition{Fault: diagnose(now, held, v), ReplayLag: v.replayLag, Warnings: m.refusal(now),
-		Copy: held.Copy}
+	c := failover.Condition{Fault: cmp.Or(m.hungReceiver(), diagnose(now, held, v)), ReplayLag: v.replayLag,
+		Warnings: m.refusal(now), Copy: held.Copy}
 	if c.Fault == "" && now.Primacy == nil && m.Server.InUse().Guard != "" && m.Tenure.Withheld.Load() {
 		c.Fault = faultWithheld
 	}
@@ -170,7 +171,7 @@ func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 		return "PostgreSQL does not answer connection attempts"
 	case v.mute > faultAfter:
 		return "PostgreSQL does not answer queries: look for a lock on a system catalog"
-	case v.ReplayStill > ReplayPatience/4:
+	case v.ReplayStill > ReplayPatience:
 		return "the replay of WAL stands still at " + wal.FormatLSN(v.Replayed) +
 			": the node restarts PostgreSQL if that lasts"
 	case v.still > faultAfter && now.Primacy != nil:
@@ -279,10 +280,11 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals) (time.Time, error
 	if v.refusal, v.Way = p.Refusal, m.way; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
 	}
-	m.replay.Observe(time.Now(), p.Replayed, err == nil && v.replayLag > 0,
+	// A replay that has no WAL left starts a receiver. A server that takes no connection yet has no clients to wait for.
+	m.replay.Observe(time.Now(), p.Replayed, err == nil && v.replayLag > 0 || v.Server != nil && !p.Asking,
 		func() string { return process.ReplayWork(m.Server.Data()) }, func() bool {
 			rows, err := m.Quick.Query(ctx, pace.Poll, replayCause)
-			return err != nil || len(rows) > 0
+			return err != nil && v.ready || len(rows) > 0
 		})
 	v.ReplayStill, v.Replayed = m.replay.Still, p.Replayed
 	if heard := time.Now().Add(-p.Silent); heard.Before(p.Fed) {
@@ -298,7 +300,7 @@ func (m *Monitor) Ping(ctx context.Context) {
 		return
 	}
 	// Each attempt makes the postmaster start a process, so one that sleeps as usual is asked less often.
-	if m.pings++; m.pings%pingsAtRest != 0 && p.Missed.Load() == 0 && process.Sleeps(p.Cmd.Process.Pid) {
+	if m.pings++; m.pings%pingsAtRest != 0 && p.Missed.Load() == 0 && process.State(p.Cmd.Process.Pid) == process.Asleep {
 		return
 	}
 	attempt, cancel := context.WithTimeout(ctx, faultAfter)

@@ -15,7 +15,6 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
-	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -65,7 +64,6 @@ type Reviewer struct {
 	Role          *role.State
 	Server        *process.Server
 	WAL           *wal.Tracker
-	Relay         *stream.Relay
 	RepairRelay   func() error
 	Peers         *session.Peers
 	Quick, Chores *session.Session
@@ -92,9 +90,6 @@ func (r *Reviewer) Review(ctx context.Context) {
 		warnings = append(warnings, "cannot write the files that lead the WAL receiver to its node: "+err.Error())
 	}
 	r.endWaitingCommits(ctx, now)
-	if now.Primacy == nil {
-		r.Relay.EndLastingStrays()
-	}
 	if p.Ready() {
 		if now.Primacy != nil && now.Phase != role.Serving {
 			return

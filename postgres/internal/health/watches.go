@@ -48,9 +48,8 @@ func (w *flushWatch) observe(flushed protocol.LSN, writing func() bool) {
 
 func (w *flushWatch) hangs() bool { return w.hung >= maxHungLooks }
 
-// ReplayPatience is how long the replay may stand still without a known cause before the server is restarted, or
-// its promotion abandoned. Tests change it.
-var ReplayPatience = 4 * pace.Patience
+// ReplayPatience is how long the replay may stand still without a known cause before that is a fault. Tests change it.
+var ReplayPatience = pace.Patience
 
 // replayCause has a row if the replay waits for something that an operator or a client has chosen.
 const replayCause = `SELECT 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'

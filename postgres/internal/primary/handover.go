@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -29,7 +30,7 @@ type Handover struct {
 	Starter       *data.Starter
 	Quick, Chores *session.Session
 	Owner         *Owner
-	Streams       *Streams
+	Usher         *stream.Usher
 	Slots         *Slots
 }
 
@@ -72,7 +73,7 @@ func (h *Handover) StopWrites(ctx context.Context) error {
 			cur.Led = 0
 		}
 	})
-	h.Streams.awaitStreams(ctx, now.Primacy.Quorum, now.Planned.To)
+	h.Usher.AwaitHandover(ctx, now.Primacy.Epoch, now.Planned.To) // clients go on meanwhile
 	senders := drainer{h.Quick}.endSessions(ctx, now.Primacy.Quorum, now.Planned.DrainEnds)
 	watching, stop := context.WithCancel(h.Role.Life)
 	var watcher sync.WaitGroup
@@ -100,13 +101,13 @@ func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders
 			consumers = append(consumers, p)
 		}
 	}
-	for sent, flowed := h.Streams.Usher.Taken(), began; role.Sleep(ctx, pace.Tick) == nil; {
+	for sent, flowed := h.Usher.Taken(), began; role.Sleep(ctx, pace.Tick) == nil; {
 		if time.Since(began) >= pace.PatienceBrief { // for backups, logical consumers and other standbys
 			for _, p := range consumers { // again and again, because its farewell can block on the same full socket
 				_, _ = p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT) // an error means that it has ended
 			}
 		}
-		if more := h.Streams.Usher.Taken(); more != sent {
+		if more := h.Usher.Taken(); more != sent {
 			sent, flowed = more, time.Now()
 		}
 		// A server that starts again as primary waits for its checkpoint, because a recovery would take longer.

@@ -5,36 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-func TestCanSpare(t *testing.T) {
-	type absent = map[protocol.NodeID]string
-	level := func(name string, id protocol.NodeID) session.Sender {
-		return session.Sender{Name: name, Node: id, Written: 9, Flushed: 9, Replayed: 9}
-	}
-	primary, two, three := level("", 1), level("two", 2), level("three", 3)
-	for name, c := range map[string]struct {
-		all    session.Senders
-		absent absent
-		copies int
-		want   bool
-	}{
-		"the target still has its last sender": {session.Senders{primary, two, three}, absent{2: ""}, 2, false},
-		"it has asked for the next":            {session.Senders{primary, three}, absent{2: "two"}, 2, false},
-		"it is back":                           {session.Senders{primary, two}, absent{2: "two"}, 2, true},
-		"commits can do without a node":        {session.Senders{primary, two}, absent{3: ""}, 2, true},
-		"they need it":                         {session.Senders{primary, two, three}, absent{3: ""}, 3, false},
-		"they need a node that is dead":        {session.Senders{primary, two}, absent{2: "two"}, 3, true},
-	} {
-		q := protocol.WriteQuorum{Nodes: []protocol.NodeID{1, 2, 3}, Copies: c.copies}
-		if got := canSpare(c.all, c.absent, q, 2); got != c.want {
-			t.Errorf("%s: got %t", name, got)
-		}
-	}
-}
 
 func TestPlanSlots(t *testing.T) {
 	member := stream.MemberName(2)
@@ -58,25 +31,6 @@ func TestPlanSlots(t *testing.T) {
 			if !strings.Contains(pair[0], pair[1]) || pair[1] == "" && pair[0] != "" {
 				t.Errorf("%s: %q, want %q", name, pair[0], pair[1])
 			}
-		}
-	}
-}
-
-// A replica that commits need moves only when its new stream has little to send again.
-func TestMayMove(t *testing.T) {
-	const file, late, early = 1 << 30, 5<<30 - 1, 4<<30 + 1
-	q := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3}, nil)
-	for name, c := range map[string]struct {
-		own, third protocol.LSN
-		idle, want bool
-	}{
-		"the other replica has all": {late, late, false, true}, "it is down": {late, 0, false, false},
-		"it lags": {late, early, false, false}, "nothing is written": {late, 0, true, true},
-		"the file is new": {early, 0, false, true},
-	} {
-		all := session.Senders{{Node: 1, Flushed: c.own}, {Node: 2, Flushed: c.own}, {Node: 3, Flushed: c.third}}
-		if got := mayMove(all, 2, q, file, c.idle); got != c.want {
-			t.Errorf("%s: %t", name, got)
 		}
 	}
 }

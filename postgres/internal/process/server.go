@@ -185,10 +185,13 @@ func (s *Server) Stop(how syscall.Signal, limit time.Duration) (inTime bool) {
 	}{{how, limit}, {ImmediateShutdown, KillAfter}} {
 		_ = p.Cmd.Process.Signal(step.signal) // an error means that it has ended
 		_ = p.Cmd.Process.Signal(syscall.SIGCONT)
-		select {
-		case <-p.done:
-			return step.signal == how
-		case <-time.After(step.wait):
+		for left := step.wait; left > 0; left -= pace.PollSlow {
+			select {
+			case <-p.done:
+				return step.signal == how
+			case <-time.After(min(left, pace.PollSlow)):
+				SignalAll(OfServer(s.Data()), syscall.SIGCONT) // the postmaster waits for a suspended child too
+			}
 		}
 	}
 	_ = p.Cmd.Process.Kill()
@@ -196,6 +199,9 @@ func (s *Server) Stop(how syscall.Signal, limit time.Duration) (inTime bool) {
 	<-p.done
 	return false
 }
+
+// The results of State for a process that waits for an event, and for a disk, where no signal reaches it.
+const Asleep, OnDisk = "S", "D"
 
 func SignalAll(pids []int, signal syscall.Signal) {
 	for _, pid := range pids {

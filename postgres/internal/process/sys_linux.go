@@ -117,8 +117,11 @@ func ReplayWork(dir string) string {
 		return ""
 	}
 	fields := stat(pids[0])
-	if len(fields) <= systemTimeAt || fields[stateAt] == "D" || hasChild(pids[0]) {
+	if len(fields) <= systemTimeAt || fields[stateAt] == OnDisk || hasChild(pids[0]) {
 		return ""
+	}
+	if slices.ContainsFunc(titled(dir, checkpointTitle), func(pid int) bool { return State(pid) == OnDisk }) {
+		return "" // the replay may wait for that process
 	}
 	user, _ := strconv.Atoi(fields[userTimeAt]) // the kernel prints numbers
 	system, _ := strconv.Atoi(fields[systemTimeAt])
@@ -130,9 +133,10 @@ func ReplayWork(dir string) string {
 }
 
 var (
-	replayTitle   = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
-	slotSyncTitle = regexp.MustCompile(`^postgres: (\w+: )?slotsync worker[ \x00]`)
-	receiverTitle = regexp.MustCompile(`^postgres: ([^:]*: )?walreceiver([ \x00]|$)`)
+	replayTitle     = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
+	checkpointTitle = regexp.MustCompile(`^postgres: (\w+: )?checkpointer[ \x00]`)
+	slotSyncTitle   = regexp.MustCompile(`^postgres: (\w+: )?slotsync worker[ \x00]`)
+	receiverTitle   = regexp.MustCompile(`^postgres: ([^:]*: )?walreceiver([ \x00]|$)`)
 )
 
 // titled returns the processes on the data in dir that have a title.
@@ -156,11 +160,8 @@ func hasChild(parent int) bool {
 	return len(matching(func(pid int) bool { return isChild(pid, parent) })) > 0
 }
 
-// Sleeps reports whether a process waits for an event, and is neither stopped nor waiting for a disk.
-func Sleeps(pid int) bool {
-	fields := stat(pid)
-	return len(fields) > 0 && fields[0] == "S"
-}
+// State returns a letter for what a process does, such as Asleep, or "" if it has ended.
+func State(pid int) string { return append(stat(pid), "")[0] }
 
 // stat returns the fields of /proc/PID/stat after the name, or none if the process has ended.
 func stat(pid int) []string {

@@ -50,5 +50,5 @@ func OfReceivers(string, int) []int { return nil }
 // ReplayWork returns nothing, see OfServer.
 func ReplayWork(string) string { return "" }
 
-// Sleeps returns false, because this system does not say.
-func Sleeps(int) bool { return false }
+// State does not know on this system.
+func State(int) string { return "" }

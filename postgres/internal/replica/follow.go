@@ -22,9 +22,10 @@ import (
 )
 
 const (
-	// RenewAfter is how long a write quorum and a primary must have lasted before the first restart in advance.
+	// RenewAfter is how long a write quorum and a primary must have lasted before a replica asks for a restart in
+	// advance, and the time until it asks again.
 	RenewAfter = pace.PollSlow
-	// renewalTurn is how long each replica has for such a restart if the primary's node does not give the turns.
+	// renewalTurn is how long each replica waits after the one before it, until it restarts without being spared.
 	renewalTurn = 2 * pace.Patience
 )
 
@@ -119,10 +120,8 @@ func (f *Follower) TakeStep() (decide.Step, error) {
 	if err != nil {
 		return decide.Await, err
 	}
-	next, released := decide.Replica(r.ReplicaState), error(nil)
-	if r.Running {
-		released = f.Tenure.Release(r.Connected && r.Established, r.end)
-	}
+	next := decide.Replica(r.ReplicaState)
+	released := f.Tenure.Withhold(decide.ReadState{ReplicaState: r.ReplicaState}, r.end)
 	if err := errors.Join(f.act(next, r), released); err != nil && (!r.Named || r.standing.Target.Named()) {
 		return next, err
 	}
@@ -220,8 +219,12 @@ func (f *Follower) observeServer(r *Round) {
 		return
 	}
 	r.Hangs, r.Delayed = health.Hangs(p), f.Delayed.Load() && !p.Launch.Undelayed
-	if v := f.Vitals.Look(); v.Server == p && v.ReplayStill > health.ReplayPatience {
-		if v.Replayed != f.stuckAt {
+	patience := health.ReplayPatience
+	if r.Asking { // the receiver still confirms commits
+		patience *= 4
+	}
+	if v := f.Vitals.Look(); v.Server == p && v.ReplayStill > patience {
+		if v.Replayed != f.stuckAt || v.Replayed == 0 {
 			f.stuckAt, f.stuckBefore = v.Replayed, 0
 		}
 		r.Stuck, r.StuckBefore = true, f.stuckBefore
@@ -243,12 +246,10 @@ func (f *Follower) observeServer(r *Round) {
 		since = f.LimitedSince
 	}
 	// If a write needs all replicas, a restart would hold up writes now, and there may be no failover.
-	needed := r.Limited || !p.Launch.Counts(q) && q.Copies < len(q.Nodes)
-	t := r.standing.Target
+	needed := r.Limited || !p.Launch.Counts(q) && decide.ToLeave(q) == decide.Spare
 	r.ownTurn = time.Since(since) >= time.Duration(1+slices.Index(q.Nodes, s.Node))*renewalTurn
-	steady := min(time.Since(since), time.Since(t.Since))
-	early := !r.Limited && steady >= RenewAfter+turnOf(s.Node, t.Primary, q.Nodes)
-	r.RenewDue = needed && r.Established && (r.ownTurn || early) && time.Since(f.Refused) >= pace.RetrySlow.First
+	r.RenewDue = needed && r.Established && min(time.Since(since), time.Since(r.standing.Target.Since),
+		time.Since(f.Refused)) >= RenewAfter
 }
 
 // object records why this node keeps its data, if there is a reason, and reports whether there is.

@@ -23,11 +23,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// wayTurn is the time from one replica to the next when all of them have to move.
-const wayTurn = pace.PollSlow
 
 // Mover moves the stream of a replica between the relay and a direct connection. decide.Way decides.
 type Mover struct {
@@ -43,12 +39,11 @@ type Mover struct {
 	// Owned by Tend:
 	about    context.Context // of the target that the failures are about
 	unproven time.Time       // when its timeline was last seen without a quorum
-	failures int
+	pause    time.Duration   // after the last failure
 	failure  string
 	retryAt  time.Time
 	ended    time.Time // of the last direct stream that was counted
 	setting  string
-	setAt    time.Time
 
 	reason role.Shared[string] // see decide.Way
 }
@@ -73,30 +68,34 @@ func (m *Mover) Tend(ctx context.Context) {
 		return
 	}
 	next, reason := decide.Way(m.observe(ctx, now))
+	var err error
 	switch next {
-	case decide.GoBack:
-		if AskLeave(m.Peers, t) != nil { // the next decision asks again
-			return
+	case decide.GoBack, decide.FallBack:
+		if next == decide.GoBack {
+			err = AskTurn(m.Peers, t, decide.ToLeave(now.Quorum), true)
 		}
-		fallthrough
-	case decide.FallBack:
-		m.Server.Log.Info("returning to the relay", "reason", reason)
-		m.Relay.Leave(reason)
-	case decide.GoDirect:
-		route, err := ProbeDirect(m.Server.Home, t)
 		if err == nil {
+			m.Server.Log.Info("returning to the relay", "reason", reason)
+			m.Relay.Leave(reason)
+		}
+	case decide.GoDirect:
+		var route stream.Route
+		if route, err = ProbeDirect(m.Server.Home, t); err == nil {
 			err = m.Relay.Move(t.Current, m.Server.Node, t.Epoch(), route)
 		}
 		if err == nil {
 			m.Server.Log.Info("moved to a direct stream", "primary", t.Primary, "epoch", t.Epoch())
 			return
 		}
+	}
+	if err != nil {
 		if reason = err.Error(); reason != m.failure && t.Named() {
-			m.Server.Log.Info("the WAL goes on through the relay", "reason", reason)
+			m.Server.Log.Info("the WAL stays on its way", "step", next, "reason", reason)
 		}
-		if m.fail(reason); errors.Is(err, stream.ErrNotItsTurn) {
-			m.failures, m.retryAt = m.failures-1, time.Now().Add(wayTurn)
+		if errors.Is(err, decide.ErrNotItsTurn) { // that is no sign of a fault
+			m.pause = 0
 		}
+		m.fail(reason)
 	}
 	m.reason.Set(reason)
 }
@@ -104,26 +103,24 @@ func (m *Mover) Tend(ctx context.Context) {
 func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState {
 	t := now.Target
 	if t.Current != m.about {
-		m.about, m.unproven, m.failures, m.failure, m.retryAt = t.Current, t.Since, 0, "", time.Time{}
+		m.about, m.unproven, m.pause, m.failure, m.retryAt = t.Current, t.Since, 0, "", time.Time{}
 	}
 	if !t.Established {
 		m.unproven = time.Now()
 	}
 	v := m.Vitals.Look()
 	if v.Way != m.setting {
-		m.setting, m.setAt, m.failures, m.retryAt = v.Way, time.Now(), 0, time.Time{}
+		m.setting, m.pause, m.retryAt = v.Way, 0, time.Time{}
 	}
 	if last := m.Relay.LastDirect(); last.At.After(m.ended) {
 		if m.ended = last.At; last.Lasted >= pace.Memory { // its end is no failed move
-			m.failures = 0
+			m.pause = 0
 		}
 		m.fail(cmp.Or(last.Why, "the last direct stream has ended, and the replica will move again"))
 	}
-	turn := turnOf(m.Server.Node, t.Primary, now.Quorum.Nodes)
 	o := decide.WayState{Progress: m.Relay.Progress(), Impossible: stream.CanWatch(), Setting: v.Way,
-		Turn:    time.Since(m.setAt) >= turn,
 		Counted: m.Store.Look().Rejoin == nil && m.Store.WAL.Mark().Timeline == t.Epoch(),
-		Settled: time.Since(m.unproven) >= pace.PatienceShort+turn, // that spares a failover the load
+		Settled: time.Since(m.unproven) >= pace.PatienceShort, // that spares a failover the load
 		Delayed: m.Delayed.Load(), KeepsUp: v.KeepsUp}
 	if !m.Peers.Trusted {
 		o.Impossible = errors.New("direct streams need nodes that authenticate each other")
@@ -138,24 +135,14 @@ func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState 
 	return o
 }
 
-// turnOf returns how long a replica waits for the moves of those before it.
-func turnOf(replica, primary protocol.NodeID, nodes []protocol.NodeID) (turn time.Duration) {
-	for _, id := range nodes {
-		if id < replica && id != primary {
-			turn += wayTurn
-		}
-	}
-	return turn
-}
-
 // receiverOnDisk has a row while the WAL receiver waits for the disk, which no other stream would cure.
 const receiverOnDisk = `SELECT 1 FROM pg_stat_get_activity(NULL)
 	WHERE backend_type = 'walreceiver' AND wait_event_type = 'IO'`
 
 // fail puts off the next move.
 func (m *Mover) fail(reason string) {
-	m.failure, m.retryAt = reason, time.Now().Add(min(pace.RetrySlow.First<<min(m.failures, 10), pace.RetrySlow.Most))
-	m.failures++
+	m.pause = pace.RetrySlow.After(m.pause)
+	m.failure, m.retryAt = reason, time.Now().Add(m.pause)
 }
 
 // RelayRoute returns the keywords and values with which libpq connects the WAL receiver to the relay.

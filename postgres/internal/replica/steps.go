@@ -15,7 +15,6 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
-	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -71,15 +70,13 @@ func (f *Follower) act(next decide.Step, r Round) error {
 
 // prepareRenewal returns nil if the server may restart in advance now.
 func (f *Follower) prepareRenewal(r Round) error {
-	t := r.standing.Target
-	if r.Limited { // its WAL piles up, so it restarts even if commits wait
-		return AskLeave(f.Peers, t)
+	t, purpose := r.standing.Target, decide.ToLeave(r.standing.Quorum)
+	if !r.Limited {
+		_, _ = f.Chores.Query(t.Current, process.ShutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
+	} else if r.ownTurn { // its replay has stopped, so its WAL would fill the disk
+		purpose = decide.Insist
 	}
-	_, _ = f.Chores.Query(t.Current, process.ShutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
-	if err := AskSpare(f.Peers, t); !errors.Is(err, stream.ErrCannotTell) || !r.ownTurn {
-		return err
-	}
-	return nil
+	return AskTurn(f.Peers, t, purpose, r.ownTurn)
 }
 
 // start starts the server. After a crash it first returns that error, so that attempts slow down.

@@ -127,14 +127,6 @@ func (now Standing) LeaseIsOver() bool {
 	return p != nil && now.Phase == Serving && p.Guard != nil && errors.Is(p.Guard.Check(p.Epoch), failover.ErrNotPrimary)
 }
 
-// Serves returns nil if this node is primary of an epoch, and has not begun to stop its writes.
-func (now Standing) Serves(epoch protocol.Epoch) error {
-	if now.Primacy == nil || now.Primacy.Epoch != epoch || now.Phase != Serving {
-		return fmt.Errorf("the primary's node does not serve epoch %d now", epoch)
-	}
-	return nil
-}
-
 // Primacy is the time from a call of Promote until the server has been stopped.
 type Primacy struct {
 	failover.Promotion

@@ -83,7 +83,7 @@ func (p *Peers) OpenSource(t role.Target) (*Source, error) {
 			}
 			s.running.Go(func() {
 				defer program.Close()
-				ctx, cancel := context.WithTimeout(t.Current, stream.DialTimeout)
+				ctx, cancel := context.WithTimeout(t.Current, pace.Near.Answer())
 				server, err := p.Dial(ctx, t.Peer())
 				cancel()
 				if hidden := s.Hidden.Load(); err == nil && hidden != nil {

@@ -78,13 +78,3 @@ func (all Senders) Beat(name string) stream.Beat {
 	}
 	return b
 }
-
-// DurableWithout returns how far a quorum has flushed that does not include a node, or 0.
-func (all Senders) DurableWithout(id protocol.NodeID, q protocol.WriteQuorum) protocol.LSN {
-	return q.Durable(func(other protocol.NodeID) protocol.LSN {
-		if other == id {
-			return 0
-		}
-		return all.Flushed(other)
-	})
-}

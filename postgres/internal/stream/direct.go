@@ -17,9 +17,6 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// moveTimeout limits the answer of the primary's node, and then the start of the next receiver.
-const moveTimeout = 3 * time.Second
-
 // The errors that the relay gives a receiver. After the code 57P03, libpq tries its next host.
 var (
 	goOn     = fatal("57P03", "aiondb-ha sends this connection on to the primary")
@@ -65,7 +62,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	if m.seat, err = r.dial.connect(m.change, primary); err != nil {
 		return fmt.Errorf("connect to the primary's node: %w", err)
 	}
-	name, err := ask(ctx, m.seat, seatOrder, node, epoch)
+	name, err := AskTurn(ctx, m.seat, decide.Move, node, epoch)
 	if err != nil {
 		return err
 	}
@@ -82,7 +79,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 		return nil
 	case <-ctx.Done():
 		return errors.New("there is another primary")
-	case <-time.After(moveTimeout):
+	case <-time.After(turnLength):
 		return errors.New("PostgreSQL has started no WAL receiver in time, because its replay was held up")
 	}
 }
@@ -140,7 +137,6 @@ type directFlow struct {
 	last     Beat
 	behind   time.Time // since when the beats show WAL that does not arrive; zero: they do not
 	beaten   time.Time // the last beat
-	ended    time.Time // when the receiver was told to exit
 	why      string    // see Leave
 }
 
@@ -165,7 +161,7 @@ func (r *Relay) redirect(down *net.UnixConn, hello pgwire.Startup) {
 		listening.Go(func() {
 			_ = readBeats(s.up, func(b Beat) { r.beat(s, b) }) // the error is the end of the connection
 			r.mu.Lock()
-			s.direct.ended = time.Now()
+			s.ended = time.Now()
 			r.mu.Unlock()
 			receiver.signal(syscall.SIGTERM)
 		})
@@ -265,7 +261,7 @@ func (r *Relay) NoteArrival() {
 	}
 	r.mu.Unlock()
 	if seat != nil {
-		_ = seat.SetWriteDeadline(time.Now().Add(moveTimeout))
+		_ = seat.SetWriteDeadline(time.Now().Add(turnLength))
 		_, _ = seat.Write([]byte{1}) // the reader sees an error too
 	}
 }

@@ -5,17 +5,10 @@ import (
 	"io"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
-)
-
-const (
-	// steadyAfter is how long a stream must last to count as working although nothing is replayed. One
-	// that asks for removed WAL, or gets WAL that does not fit, ends within milliseconds.
-	steadyAfter = 500 * time.Millisecond
-	// quietAfter is how long a primary must have sent nothing before it is asked for a sign of life.
-	quietAfter = 100 * time.Millisecond
 )
 
 // Progress is what the relay has seen of the WAL receiver.
@@ -27,12 +20,15 @@ type flow struct {
 	copying           time.Time // since when it sends WAL; zero: not yet
 	heard, fed        time.Time // the last message of the receiver, and of the primary
 	flushed, replayed protocol.LSN
+	ended             time.Time // since when the receiver should exit
 	advanced          bool
 	refusal           *pgwire.Error
 }
 
+// working reports whether a stream has brought the replay on, or has lasted. One that asks for removed WAL, or gets WAL
+// that does not fit, ends within milliseconds.
 func (f *flow) working(now time.Time) bool {
-	return f.advanced || f.refusal == nil && !f.copying.IsZero() && now.Sub(f.copying) >= steadyAfter
+	return f.advanced || f.refusal == nil && !f.copying.IsZero() && now.Sub(f.copying) >= pace.Near.Answer()/2
 }
 
 // fromPrimary notes a message of the WAL sender.
@@ -74,7 +70,7 @@ func (r *Relay) tap(note func(byte, []byte)) io.Writer {
 func (r *Relay) quiet(s *stream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return time.Since(s.fed) > quietAfter
+	return time.Since(s.fed) > pace.Near.Echo()/2 // it is then asked for a sign of life
 }
 
 // tally counts a stream that has ended. The caller holds mu.
@@ -100,16 +96,18 @@ func (r *Relay) Progress() Progress {
 		p.Asking = p.Asking || c.receives
 	}
 	for s := range r.streams {
-		if p.Open, p.Epoch = true, s.epoch; !s.copying.IsZero() {
+		switch p.Open, p.Epoch = true, s.epoch; {
+		case !s.copying.IsZero():
 			p.Silent = now.Sub(s.heard)
+		case !s.ended.IsZero():
+			p.Silent = now.Sub(s.ended)
+		case s.accepted && s.fed.After(s.heard):
+			p.Silent = now.Sub(s.fed)
 		}
 		if d := s.direct; d != nil {
 			p.Direct = true
 			if !d.behind.IsZero() {
 				p.Behind = d.beaten.Sub(d.behind)
-			}
-			if !d.ended.IsZero() {
-				p.Silent = now.Sub(d.ended)
 			}
 		}
 		p.Flushed, p.Replayed = max(p.Flushed, s.flushed), max(p.Replayed, s.replayed)

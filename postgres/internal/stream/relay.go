@@ -9,20 +9,17 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// slotRetry is how long a receiver streams without its slot before it asks again. It waits up to twice as long: commits
+// would stop if all replicas of a new primary ended their streams together.
+var slotRetry = pace.Backoff{First: 3 * pace.PollSlow, Most: pace.MemoryLong}
+
 const (
-	DialTimeout = time.Second
-	// relayRetry is the time between two attempts to connect to a primary.
-	relayRetry = 5 * time.Millisecond
-	// relayRetryMax is that time after many failures.
-	relayRetryMax = 200 * time.Millisecond
-	// slotRetryMin and slotRetryMax bound how long a receiver streams without its slot before it asks again. It
-	// waits up to twice as long: commits would stop if all replicas of a new primary ended their streams together.
-	slotRetryMin, slotRetryMax = 3 * time.Second, 10 * time.Minute
 	// SenderTimeout is the wal_sender_timeout for the streams of nodes. Copies and other receivers have the server's.
 	SenderTimeout = "5s"
 	// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
@@ -39,7 +36,6 @@ type Relay struct {
 	service   *Service
 	receivers Receivers
 	running   sync.WaitGroup
-	suspects  []int // owned by EndLastingStrays
 
 	mu      sync.Mutex
 	closed  bool
@@ -147,9 +143,9 @@ func (r *Relay) serve(down *net.UnixConn) {
 	for attempt := 0; ; attempt++ {
 		r.mu.Lock()
 		epoch, primary, counted, change, moving := r.epoch, r.primary, r.counted, r.change, r.moving
-		pause := time.Duration(min(attempt, 1)+attempt/20+r.fruitless) * relayRetry
+		pause := time.Duration(min(attempt, 1)+attempt/20+r.fruitless) * pace.RetryUrgent.First
 		if r.refusal != nil && r.fruitless == 0 {
-			pause += relayRetryMax / 4 // both servers log each refusal
+			pause += pace.RetryUrgent.Most / 4 // both servers log each refusal
 		}
 		who, wanted := r.conns[down]
 		if wanted = wanted && !r.closed; wanted {
@@ -167,7 +163,7 @@ func (r *Relay) serve(down *net.UnixConn) {
 		}
 		var due <-chan time.Time
 		if primary != (Peer{}) {
-			due = time.After(min(pause, relayRetryMax))
+			due = time.After(min(pause, pace.RetryUrgent.Most))
 		}
 		select {
 		case <-change.Done():
@@ -196,7 +192,7 @@ func (r *Relay) serve(down *net.UnixConn) {
 
 // connect dials a primary until ctx ends. So a dead one does not hold up the connection to its successor.
 func (dial Dialer) connect(ctx context.Context, primary Peer) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, DialTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
 	defer cancel()
 	return dial(ctx, primary)
 }
@@ -233,7 +229,7 @@ func (r *Relay) editCommand(s *stream, command []byte) []byte {
 		return command
 	}
 	s.slotless = true
-	r.slotRetry = min(max(2*r.slotRetry, slotRetryMin), slotRetryMax)
+	r.slotRetry = slotRetry.After(r.slotRetry)
 	due := time.After(r.slotRetry + rand.N(r.slotRetry)) //nolint:gosec // G404: no secret
 	r.running.Go(func() {
 		select {
@@ -266,6 +262,9 @@ func (r *Relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
 	copying.Go(func() {
 		_, _ = io.CopyBuffer(onlyWriter{down}, io.TeeReader(s.up, r.tap(s.fromPrimary)), make([]byte, relayBuffer))
 		_ = down.CloseWrite()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		s.ended = time.Now()
 	})
 	if _, err := s.up.Write(hello.Bytes()); err == nil {
 		_ = copyReplies(s.up, io.TeeReader(down, r.tap(s.fromReceiver)), func(c []byte) []byte { return r.editCommand(s, c) },

@@ -33,7 +33,7 @@ func newRelay(t *testing.T, receivers Receivers) *Relay {
 	return r
 }
 
-func socketOf(s *Service) string { return filepath.Join(filepath.Dir(s.Path), "r") }
+func socketOf(s *Service) string { return pgwire.SocketPath(filepath.Dir(s.Path), lastingPort) }
 
 // receiver connects to a relay as the WAL receiver of a server does.
 func receiver(t *testing.T, r *Relay) *net.UnixConn {
@@ -221,7 +221,7 @@ func TestSeatOfAnEarlierRelease(t *testing.T) {
 	var unknownOrder bytes.Buffer
 	AnswerOrder(&unknownOrder, errors.New("this node does not know the order"))
 	for _, answer := range [][]byte{unknownOrder.Bytes(), pgwire.Message('R', make([]byte, 4))} {
-		if _, err := readSeat(bytes.NewReader(answer)); !errors.Is(err, errOldPrimary) {
+		if _, err := readSeat(bytes.NewReader(answer)); !errors.Is(err, ErrNoTurns) {
 			t.Errorf("%q: %v", answer, err)
 		}
 	}

@@ -3,6 +3,7 @@ package decide
 import (
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -11,7 +12,7 @@ const (
 	// UndefinedFile is the SQLSTATE of a primary that no longer has a WAL or history file.
 	UndefinedFile = "58P01"
 	// StandstillAfter is how long WAL may fail to arrive on a direct stream before the relay is the better way.
-	StandstillAfter = time.Second
+	StandstillAfter = pace.PollSlow
 )
 
 // Progress is what the relay has seen of the WAL receiver. It needs neither SQL nor the server's log.
@@ -19,7 +20,7 @@ type Progress struct {
 	Asking    bool           // the receiver is connected, so the server has replayed the WAL that it had
 	Open      bool           // there is a connection to a primary
 	Working   bool           // that connection has brought the replay on, or has lasted
-	Silent    time.Duration  // since the receiver last said anything on it
+	Silent    time.Duration  // for so long, the receiver has owed a report, an answer or its exit
 	Fed       time.Time      // when the primary last did
 	Epoch     protocol.Epoch // of that primary
 	Flushed   protocol.LSN
@@ -30,4 +31,31 @@ type Progress struct {
 	// Of a direct stream, the primary's node says how far it is, four times a second. Replayed is 0.
 	Direct bool
 	Behind time.Duration // for so long, that node has seen WAL that does not arrive
+}
+
+// The looks in a row, one a second, after which an overdue WAL receiver is told to exit, and is killed. They are
+// counted, not timed, because a node that was suspended has not looked.
+const RemindAt, killAt = 2, 4
+
+// The steps against a WAL receiver that hangs.
+const (
+	Remind Step = "remind" // tell it to exit, and continue it if it is suspended
+	Kill   Step = "kill"   // the server then ends too, and has to recover
+)
+
+// Overdue reports whether a WAL receiver should exit, if the server has one. Until it does, the node cannot vote,
+// follow a primary or become one. A receiver that is about to connect to the relay is overdue for a moment.
+func Overdue(p Progress, promoted bool) bool {
+	return promoted || !p.Asking || p.Silent > pace.PatienceShort
+}
+
+// Hurry returns the step for a receiver that a number of looks have found overdue. No signal ends a wait for the disk.
+func Hurry(looks int, onDisk bool) Step {
+	switch {
+	case looks < RemindAt || onDisk:
+		return Await
+	case looks < killAt:
+		return Remind
+	}
+	return Kill
 }
