@@ -9,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/go-hclog"
 )
@@ -69,12 +70,12 @@ type Timeouts struct {
 
 // The defaults of DriverConfig.
 const (
-	DefaultDatabaseTimeout = 5 * time.Second
-	DefaultStallTimeout    = time.Second
-	DefaultCommitTimeout   = 5 * time.Second
-	DefaultHandoverTimeout = 5 * time.Second
-	DefaultDrainTimeout    = 3 * time.Second
-	DefaultPollInterval    = 20 * time.Millisecond
+	DefaultDatabaseTimeout = pace.Patience
+	DefaultStallTimeout    = 2 * pace.PatienceBrief
+	DefaultCommitTimeout   = pace.Patience
+	DefaultHandoverTimeout = pace.Patience
+	DefaultDrainTimeout    = 3 * pace.PollSlow
+	DefaultPollInterval    = pace.PollBusy
 )
 
 // Validate reports every fault at once.

@@ -152,7 +152,7 @@ func (d *Driver) Close() error {
 func (d *Driver) run() {
 	poll := time.NewTimer(d.nextPoll())
 	defer poll.Stop()
-	due := time.NewTimer(time.Hour)
+	due := time.NewTimer(math.MaxInt64)
 	defer due.Stop()
 	leadership := d.cfg.Raft.Leadership()
 	for d.ctx.Err() == nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -150,7 +151,7 @@ func (w *databaseWorker) take() (ctx context.Context, demotion *machine.Demote, 
 
 func (w *databaseWorker) run() {
 	failures := 0
-	retry, raise := time.NewTimer(time.Hour), time.NewTimer(time.Hour)
+	retry, raise := time.NewTimer(math.MaxInt64), time.NewTimer(math.MaxInt64)
 	retry.Stop()
 	defer retry.Stop()
 	defer raise.Stop()

@@ -17,7 +17,7 @@ type times struct {
 
 // maxPollInterval is half of the shortest stall limit. A poll that was planned under long timeouts must come
 // before shorter ones count the database as silent.
-const maxPollInterval = 250 * time.Millisecond
+const maxPollInterval = pace.PatienceBrief / 2
 
 func (d *Driver) pollInterval() time.Duration { return min(d.times.Load().poll, maxPollInterval) }
 

@@ -5,17 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // The default times.
 const (
-	DefaultBallotTimeout   = 500 * time.Millisecond
-	DefaultGrace           = 25 * time.Millisecond
-	DefaultStepDownTimeout = 2 * time.Second
-	DefaultBackoffMin      = 50 * time.Millisecond
-	DefaultBackoffMax      = 2 * time.Second
-	DefaultCoolDown        = 10 * time.Second
-	DefaultPassOver        = 10 * time.Second
+	DefaultBallotTimeout   = pace.PatienceBrief
+	DefaultGrace           = pace.Tick / 2
+	DefaultStepDownTimeout = pace.PatienceShort
+	DefaultBackoffMin      = pace.Tick
+	DefaultBackoffMax      = pace.PatienceShort
+	DefaultCoolDown        = pace.MemoryShort
+	DefaultPassOver        = pace.MemoryShort
 )
 
 // Timing holds the times of a failover. Zero values mean the defaults.

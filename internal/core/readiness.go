@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/health"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -17,17 +18,17 @@ import (
 
 const (
 	// maxReadinessAge is how long the readiness that another node has reported counts.
-	maxReadinessAge = 5 * time.Second
+	maxReadinessAge = pace.Patience
 	// A replica is not ready while it has more than maxReplayLag LSNs to replay, of which some have waited for
 	// maxReplayWait. A short tail may wait for good, for a commit or for the rest of its record.
 	maxReplayLag  = 1 << 20
-	maxReplayWait = time.Second
+	maxReplayWait = 2 * pace.PatienceBrief
 	// maxRaftWait is how long a node may lack an entry of Raft's log that this node has applied.
-	maxRaftWait = 3 * time.Second
+	maxRaftWait = 3 * successorWait
 	// successorWait is that time for a node for which this one resigns. Raft hands over only to a complete log.
-	successorWait = time.Second
+	successorWait = 2 * pace.PatienceBrief
 	// maxLogStill is how long the log of a replica's database may stand still behind that of this node.
-	maxLogStill = time.Second
+	maxLogStill = 2 * pace.PatienceBrief
 	// standInsPerAlive is how often a node looks for missing heartbeats within Timing.Alive.
 	standInsPerAlive = 6
 )

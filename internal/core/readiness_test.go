@@ -12,7 +12,9 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -405,4 +407,22 @@ func TestNodeThatAnswersIsReachableForTheDriver(t *testing.T) {
 			t.Errorf("node %s answers and node %s does not, and reachable are %v", r.replica.id, r.third.id, got)
 		}
 	})
+}
+
+func TestDurationsOfReadiness(t *testing.T) {
+	for _, c := range []struct {
+		why         string
+		short, long time.Duration
+	}{
+		{"a node stays heard while another one hangs", dismissalInterval + pace.Near.Answer(), succession.ResignAfter},
+		{"a report outlasts the time in which its node counts as heard", succession.ResignAfter, maxReadinessAge},
+		{"a node is no successor before it is called unready", successorWait, maxRaftWait},
+		{"a resignation waits for several rounds of the planner", 4 * pace.Poll, succession.ResignAfter},
+		{"the memory keeps an offer for as long as a ballot passes it over", machine.DefaultPassOver, succession.Window},
+		{"a node that has resigned cools down before it is forgotten", machine.DefaultCoolDown, succession.Window},
+	} {
+		if c.short >= c.long {
+			t.Errorf("%s: %v is not shorter than %v", c.why, c.short, c.long)
+		}
+	}
 }

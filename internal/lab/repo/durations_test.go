@@ -15,9 +15,7 @@ var outsideTheNode = []string{"cmd/...", "examples/...", "internal/lab/...", "in
 	"internal/term", "migrate/...", "raftnode"}
 
 // notConverted lists the files, as patterns of path.Match, that still have bare durations.
-var notConverted = []string{"failover/*.go", "failover/machine/*", "internal/plan/*", "internal/plan/*/*",
-	"internal/core/failovers.go", "internal/core/handovers.go", "internal/core/links.go", "internal/core/readiness.go",
-	"postgres/internal/decide/*", "postgres/internal/stream/*"}
+var notConverted = []string{"postgres/internal/decide/*", "postgres/internal/stream/*"}
 
 // ownDurations lists, for each package, the declarations that may have a length of their own.
 var ownDurations = map[string][]string{
