@@ -144,6 +144,7 @@ func TestModelOfOffers(t *testing.T) {
 			for _, id := range without(founders[1:], w.witness) {
 				third := 5 - id
 				reached := w.hears(1, id) || w.hears(1, third) && w.hears(third, id) && !w.broken[id]
+				r.never(way.Patient && lastOffer[id] == second && !reached, "it waits for a node that is gone")
 				r.never(second > muteFor+3 && reached && second-lastOffer[id] > 1, "a candidate misses its turn")
 				r.never(second > muteFor+3 && lastOffer[id] == second && reached && !w.hears(1, way.To), "the offer is lost")
 			}

@@ -59,7 +59,7 @@ type Transfer struct {
 	// To is the successor, or the node that passes leadership on to it. NoNode leaves the choice to Raft.
 	To protocol.NodeID
 	// Patient means that the transfer waits while To is sent a snapshot of Raft's log. Turns are short until this
-	// node and every other candidate have had one.
+	// node and every other candidate have had one. A snapshot to a node that is gone only hangs.
 	Patient bool
 }
 
@@ -80,7 +80,7 @@ func (p *Planner) Offer(t Table, to protocol.NodeID) (Transfer, error) {
 	offered := func(id protocol.NodeID) bool { return p.Count(t.Now, id, Offer) > 0 }
 	repeated := p.Count(t.Now, to, Offer) > 1 || count(offered, t.Voters...) > 1
 	waiting := without(only(candidates, t.reachable), only(candidates, offered)...)
-	return Transfer{To: t.route(to), Patient: repeated && len(waiting) == 0}, nil
+	return Transfer{To: t.route(to), Patient: repeated && len(waiting) == 0 && t.reachable(to)}, nil
 }
 
 // Instead returns a node that was named for its data. If that node has not taken an offer, the others get their turns.
