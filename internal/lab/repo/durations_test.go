@@ -14,9 +14,6 @@ import (
 var outsideTheNode = []string{"cmd/...", "examples/...", "internal/lab/...", "internal/pace", "internal/proxy",
 	"internal/term", "migrate/...", "raftnode"}
 
-// notConverted lists the files, as patterns of path.Match, that still have bare durations.
-var notConverted = []string{"postgres/internal/decide/*", "postgres/internal/stream/*"}
-
 // ownDurations lists, for each package, the declarations that may have a length of their own.
 var ownDurations = map[string][]string{
 	// settings, with their limits and profiles
@@ -43,12 +40,6 @@ func TestDurationsDeriveFromClasses(t *testing.T) {
 		}
 		unused := slices.Clone(ownDurations[dir])
 		for _, file := range p.GoFiles {
-			if slices.ContainsFunc(notConverted, func(pattern string) bool {
-				is, _ := path.Match(pattern, path.Join(dir, file))
-				return is
-			}) {
-				continue
-			}
 			for _, name := range bareDurations(t, readFile(t, path.Join(dir, file))) {
 				unused = slices.DeleteFunc(unused, func(own string) bool { return own == name })
 				if !slices.Contains(ownDurations[dir], name) {
