@@ -62,7 +62,7 @@ func (m *Mux) acceptLoop(l *net.TCPListener) {
 			continue
 		}
 		pause = pace.RetryUrgent.First
-		raw := &muteConn{TCPConn: tcp}
+		raw := &muteConn{quietConn: quiet(tcp)}
 		v, out := m.gate.call(raw, sourceOf(raw.RemoteAddr()), time.Now())
 		if out != nil {
 			_ = out.conn.Close() // its handshake fails and logs the reason
@@ -79,11 +79,14 @@ func (m *Mux) acceptLoop(l *net.TCPListener) {
 // handshake performs the handshake of a connection and passes it to the queue of
 // its protocol, or closes it.
 func (m *Mux) handshake(raw *muteConn, v *visitor) {
-	refuse := func(reason string, err error) {
-		turned := m.gate.turnedOut(v)
+	hangUp := func() {
 		m.gate.leave(v)
 		m.forget(raw)
 		_ = raw.Close()
+	}
+	refuse := func(reason string, err error) {
+		turned := m.gate.turnedOut(v)
+		hangUp()
 		if turned {
 			reason = reasonTurned
 		}
@@ -115,6 +118,9 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 			m.noteClaim(asked)
 			return nil, errOtherCluster
 		}
+		if slices.Contains(asked, alpnKnock) {
+			return nil, errOnlyKnock
+		}
 		member = k.node != protocol.NoNode && (clusterOf(asked) != "" || slices.Contains(asked, ALPNRaft))
 		if !m.gate.advance(v) {
 			return nil, errCrowded
@@ -125,6 +131,10 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 	conn := tls.Server(raw, config)
 	if err := conn.Handshake(); err != nil {
 		switch {
+		case errors.Is(err, errOnlyKnock):
+			_, _ = raw.TCPConn.Write(noRenegotiation)
+			hangUp()
+			return
 		case errors.Is(err, errOtherSecret):
 			_, _ = raw.TCPConn.Write(accessDenied)
 		case errors.Is(err, errOtherNode), errors.Is(err, errOtherCluster):

@@ -426,9 +426,14 @@ func (m *Mux) dialEndpoint(ctx context.Context, want protocol.NodeID, addr, endp
 
 func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint, proto string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAliveConfig: keepAlive}
-	raw, err := dialer.DialContext(ctx, "tcp", endpoint)
+	tcp, err := dialer.DialContext(ctx, "tcp", endpoint)
 	if err != nil {
 		return nil, m.dialError(err)
+	}
+	raw := quiet(tcp.(*net.TCPConn))
+	knocks := proto == alpnKnock
+	if knocks {
+		proto = ALPNMessage
 	}
 	if !m.track(raw, proto) {
 		_ = raw.Close()
@@ -438,9 +443,16 @@ func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint
 	c := &peerConn{mux: m, proto: proto, dialed: addr, id: id, secret: &id.accepted[0]}
 	config := id.clientTLS(want, proto)
 	config.NextProtos = m.offered(proto)
+	if knocks { // no data follows, so the cheapest key will do
+		config.NextProtos = append(config.NextProtos, alpnKnock)
+		config.CurvePreferences = []tls.CurveID{tls.CurveP256}
+	}
 	c.Conn = tls.Client(raw, config)
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = c.Close()
+		if c.knocked = knocks && isAlert(err, "no renegotiation"); c.knocked {
+			return c, nil
+		}
 		if isAlert(err, "unrecognized name") {
 			return nil, m.refusal(ctx, addr, want)
 		}
