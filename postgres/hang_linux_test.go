@@ -40,12 +40,13 @@ func TestFailoverEndsReceiversThatHang(t *testing.T) {
 	fenced, ctx := make(chan error, 1), c.within()
 	go func() { fenced <- errors.Join(c.nodes[2].Fence(ctx, 3), c.nodes[1].Fence(ctx, 3)) }()
 	c.untilFault(3, "WAL receiver")
-	if check(t, <-fenced); c.nodes[1].server.Current() != server {
-		t.Error("the server of the suspended receiver has restarted")
-	}
+	check(t, <-fenced)
 	next := c.elect(3, 2, 3)
 	c.must(next, "INSERT INTO t VALUES (2)")
 	c.untilRows(5-next, "2")
+	if c.nodes[1].server.Current() != server {
+		t.Error("the server of the suspended receiver has restarted")
+	}
 }
 
 // A receiver without a stream holds up no fence, but the promotion waits for it, and so does the next stream.
