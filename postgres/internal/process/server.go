@@ -244,16 +244,12 @@ func (s *Server) removeStaleLocks() error {
 
 // LockOwner returns the process ID in a lock file; 0 if there is none.
 func LockOwner(path string) int {
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return 0
-	}
+	text, _ := os.ReadFile(path) // a missing file has no ID
 	line, _, _ := strings.Cut(string(text), "\n")
-	pid, err := strconv.Atoi(strings.TrimSpace(line))
-	if err != nil || pid <= 1 {
-		return 0
+	if pid, err := strconv.Atoi(strings.TrimSpace(line)); err == nil && pid > 1 {
+		return pid
 	}
-	return pid
+	return 0
 }
 
 // RefuseSessions begins a smart shutdown, in which present sessions and WAL senders continue. It returns when

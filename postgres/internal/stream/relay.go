@@ -101,13 +101,8 @@ func (r *Relay) Close() {
 	r.lasting.close()
 	r.mu.Lock()
 	r.closed = true
-	r.streams.killDirect()
-	r.point(r.epoch, Peer{})
-	r.streams.end(everyStream)
-	for c := range r.conns {
-		_ = c.Close()
-	}
 	r.mu.Unlock()
+	r.Reset()
 	r.running.Wait()
 }
 
