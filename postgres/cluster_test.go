@@ -88,7 +88,7 @@ func emptyCluster(t *testing.T) *cluster {
 				t.Error(err)
 			}
 			if t.Failed() {
-				t.Logf("node %d:\n%s", i+1, process.ReadFrom(db.server.Path(process.LogFile), 0))
+				t.Logf("node %d:\n%s", i+1, process.LogTail(db.server.Path(process.LogFile)))
 			}
 		}
 		if err := os.RemoveAll(dir); err != nil {

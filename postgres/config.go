@@ -76,7 +76,7 @@ type Config struct {
 	InitOptions []string
 	// Guard is the module aiondb_guard for this version of PostgreSQL, see FindGuard. It needs
 	// LeaseFile, the lease file of the node (package fencing/leasefile). After an update of PostgreSQL, the
-	// server starts with the module for the new version, or with a warning if that is missing. Default: none.
+	// server starts with the module for the new version, and not at all while that is missing. Default: none.
 	Guard, LeaseFile string
 	// Logger may be nil.
 	Logger hclog.Logger

@@ -141,10 +141,11 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	db.archive = &data.Archive{Server: s}
 
 	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores}
-	db.monitor = &health.Monitor{Role: r, Server: s, Store: store, Tenure: tenure, Relay: relay, Quick: quick}
-	db.portWatch = &health.PortWatch{Role: r, Monitor: db.monitor}
 	db.reviewer = &health.Reviewer{Role: r, Server: s, WAL: store.WAL, RepairRelay: db.repairRelay,
 		Peers: peers, Quick: quick, Chores: chores, TendSlots: slots.Tend, TendCopies: slots.TendCopies}
+	db.monitor = &health.Monitor{Role: r, Server: s, Store: store, Tenure: tenure, Relay: relay, Quick: quick,
+		Delayed: &db.reviewer.Delayed}
+	db.portWatch = &health.PortWatch{Role: r, Monitor: db.monitor}
 
 	db.follower = &replica.Follower{Role: r, Server: s, Store: store, Starter: starter, Tenure: tenure,
 		Archive: db.archive, Relay: relay, RepairRelay: db.repairRelay, Peers: peers, Quick: quick, Chores: chores,

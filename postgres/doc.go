@@ -18,7 +18,7 @@
 //	replica.Follower  decide.Replica    how a replica comes to follow; only Follower.replace destroys data
 //	replica.Mover     decide.Way        whether its WAL goes directly or through the relay
 //	stream.Usher      decide.Turn       which replica may be without a stream
-//	health.Monitor    diagnose          whether it works; decide.Hurry ends a WAL receiver that hangs
+//	health.Monitor    diagnose          whether it works; decide.Hang ends a WAL receiver that hangs
 //	conf.Configurer   sortOut           which of the cluster's settings it gets
 //
 // A write is acknowledged when a quorum has flushed it, because synchronous_standby_names

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
@@ -73,12 +74,24 @@ func TestEachStartUsesWhatIsInstalled(t *testing.T) {
 
 	t.Log("one without a guard")
 	update(actual.Major, 91)
-	restart()
-	describes(91, "without")
 	c.untilWarning(1, "install-guard")
+	if err := db.obey(restartOrder); err == nil || !strings.Contains(err.Error(), "install-guard") || !db.server.Ready() {
+		t.Errorf("an order to restart: %v", err)
+	}
+	check(t, db.Demote(c.within(), failover.Demotion{Epoch: 2}))
+	c.until("the fault", func() error {
+		if db.server.Running() {
+			t.Fatal("the server runs without the guard")
+		}
+		if fault := db.Condition().Fault; !strings.Contains(fault, "install-guard") {
+			return fmt.Errorf("it is %q", fault)
+		}
+		return nil
+	})
 	moveGuard(91)
-	restart()
+	c.untilAnswer(1, "SHOW shared_preload_libraries", strings.TrimSuffix(guard, ".so"))
 	describes(91, "with")
+	c.promote(3, 1)
 
 	t.Log("programs that cannot run the data")
 	update(actual.Major+1, 0)

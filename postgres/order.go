@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"syscall"
 
@@ -80,11 +81,7 @@ func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order stri
 // serveOrders takes orders from this machine until the listener is closed.
 func (db *DB) serveOrders() {
 	defer context.AfterFunc(db.role.Life, db.orders.Close)()
-	for {
-		conn, err := db.orders.Accept()
-		if err != nil {
-			return
-		}
+	db.orders.Serve(func(conn *net.UnixConn) {
 		db.running.Go(func() {
 			ctx, cancel := context.WithTimeout(db.role.Life, orderTimeout)
 			defer cancel()
@@ -93,7 +90,7 @@ func (db *DB) serveOrders() {
 				stream.AnswerOrder(conn, db.routeOrder(ctx, hello))
 			}
 		})
-	}
+	})
 }
 
 func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
@@ -150,6 +147,9 @@ func (db *DB) obey(order string) error {
 	if order == reloadOrder {
 		db.server.Signal(syscall.SIGHUP)
 		return nil
+	}
+	if _, err := db.server.InstalledGuard(); err != nil {
+		return err
 	}
 	db.configurer.FellBack.Set(nil)
 	if err := db.restartServer(ctx); err != nil {

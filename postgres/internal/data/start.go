@@ -37,7 +37,8 @@ func (s *Starter) Start(ctx context.Context, l process.Launch) (err error) {
 	if l.Programs, err = s.Server.Inspect(); err != nil {
 		return err
 	}
-	if err := cmp.Or(s.Server.CheckVersion(s.Server.Data()), s.Server.StopLeftover()); err != nil {
+	l.Programs.Guard, err = s.Server.InstalledGuard()
+	if err := cmp.Or(s.Server.CheckVersion(s.Server.Data()), s.Server.StopLeftover(), err); err != nil {
 		return err
 	}
 	if !l.Primary && s.Store.Look().Rejoin == nil {

@@ -18,6 +18,7 @@ const (
 // Progress is what the relay has seen of the WAL receiver. It needs neither SQL nor the server's log.
 type Progress struct {
 	Asking    bool           // the receiver is connected, so the server has replayed the WAL that it had
+	Parked    bool           // it has all WAL of a timeline, and waits until the replay asks for the next
 	Open      bool           // there is a connection to a primary
 	Working   bool           // that connection has brought the replay on, or has lasted
 	Silent    time.Duration  // for so long, the receiver has owed a report, an answer or its exit
@@ -28,7 +29,7 @@ type Progress struct {
 	Fruitless int           // connections in a row that the primary accepted, and that never worked
 	Refusal   *pgwire.Error // the last error of the primary since one worked
 
-	// Of a direct stream, the primary's node says how far it is, four times a second. Replayed is 0.
+	// Of a direct stream, the primary's node says how far it is, five times a second. Replayed is 0.
 	Direct bool
 	Behind time.Duration // for so long, that node has seen WAL that does not arrive
 }
@@ -49,13 +50,24 @@ func Overdue(p Progress, promoted bool) bool {
 	return promoted || !p.Asking || p.Silent > pace.PatienceShort
 }
 
-// Hurry returns the step for a receiver that a number of looks have found overdue. No signal ends a wait for the disk.
-func Hurry(looks int, onDisk bool) Step {
+// Hang is what the looks in a row have found at a receiver that is overdue.
+type Hang struct {
+	Looks, Still int    // all of them, and the last ones between which it has made no progress
+	Work         string // see process.Work
+}
+
+// Hurry counts a look, and returns the step. Progress begins the escalation anew, so two reminders precede each kill.
+// A receiver that has passed the relay is reminded even while it streams.
+func (h *Hang) Hurry(work string, stray bool) Step {
+	if work == "" || work != h.Work {
+		h.Still = 0
+	}
+	h.Looks, h.Still, h.Work = h.Looks+1, h.Still+1, work
 	switch {
-	case looks < RemindAt || onDisk:
-		return Await
-	case looks < killAt:
+	case h.Still >= killAt:
+		return Kill
+	case h.Still >= RemindAt, stray && h.Looks >= RemindAt && work != "":
 		return Remind
 	}
-	return Kill
+	return Await
 }

@@ -2,6 +2,7 @@ package decide
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -42,10 +43,27 @@ func TestTurns(t *testing.T) {
 	}
 }
 
-func TestReceiverThatWaitsForTheDiskIsLeftAlone(t *testing.T) {
-	for looks, want := range []Step{Await, Await, Remind, Remind, Kill, Kill} {
-		if Hurry(looks, false) != want || Hurry(looks, true) != Await {
-			t.Errorf("after %d looks: %s, and %s on the disk", looks, Hurry(looks, false), Hurry(looks, true))
+func TestReceiverThatMakesProgressIsLeftAlone(t *testing.T) {
+	letters := map[Step]string{Await: ".", Remind: "r", Kill: "K"}
+	for name, c := range map[string]struct {
+		works, steps string // a letter for each look; D is a wait for the disk
+		stray        bool
+	}{
+		"it hangs":                 {"aaaaa", ".rrKK", false},
+		"the disk hangs":           {"DDDDDD", "......", false},
+		"a slow disk":              {"DDDDaDDDaD", "..........", false},
+		"it hangs after the disk":  {"aDDDDaaaa", "......rrK", false},
+		"it writes or computes":    {"abcdef", "......", false},
+		"it works before the kill": {"aaabbbb", ".rr.rrK", false},
+		"a stray streams":          {"abcDef", ".rr.rr", true},
+	} {
+		var h Hang
+		steps := ""
+		for _, work := range c.works {
+			steps += letters[h.Hurry(strings.Trim(string(work), "D"), c.stray)]
+		}
+		if steps != c.steps {
+			t.Errorf("%s: the steps are %s, want %s", name, steps, c.steps)
 		}
 	}
 }

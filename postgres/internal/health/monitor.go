@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -54,14 +55,15 @@ const (
 
 // Monitor finds out whether the server works for its clients.
 type Monitor struct {
-	Role   *role.State
-	Server *process.Server
-	Store  *data.Store
-	Tenure *data.Tenure
-	Relay  *stream.Relay
-	Usher  *stream.Usher
-	Quick  *session.Session
-	Vitals role.Shared[Vitals] // of the last sample
+	Role    *role.State
+	Server  *process.Server
+	Store   *data.Store
+	Tenure  *data.Tenure
+	Relay   *stream.Relay
+	Usher   *stream.Usher
+	Quick   *session.Session
+	Delayed *atomic.Bool        // recovery_min_apply_delay is set
+	Vitals  role.Shared[Vitals] // of the last sample
 
 	// Owned by Sample:
 	flowed    time.Time           // when commits or WAL last got through
@@ -74,9 +76,9 @@ type Monitor struct {
 	flush     flushWatch
 	replay    ReplayWatch
 
-	pings   int                      // owned by Ping
-	full    role.Shared[string]      // a directory of the server whose disk is full
-	overdue role.Shared[map[int]int] // how many looks in a row have found each WAL receiver so
+	pings   int                              // owned by Ping
+	full    role.Shared[string]              // a directory of the server whose disk is full
+	overdue role.Shared[map[int]decide.Hang] // by the process ID of the WAL receiver
 }
 
 // Vitals is an observation of a running server.
@@ -280,11 +282,12 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals) (time.Time, error
 	if v.refusal, v.Way = p.Refusal, m.way; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
 	}
-	// A replay that has no WAL left starts a receiver. A server that takes no connection yet has no clients to wait for.
-	m.replay.Observe(time.Now(), p.Replayed, err == nil && v.replayLag > 0 || v.Server != nil && !p.Asking,
+	// A replay that has no WAL left asks a receiver for more. A server that takes no connection yet has no clients to
+	// wait for, but it cannot say whether it waits for a delay.
+	m.replay.Observe(time.Now(), p.Replayed, err == nil && v.replayLag > 0 || v.Server != nil && (!p.Asking || p.Parked),
 		func() string { return process.ReplayWork(m.Server.Data()) }, func() bool {
 			rows, err := m.Quick.Query(ctx, pace.Poll, replayCause)
-			return err != nil && v.ready || len(rows) > 0
+			return err != nil && (v.ready || m.Delayed.Load()) || len(rows) > 0
 		})
 	v.ReplayStill, v.Replayed = m.replay.Still, p.Replayed
 	if heard := time.Now().Add(-p.Silent); heard.Before(p.Fed) {

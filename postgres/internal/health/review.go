@@ -12,6 +12,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -111,6 +112,10 @@ func (r *Reviewer) Review(ctx context.Context) {
 			found = append(found, "PostgreSQL refuses a query of its node: "+err.Error())
 		}
 		warnings = slices.Concat(warnings, found, aboutSlots)
+	} else if p != nil { // it answers no query yet
+		text, _ := conf.ReadSettings(s.Data(), func(string) {}) // the start has reported an error
+		r.Delayed.Store(!p.Launch.Undelayed &&
+			strings.ContainsAny(conf.Setting(text, "recovery_min_apply_delay"), "123456789"))
 	}
 	r.Warnings.Set(warnings)
 }
@@ -132,9 +137,8 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 		warnings = append(warnings, fmt.Sprintf("%s is %d instead of %s, because a primary had that much: when all "+
 			"nodes have the same value, restart them once more", name, l.Limits[name], l.Configured[name]))
 	}
-	if in := l.Programs; in.Guard == "" && r.Server.Guard != "" {
-		warnings = append(warnings, fmt.Sprintf("the server runs without aiondb_guard, which is not built for PostgreSQL "+
-			"%d.%d: run `aiondb-ha postgres install-guard`, and then `aiondb-ha postgres restart`", in.Major, in.Minor))
+	if _, err := r.Server.InstalledGuard(); err != nil {
+		warnings = append(warnings, "PostgreSQL would not start again: "+err.Error())
 	}
 	if lacking := r.TendCopies(now.Target, l); len(lacking) > 0 {
 		warnings = append(warnings, fmt.Sprintf("a failover would lose the logical slot %s: PostgreSQL has not copied it "+

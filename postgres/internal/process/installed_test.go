@@ -71,3 +71,23 @@ func TestUserChangesUnderARunningNode(t *testing.T) {
 		t.Errorf("a user with another ID takes over the files: %v", err)
 	}
 }
+
+func TestInstalledGuard(t *testing.T) {
+	bin, dir := install(t, "15.2"), t.TempDir()
+	module := filepath.Join(dir, GuardName+"150002.so")
+	if err := os.WriteFile(module, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for configured, want := range map[string]string{
+		"":                                  "",
+		module:                              module,
+		dir + "/" + GuardName + "150001.so": module,
+		dir + "/" + GuardName + "own.so":    dir + "/" + GuardName + "own.so", // PostgreSQL fails without it
+		dir + "x/" + filepath.Base(module):  "",
+	} {
+		got, err := (&Home{Bin: bin, Guard: configured}).InstalledGuard()
+		if got != want || (err != nil) != (want == "" && configured != "") {
+			t.Errorf("%q: got %q, want %q: %v", configured, got, want, err)
+		}
+	}
+}

@@ -21,17 +21,16 @@ func fileSize(path string) int64 {
 // MaxLogTail limits how much of a log is read.
 const MaxLogTail = 64 << 10
 
-// ReadFrom returns the contents of a log after offset, or the last part of it.
-func ReadFrom(path string, offset int64) string {
+// LogTail returns the last part of a log.
+func LogTail(path string) string {
 	f, err := os.Open(path)
 	if err != nil {
 		return err.Error()
 	}
 	defer f.Close()
 	size := fileSize(path)
-	offset = max(offset, size-MaxLogTail)
-	text := make([]byte, max(size-offset, 0))
-	n, _ := f.ReadAt(text, offset) // what could be read is enough for a message
+	text := make([]byte, min(size, MaxLogTail))
+	n, _ := f.ReadAt(text, size-int64(len(text))) // what could be read is enough for a message
 	return string(text[:n])
 }
 
@@ -39,7 +38,7 @@ func ReadFrom(path string, offset int64) string {
 // the lines that show a statement. It is for messages: no decision depends on the log.
 func LastComplaint(path string) (last string) {
 	const recentLines = 12
-	lines := strings.Split(ReadFrom(path, 0), "\n")
+	lines := strings.Split(LogTail(path), "\n")
 	for i, line := range slices.Backward(lines) {
 		if i >= len(lines)-recentLines && (strings.Contains(line, "FATAL:") || strings.Contains(line, "PANIC:")) {
 			return line

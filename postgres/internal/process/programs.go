@@ -19,7 +19,7 @@ type Programs struct {
 	Bin          string
 	Major, Minor int
 	Account      files.Account
-	Guard        string // the module aiondb_guard for this version; "": none
+	Guard        string // the module aiondb_guard; "": none
 }
 
 // Command returns a program of PostgreSQL that runs as the server's user.

@@ -200,8 +200,8 @@ func (s *Server) Stop(how syscall.Signal, limit time.Duration) (inTime bool) {
 	return false
 }
 
-// The results of State for a process that waits for an event, and for a disk, where no signal reaches it.
-const Asleep, OnDisk = "S", "D"
+// The results of State for a process that waits for an event, for a disk, where no signal reaches it, and for a CPU.
+const Asleep, onDisk, runnable = "S", "D", "R"
 
 func SignalAll(pids []int, signal syscall.Signal) {
 	for _, pid := range pids {

@@ -50,5 +50,8 @@ func OfReceivers(string, int) []int { return nil }
 // ReplayWork returns nothing, see OfServer.
 func ReplayWork(string) string { return "" }
 
+// Work does not know on this system.
+func Work(...int) string { return "" }
+
 // State does not know on this system.
 func State(int) string { return "" }

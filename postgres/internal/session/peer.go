@@ -76,11 +76,7 @@ func (p *Peers) OpenSource(t role.Target) (*Source, error) {
 	s.Conninfo = Conninfo("host", dir, "port", strconv.Itoa(sourcePort), "user", process.ReplicationRole,
 		"dbname", "postgres", "passfile", p.Home.Path(process.PassFile), "gssencmode", "disable", "connect_timeout", "10")
 	s.running.Go(func() {
-		for {
-			program, err := files.Accept(t.Current, l)
-			if err != nil {
-				return
-			}
+		files.Serve(t.Current, l, func(program net.Conn) {
 			s.running.Go(func() {
 				defer program.Close()
 				ctx, cancel := context.WithTimeout(t.Current, pace.Near.Answer())
@@ -92,7 +88,7 @@ func (p *Peers) OpenSource(t role.Target) (*Source, error) {
 					stream.Join(program, server)
 				}
 			})
-		}
+		})
 	})
 	for began := time.Now(); ; {
 		if err = s.identify(); err == nil {

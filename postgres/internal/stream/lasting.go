@@ -56,15 +56,11 @@ func (s *lastingSocket) close() {
 // acceptOwner serves only the server's user. Every user can connect to a socket without a file, and the relay leads to
 // the primary without a password.
 func (s *lastingSocket) acceptOwner() {
-	for {
-		c, err := files.Accept(context.Background(), s.listener)
-		if err != nil {
-			return // closed
-		}
+	files.Serve(context.Background(), s.listener, func(c net.Conn) {
 		if peer := peerOf(c.(*net.UnixConn)); peer.pid != 0 && peer.uid == s.owner.UID {
 			s.take(c.(*net.UnixConn), peer)
 		} else {
 			_ = c.Close()
 		}
-	}
+	})
 }

@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"bytes"
 	"encoding/binary"
 	"io"
 	"time"
@@ -17,6 +18,7 @@ type Progress = decide.Progress
 // flow is what has happened on one stream. The mutex of the relay guards it.
 type flow struct {
 	accepted          bool      // the primary has authenticated the receiver
+	started, parked   bool      // the receiver has asked for WAL; see Progress
 	copying           time.Time // since when it sends WAL; zero: not yet
 	heard, fed        time.Time // the last message of the receiver, and of the primary
 	flushed, replayed protocol.LSN
@@ -36,7 +38,7 @@ func (f *flow) fromPrimary(kind byte, body []byte) {
 	f.fed = time.Now()
 	switch kind {
 	case 'Z':
-		f.accepted = true
+		f.accepted, f.parked = true, f.started && f.refusal == nil
 	case 'W':
 		f.copying = time.Now()
 	case 'c': // the end of a timeline
@@ -48,7 +50,8 @@ func (f *flow) fromPrimary(kind byte, body []byte) {
 
 // fromReceiver notes a message of the WAL receiver.
 func (f *flow) fromReceiver(kind byte, body []byte) {
-	f.heard = time.Now()
+	f.heard, f.parked = time.Now(), false
+	f.started = f.started || kind == 'Q' && bytes.HasPrefix(body, []byte("START_REPLICATION"))
 	if kind != 'd' || len(body) != replyLen-messageHead || body[0] != 'r' {
 		return
 	}
@@ -101,6 +104,8 @@ func (r *Relay) Progress() Progress {
 			p.Silent = now.Sub(s.heard)
 		case !s.ended.IsZero():
 			p.Silent = now.Sub(s.ended)
+		case s.parked:
+			p.Parked = true
 		case s.accepted && s.fed.After(s.heard):
 			p.Silent = now.Sub(s.fed)
 		}

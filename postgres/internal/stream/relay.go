@@ -87,11 +87,7 @@ func OpenRelay(path string, service *Service, dial Dialer, receivers Receivers) 
 		conns: map[net.Conn]client{}}
 	r.lasting.owner, r.lasting.take = &service.Owner, r.take
 	r.change, r.changed = context.WithCancel(context.Background())
-	r.running.Go(func() {
-		for c, err := socket.Accept(); err == nil; c, err = socket.Accept() {
-			r.take(c, peerOf(c))
-		}
-	})
+	r.running.Go(func() { socket.Serve(func(c *net.UnixConn) { r.take(c, peerOf(c)) }) })
 	return r, nil
 }
 

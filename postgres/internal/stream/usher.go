@@ -95,11 +95,7 @@ func (u *Usher) Taken() int64 { return u.sent.Load() }
 
 // run serves until the listener is closed. Open connections end with ctx.
 func (u *Usher) run(ctx context.Context, l net.Listener) {
-	for {
-		node, err := files.Accept(ctx, l)
-		if err != nil {
-			return
-		}
+	files.Serve(ctx, l, func(node net.Conn) {
 		u.running.Go(func() {
 			defer node.Close()
 			defer context.AfterFunc(ctx, func() { _ = node.Close() })()
@@ -107,7 +103,7 @@ func (u *Usher) run(ctx context.Context, l net.Listener) {
 				u.host.Logger.Debug("cannot connect another node to PostgreSQL", "error", err)
 			}
 		})
-	}
+	})
 }
 
 // awaitServer reports whether the server accepts connections. It waits for one that starts as primary: the replicas

@@ -442,7 +442,8 @@ func (m *model) watch(n *node) {
 		r.looks = 0
 		return
 	}
-	switch decide.Hurry(int(r.looks), false) {
+	h := decide.Hang{Looks: int(r.looks) - 1, Still: int(r.looks) - 1, Work: "none"}
+	switch h.Hurry(h.Work, !n.progress().Asking) {
 	case decide.Remind:
 		r.doomed = true
 	case decide.Kill:
