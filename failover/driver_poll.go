@@ -160,11 +160,8 @@ func (d *Driver) followPlanner() {
 			d.cfg.Logger.Warn("this node cannot commit, and resigns", "reason", step.Why)
 			d.board.change(func() { d.board.resigned = time.Now() })
 			d.GiveUp(epoch, errors.New("it cannot commit, and another node is ready: "+step.Why))
-		case step.Do == "" || !switching.CompareAndSwap(false, true):
-		case step.Do == succession.Vacate:
-			d.calls.Go(func() { d.handovers.vacate(step.To); switching.Store(false) })
-		default:
-			d.calls.Go(func() { d.handovers.prefer(step.To); switching.Store(false) })
+		case step.Do != "" && switching.CompareAndSwap(false, true):
+			d.calls.Go(func() { d.handovers.unasked(step); switching.Store(false) })
 		}
 	}
 }

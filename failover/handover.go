@@ -26,6 +26,8 @@ const (
 
 var (
 	errShuttingDown = errors.New("this node is shutting down")
+	errUnprepared   = errors.New("the primary serves on, because its preparation has not finished")
+	errStopWrites   = errors.New("hold back writes")
 	errPrimacyEnded = fmt.Errorf("%w: its primacy ended meanwhile", ErrNotPrimary)
 )
 
@@ -124,7 +126,7 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 		ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(ends))+s.cfg.Timeouts.Handover)
 		defer cancel()
 		if err := stopper.StopWrites(ctx); err != nil {
-			return fmt.Errorf("hold back writes: %w", err)
+			return fmt.Errorf("%w: %w", errStopWrites, err)
 		}
 	}
 	return h.act(ctx)
@@ -166,7 +168,7 @@ func (s *handovers) prepare(ctx context.Context, h handover) error {
 	case err != nil && h.inevitable:
 		s.cfg.Logger.Warn("the database is not prepared, so clients may wait longer", "for", h.why, "reason", err)
 	case err != nil:
-		return fmt.Errorf("the primary serves on, because its preparation has not finished: %w", err)
+		return fmt.Errorf("%w: %w", errUnprepared, err)
 	}
 	return s.checkTarget(ctx, h)
 }

@@ -19,6 +19,7 @@ type drainBench struct {
 	*bench
 	checkpoint, transaction time.Duration // how long each takes
 	stuck, silent, lagging  atomic.Bool   // the database cannot commit; node 2 does not answer; it receives nothing
+	unprepared, preferred   atomic.Bool   // the preparation fails; node 2 has a higher priority
 	voters                  atomic.Pointer[[]protocol.NodeID]
 }
 
@@ -38,7 +39,9 @@ func (r changingRaft) Transfer(ctx context.Context, to protocol.NodeID) error {
 func (b *drainBench) PrepareHandover(ctx context.Context, h Handover) error {
 	b.note("prepare")
 	h.Progress("writing a checkpoint")
-	pause(ctx, b.checkpoint)
+	if pause(ctx, b.checkpoint); b.unprepared.Load() {
+		return errors.New("no checkpoint")
+	}
 	return ctx.Err()
 }
 
@@ -73,7 +76,7 @@ func withDrainBench(t *testing.T, f func(b *drainBench)) {
 		b := &drainBench{bench: inner}
 		b.voters.Store(new(b.raft.Voters()))
 		b.driver.cfg.Database, b.driver.cfg.Raft, b.call = b, changingRaft{b.raft, b}, b.answerAsReplica
-		b.driver.cfg.Timeouts.Resign = 3 * time.Second
+		b.driver.cfg.Timeouts.Resign, b.driver.cfg.Readiness = 3*time.Second, preferring{of: b}
 		b.start()
 		b.lead()
 		b.mu.Lock()

@@ -85,12 +85,16 @@ func (s *handovers) endSessions(ctx context.Context, stopped func()) {
 		return
 	}
 	err := s.asPrimary(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
-		h, tried := handover{epoch: epoch, why: "the shutdown", inevitable: true, final: true}, false
+		tried := false
 		if s.cfg.Cluster.Rules().Paused {
 			s.cfg.Logger.Info("failover is paused: this node keeps the primacy for its return")
 		} else {
 			ctx, stop := s.whileAnotherStays(ctx)
-			err := s.trySwitchover(ctx, h, func() { tried = true; stopped() })
+			to, err := s.surveyor.target(ctx, protocol.NoNode)
+			if to != protocol.NoNode { // ready or not, because this node cannot serve on
+				err = s.switchTo(ctx, handover{epoch: epoch, to: to, inevitable: true, final: true},
+					func() { tried = true; stopped() })
+			}
 			if stop(); err != nil && !errors.Is(err, ErrNotPrimary) {
 				s.cfg.Logger.Warn("shutting down without a switchover; the other nodes fail over by themselves", "error", err)
 			}
@@ -98,11 +102,8 @@ func (s *handovers) endSessions(ctx context.Context, stopped func()) {
 		if tried || s.cfg.Guard.Check(epoch) != nil { // without a lease, no transaction could end
 			return nil
 		}
-		h.act = func(context.Context) error {
-			s.cfg.Guard.CloseBelow(math.MaxUint64, errShuttingDown)
-			return nil
-		}
-		return s.carryOut(ctx, h)
+		return s.carryOut(ctx, handover{epoch: epoch, why: "the shutdown", inevitable: true, final: true,
+			act: func(context.Context) error { s.cfg.Guard.CloseBelow(math.MaxUint64, errShuttingDown); return nil }})
 	})
 	if err != nil && !errors.Is(err, ErrNotPrimary) {
 		s.cfg.Logger.Warn("shutting down without a drain", "error", err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -100,27 +101,52 @@ func TestDatabaseThatRecoversAfterItsBallotMakesWay(t *testing.T) {
 	})
 }
 
+// preferring is the Readiness of a drainBench.
+type preferring struct {
+	alwaysReady
+	of *drainBench
+}
+
+func (p preferring) Describe(t *succession.Table) {
+	if p.of.preferred.Load() {
+		t.Nodes[2] = succession.Node{Alive: true, Priority: 1}
+	}
+}
+
 func TestFailedHandoverBacksOff(t *testing.T) {
-	withDrainBench(t, func(b *drainBench) {
-		b.lagging.Store(true)
-		b.mu.Lock()
-		b.rules.Maintenance = []protocol.NodeID{1, 3}
-		b.mu.Unlock()
-		b.driver.ClusterChanged()
-		failures := func() (n int) {
-			for _, r := range b.driver.Journal(0) {
-				if r.Event == machine.EventSwitchoverFailed {
-					n++
+	for name, c := range map[string]struct {
+		fault       func(b *drainBench) *atomic.Bool
+		maintenance []protocol.NodeID
+		blamed      protocol.NodeID
+	}{
+		"the target receives nothing": {func(b *drainBench) *atomic.Bool { return &b.lagging }, []protocol.NodeID{1, 3}, 2},
+		"the target does not answer":  {func(b *drainBench) *atomic.Bool { return &b.silent }, nil, 2},
+		"the preparation fails":       {func(b *drainBench) *atomic.Bool { return &b.unprepared }, []protocol.NodeID{1}, 1},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDrainBench(t, func(b *drainBench) {
+				c.fault(b).Store(true)
+				b.preferred.Store(c.maintenance == nil)
+				b.mu.Lock()
+				b.rules.Maintenance = c.maintenance
+				b.mu.Unlock()
+				b.driver.ClusterChanged()
+				b.pass(2 * time.Minute)
+				for id := protocol.NodeID(1); id <= 3; id++ {
+					var got, want int
+					if id == c.blamed {
+						want = 4 // with 10, 20 and 40 s between them
+					}
+					b.driver.surveyor.plan(func(p *succession.Planner) { got = p.Count(time.Now(), id, succession.Handover) })
+					if got != want {
+						t.Errorf("node %d has made %d attempts fail, want %d", id, got, want)
+					}
 				}
-			}
-			return n
-		}
-		if b.pass(2 * time.Minute); failures() != 4 { // after 0, 10, 30 and 70 s
-			t.Errorf("%d attempts in two minutes", failures())
-		}
-		b.lagging.Store(false)
-		if b.pass(time.Minute); b.guard.Check(7) == nil {
-			t.Error("it has not handed over after the repair")
-		}
-	})
+				c.fault(b).Store(false)
+				if b.pass(time.Minute); b.guard.Check(7) == nil {
+					t.Error("it has not handed over after the repair")
+				}
+			})
+		})
+	}
 }

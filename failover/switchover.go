@@ -15,7 +15,8 @@ import (
 )
 
 // Switchover hands the primacy of this node to another one, or to the ready replica with the
-// best position if to is NoNode. It returns nil when that node is primary.
+// best position if to is NoNode. A replica that has just failed to take over comes after the
+// others. Switchover returns nil when the target is primary.
 //
 // While the target is not ready, this node serves on. Switchover waits for most of the time that
 // ctx has left, or for Timeouts.Handover if ctx has no deadline. A Drainer gets most of the rest
@@ -30,13 +31,19 @@ import (
 // The error is a *NotPrimaryError, ErrBusy, ErrClosed, ErrNoSuccessor with the cause, or the reason
 // why the target could not take over.
 func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
-	return d.handovers.switchover(ctx, to)
+	return d.handovers.switchover(ctx, to, func(protocol.NodeID) {})
 }
 
-func (s *handovers) switchover(ctx context.Context, to protocol.NodeID) error {
+// switchover is Switchover. It calls begun with the target of each attempt.
+func (s *handovers) switchover(ctx context.Context, to protocol.NodeID, begun func(protocol.NodeID)) error {
 	for end, waited := time.Now().Add(s.share(ctx, s.cfg.Timeouts.Handover)), false; ; waited = true {
 		err := s.inTurn(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
-			return s.trySwitchover(ctx, handover{epoch: epoch, to: to}, func() {})
+			target, err := s.surveyor.target(ctx, to)
+			if err != nil {
+				return err
+			}
+			begun(target)
+			return s.switchTo(ctx, handover{epoch: epoch, to: target}, func() {})
 		})
 		if refusal, _ := errors.AsType[noSuccessorError](err); !refusal.answered || time.Until(end) < handoverPoll {
 			return err
@@ -44,65 +51,54 @@ func (s *handovers) switchover(ctx context.Context, to protocol.NodeID) error {
 		if !waited {
 			s.cfg.Logger.Info("the switchover waits for a ready node", "reason", err)
 		}
-		select {
-		case <-time.After(handoverPoll):
-		case <-ctx.Done():
-			return err
-		case <-s.life.Done():
-			return ErrClosed
+		if !pause(ctx, handoverPoll) || s.life.Err() != nil {
+			return cmp.Or(context.Cause(s.life), err)
 		}
 	}
 }
 
-// vacate hands over for the maintenance of this node, and gives up when that ends. The node stays primary until another
-// one takes over, so a healthy database is not demoted without a successor.
-func (s *handovers) vacate(to protocol.NodeID) {
-	ctx, stop := cancelAfter(s.life, nil, func(ctx context.Context) {
-		s.board.await(ctx, func(DriverStatus) bool { return !slices.Contains(s.cfg.rules().Maintenance, s.cfg.Local) })
+// unasked carries out a switchover that the planner has decided, and tells the planner who has made it fail. This node
+// stays primary until another one takes over, so a healthy database is not demoted without a successor.
+func (s *handovers) unasked(step succession.Step) {
+	ctx, stop := cancelAfter(s.life, nil, func(ctx context.Context) { // a preparation can outlast the maintenance
+		s.board.await(ctx, func(DriverStatus) bool {
+			return step.Do == succession.Vacate && !slices.Contains(s.cfg.rules().Maintenance, s.cfg.Local)
+		})
 	})
 	defer stop()
-	if err := s.switchover(ctx, to); err != nil && !errors.Is(err, ErrNotPrimary) {
-		pause(ctx, s.times.Load().BackoffMax) // other handovers get the turn meanwhile
+	if step.Do == succession.Prefer {
+		s.cfg.Logger.Info("handing over to a node with a higher priority", "to", step.To)
 	}
+	blamed := step.To
+	switch err := s.switchover(ctx, step.To, func(target protocol.NodeID) { blamed = target }); {
+	case err == nil || ctx.Err() != nil || errors.Is(err, ErrBusy) || errors.Is(err, ErrNotPrimary):
+		return
+	case blamed != protocol.NoNode && s.leaving.Err() == nil:
+		s.cfg.Logger.Warn("not handed over; the next attempt waits", "to", blamed, "error", err)
+		if errors.Is(err, errUnprepared) || errors.Is(err, errStopWrites) {
+			blamed = s.cfg.Local
+		}
+		s.surveyor.plan(func(p *succession.Planner) { p.Note(time.Now(), blamed, succession.Handover) })
+	}
+	pause(ctx, s.times.Load().BackoffMax) // other handovers get the turn meanwhile
 }
 
-// prefer hands over to a node with a higher priority.
-func (s *handovers) prefer(to protocol.NodeID) {
-	s.cfg.Logger.Info("handing over to a node with a higher priority", "to", to)
-	if err := s.switchover(s.life, to); err != nil && s.leaving.Err() == nil {
-		s.cfg.Logger.Warn("not handed over to the node with a higher priority", "to", to, "error", err)
+// switchTo hands over to h.to. It calls stopped when the database has stopped its writes.
+func (s *handovers) switchTo(ctx context.Context, h handover, stopped func()) (err error) {
+	s.record(machine.Event{Name: machine.EventSwitchoverStarted, Epoch: h.epoch, Node: h.to, At: time.Now(),
+		Detail: fmt.Sprintf("handing over to node %d", h.to)})
+	h.why = fmt.Sprintf("the switchover to node %d", h.to)
+	h.act = func(ctx context.Context) error { stopped(); return s.handOver(ctx, h.epoch, h.to) }
+	if err = s.carryOut(ctx, h); err == nil {
+		err = s.awaitSuccessor(ctx, h.epoch, h.to)
 	}
-}
-
-// trySwitchover is Switchover without the wait for a ready target. A node that shuts down hands over to one
-// that is not ready too, because it cannot serve on. It calls stopped when the database has stopped its writes.
-func (s *handovers) trySwitchover(ctx context.Context, h handover, stopped func()) error {
-	to, err := s.surveyor.target(ctx, h.to)
-	if err != nil && (to == protocol.NoNode || !h.final) {
+	if err != nil {
+		s.record(machine.Event{Name: machine.EventSwitchoverFailed, Epoch: h.epoch, Node: h.to, At: time.Now(),
+			Detail: "not handed over: " + err.Error()})
 		return err
 	}
-	s.record(machine.Event{Name: machine.EventSwitchoverStarted, Epoch: h.epoch, Node: to, At: time.Now(),
-		Detail: fmt.Sprintf("handing over to node %d", to)})
-	h.to, h.why = to, fmt.Sprintf("the switchover to node %d", to)
-	h.act = func(ctx context.Context) error {
-		stopped()
-		return s.handOver(ctx, h.epoch, to)
-	}
-	if err = s.carryOut(ctx, h); err == nil {
-		err = s.awaitSuccessor(ctx, h.epoch, to)
-	}
-	s.surveyor.plan(func(p *succession.Planner) {
-		if err == nil {
-			p.HandedOver(to)
-		} else if !errors.Is(ctx.Err(), context.Canceled) {
-			p.Note(time.Now(), to, succession.Handover)
-		}
-	})
-	if err != nil {
-		s.record(machine.Event{Name: machine.EventSwitchoverFailed, Epoch: h.epoch, Node: to, At: time.Now(),
-			Detail: "not handed over: " + err.Error()})
-	}
-	return err
+	s.surveyor.plan(func(p *succession.Planner) { p.HandedOver(s.cfg.Local, h.to) })
+	return nil
 }
 
 // checkTarget asks the target again, because much can happen during a preparation or a drain.

@@ -51,6 +51,22 @@ func TestShutdownAvoidsANodeBehindAFirewall(t *testing.T) {
 	})
 }
 
+func TestNoPrimaryResignsForANodeBehindAFirewall(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.watchLinks()
+		r.third.reports.store(failover.Condition{Fault: "broken"})
+		r.replica.walled.Store(true)
+		time.Sleep(6 * time.Second)
+		r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
+		if time.Sleep(10 * time.Second); !r.primary.Driver.Status().Resigned.IsZero() {
+			t.Error("the primary has resigned for the node behind the firewall")
+		}
+		r.replica.walled.Store(false)
+		time.Sleep(10 * time.Second)
+		r.expectPrimary(r.replica)
+	})
+}
+
 func TestNodeIsReadyWhenItsFirewallOpens(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.watchLinks()

@@ -205,7 +205,7 @@ func TestModelOfPriorities(t *testing.T) {
 				epoch++
 			}
 			if result == "work" {
-				p.HandedOver(best)
+				p.HandedOver(1, best)
 				continue
 			}
 			p.Note(t.Now, best, succession.Handover)

@@ -132,7 +132,7 @@ func (p *player) play(words []string) {
 				p.say("commit %+v", p.set)
 			}
 		}
-	case "lead", "offer", "instead", "target", "sooner", "restart", "stood", "replaced":
+	case "lead", "offer", "instead", "target", "sooner", "restart", "stood", "replaced", "failed":
 		p.succeed(verb, p.table(v))
 	default:
 		p.t.Fatalf("unknown input %q", verb)
@@ -219,6 +219,8 @@ func (p *player) succeed(verb string, t succession.Table) {
 		p.say("node %d, of the offerable %v", p.planner.Instead(t, to), p.planner.Offerable(t))
 	case "stood":
 		p.planner.Stood(t.Now, to)
+	case "failed":
+		p.planner.Note(t.Now, to, succession.Handover)
 	case "replaced":
 		p.planner.Replaced()
 	case "target":
@@ -253,7 +255,7 @@ func (p *player) lead(t succession.Table) {
 	case step.To == protocol.NoNode:
 		p.say("%s", step.Do)
 	case p.try(TimingAction(step.Do), step.To):
-		p.planner.HandedOver(step.To)
+		p.planner.HandedOver(1, step.To)
 	default:
 		p.planner.Note(t.Now, step.To, succession.Handover)
 	}

@@ -16,7 +16,7 @@ type Failure uint8
 const (
 	Offer       Failure = iota // it was offered leadership, and has not taken it
 	Candidacy                  // it has taken an offer and held a ballot, and has not become primary
-	Handover                   // a switchover to it has begun and failed
+	Handover                   // as the target or as the primary, it has made a switchover of Next fail
 	Resignation                // it has given up a primacy that could not commit
 )
 
@@ -58,8 +58,11 @@ func (m *Memory) Replaced() {
 	maps.DeleteFunc(m.failures, func(c culprit, _ []time.Time) bool { return c.kind == Offer || c.kind == Candidacy })
 }
 
-// HandedOver ends the back-off of a node to which a switchover has succeeded.
-func (m *Memory) HandedOver(id protocol.NodeID) { delete(m.failures, culprit{id, Handover}) }
+// HandedOver ends the back-offs of two nodes between which a switchover has succeeded.
+func (m *Memory) HandedOver(from, to protocol.NodeID) {
+	delete(m.failures, culprit{from, Handover})
+	delete(m.failures, culprit{to, Handover})
+}
 
 // Offers returns how often a node was lately offered leadership without becoming primary, and when last.
 func (m *Memory) Offers(now time.Time, id protocol.NodeID) (count int, last time.Time) {

@@ -36,8 +36,8 @@ func (p *Planner) Best(t Table, among []protocol.NodeID) protocol.NodeID {
 	}
 	return slices.MinFunc(among, func(a, b protocol.NodeID) int {
 		prefer := func(is func(protocol.NodeID) bool) int { return count(is, b) - count(is, a) }
-		failedEarlier := func(k Failure) int { return p.Last(t.Now, a, k).Compare(p.Last(t.Now, b, k)) }
-		return cmp.Or(prefer(t.reachable), failedEarlier(Offer), prefer(t.ready), prefer(t.able), failedEarlier(Handover),
+		return cmp.Or(prefer(t.reachable), p.Last(t.Now, a, Offer).Compare(p.Last(t.Now, b, Offer)), prefer(t.ready),
+			prefer(t.able), prefer(func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) }),
 			t.Nodes[b].Position.Compare(t.Nodes[a].Position),
 			prefer(func(id protocol.NodeID) bool { return id == t.Freshest }), cmp.Compare(a, b))
 	})

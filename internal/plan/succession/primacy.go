@@ -83,7 +83,7 @@ func (p *Planner) Next(t Table) Step {
 	return p.handover(t)
 }
 
-// handover plans the switchover that no operator has asked for, if one is due. A target that has failed backs off.
+// handover plans the switchover that no operator has asked for, if one is due and no back-off holds it up.
 func (p *Planner) handover(t Table) Step {
 	preferred, highest := protocol.NoNode, t.Nodes[t.Local].Priority
 	for _, id := range t.candidates() {
@@ -94,7 +94,7 @@ func (p *Planner) handover(t Table) Step {
 	due := p.preferred.lasts(t, preferred, priorityDelay)
 	rested := only(t.candidates(), func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) })
 	switch ready := only(rested, t.ready); {
-	case t.Primary != t.Local:
+	case t.Primary != t.Local || p.backsOff(t.Now, t.Local, Handover):
 	case t.Nodes[t.Local].Maintenance && len(rested) == len(t.candidates()):
 		return Step{Do: Vacate}
 	case t.Nodes[t.Local].Maintenance && len(ready) > 0:
