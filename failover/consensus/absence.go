@@ -1,9 +1,9 @@
 package consensus
 
 import (
-	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -18,65 +18,42 @@ import (
 // node does not count for a commit. So Transport returns a failure only when the node
 // answers again. Then there are few failures, and Raft waits a few milliseconds.
 type absences struct {
-	mu      sync.Mutex
-	waiting map[raft.ServerID]chan struct{} // closed by the next answer
-	failed  map[raft.ServerID]time.Time     // the last request without an answer
-	heard   map[raft.ServerID]time.Time     // the last answer outside a pipeline
+	lastMiss atomic.Pointer[time.Time] // of any node; nil: none
+
+	mu    sync.Mutex
+	nodes map[raft.ServerID]contact
 }
 
-// missed records that a node has not answered.
-func (a *absences) missed(id raft.ServerID) {
+// contact is what has become of the requests to a node outside its pipeline.
+type contact struct {
+	missed, answered time.Time     // the last of each
+	back             chan struct{} // closed by the next answer
+}
+
+func (a *absences) of(id raft.ServerID) contact {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.failed == nil {
-		a.failed = map[raft.ServerID]time.Time{}
+	c := a.nodes[id]
+	if c.back == nil {
+		c.back = make(chan struct{})
+		a.nodes[id] = c
 	}
-	a.failed[id] = time.Now()
+	return c
 }
 
-func (a *absences) missedSince(id raft.ServerID, since time.Time) bool {
+// note records the end of a request.
+func (a *absences) note(id raft.ServerID, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.failed[id].After(since)
-}
-
-func (a *absences) answeredSince(id raft.ServerID, since time.Time) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.heard[id].After(since)
-}
-
-func (a *absences) anyMissedSince(since time.Time) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return slices.ContainsFunc(slices.Collect(maps.Values(a.failed)), since.Before)
-}
-
-// next returns a channel that is closed when a node answers.
-func (a *absences) next(id raft.ServerID) <-chan struct{} {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.waiting == nil {
-		a.waiting = map[raft.ServerID]chan struct{}{}
+	c := a.nodes[id]
+	if err != nil {
+		c.missed = time.Now()
+		a.lastMiss.Store(new(c.missed))
+	} else if c.answered = time.Now(); c.back != nil {
+		close(c.back)
+		c.back = nil
 	}
-	if a.waiting[id] == nil {
-		a.waiting[id] = make(chan struct{})
-	}
-	return a.waiting[id]
-}
-
-// answered records that a node has answered.
-func (a *absences) answered(id raft.ServerID) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.heard == nil {
-		a.heard = map[raft.ServerID]time.Time{}
-	}
-	a.heard[id] = time.Now()
-	if back := a.waiting[id]; back != nil {
-		close(back)
-		delete(a.waiting, id)
-	}
+	a.nodes[id] = c
 }
 
 // awaitReturn waits until a node answers a heartbeat. It returns earlier when this node no
@@ -87,7 +64,7 @@ func (r *replication) awaitReturn(id raft.ServerID, term uint64) {
 	case <-r.done:
 		return
 	}
-	back := r.absences.next(id)
+	back := r.absences.of(id).back
 	check := time.NewTicker(pace.Tick / 2)
 	defer check.Stop()
 	for r.replicatesTo(id, term) {

@@ -70,7 +70,7 @@ func (c *Consensus) keepTime() {
 // node. With twice the timeout it sends one only if a beat is late. The timeout also limits the pause after a failed
 // heartbeat, so it is not doubled while a node is away.
 func (r *replication) beat(leader *raft.Raft, timeout time.Duration) {
-	if !r.absences.anyMissedSince(time.Now().Add(-pace.Patience)) {
+	if last := r.absences.lastMiss.Load(); last == nil || time.Since(*last) > pace.Patience {
 		timeout *= 2
 	}
 	r.retune(leader, func(is *raft.ReloadableConfig) {

@@ -37,14 +37,13 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 		return err
 	}
 	sent := r.clock()
-	if err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp); err != nil {
-		r.absences.missed(id)
+	err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp)
+	if r.absences.note(id, err); err != nil {
 		return err
 	}
 	if heartbeat {
 		r.fresh.arrived(id, resp.Addr, r.clock())
 	}
-	r.absences.answered(id)
 	r.answered(id, args, resp, sent)
 	return r.confirmed(args, resp, r.done)
 }

@@ -29,7 +29,7 @@ func (r *replication) sendSnapshot(id raft.ServerID, target raft.ServerAddress,
 				return
 			case <-time.After(pace.Poll):
 			}
-			if moved := s.lastMoved(); time.Since(moved) >= pace.Near.Work() && r.absences.missedSince(id, moved) {
+			if moved := s.lastMoved(); time.Since(moved) >= pace.Near.Work() && r.absences.of(id).missed.After(moved) {
 				out.abandon(errReceptionStalled)
 			}
 		}

@@ -3,7 +3,6 @@ package core
 import (
 	"context"
 	"strings"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
@@ -74,10 +73,7 @@ func (d DatabaseSettings) Run(ctx context.Context) {
 			_, err = watcher.Next(ctx)
 		}
 		if err != nil {
-			select {
-			case <-time.After(pace.RetryUrgent.Most):
-			case <-ctx.Done():
-			}
+			pause(ctx, pace.RetryUrgent.Most)
 		}
 	}
 }

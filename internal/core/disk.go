@@ -26,8 +26,6 @@ const (
 	diskSamples = 512
 	// firstProbes is how many writes are measured when the node starts.
 	firstProbes = 24
-	// slownessHolds is how long a slow write counts as recent.
-	slownessHolds = pace.Patience
 	// probesPerStall is how often a leader's disk is probed within Timing.Stall.
 	probesPerStall = 2
 
@@ -66,7 +64,7 @@ func (d *Disk) note(at time.Time) {
 	took := time.Since(at)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if now := time.Now(); took >= d.slowest || now.Sub(d.at) > slownessHolds {
+	if now := time.Now(); took >= d.slowest || now.Sub(d.at) > pace.Patience {
 		d.slowest, d.at = took, now
 	}
 	if len(d.samples) < diskSamples {
@@ -82,7 +80,7 @@ func (d *Disk) note(at time.Time) {
 func (d *Disk) writeTime() time.Duration {
 	d.mu.Lock()
 	slowest := d.slowest
-	if time.Since(d.at) > slownessHolds {
+	if time.Since(d.at) > pace.Patience {
 		slowest = 0
 	}
 	d.mu.Unlock()

@@ -27,8 +27,6 @@ const (
 	// what clients write while a snapshot is being taken.
 	MaxDiskBytes     = 512 << 20
 	MaxDiskSnapshots = 5
-	// sizeInterval is how often the node measures the directory.
-	sizeInterval = 2 * pace.PollSlow
 )
 
 // DiskUse is the size of the state directory and its parts, in bytes.
@@ -55,7 +53,7 @@ func (u DiskUse) kept(entries uint64) uint64 {
 func (d *Disk) boundSize(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
 	failing, first := false, true
-	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, sizeInterval)) {
+	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, 2*pace.PollSlow)) {
 		use, err := d.cfg.DiskUse()
 		if err == nil {
 			d.use.store(use)
