@@ -26,8 +26,8 @@ type absences struct {
 
 // contact is what has become of the requests to a node outside its pipeline.
 type contact struct {
-	missed, answered time.Time     // the last of each
-	back             chan struct{} // closed by the next answer
+	missed, asked time.Time     // when the last one has failed, and when the last answered one was sent
+	back          chan struct{} // closed by the next answer
 }
 
 func (a *absences) of(id raft.ServerID) contact {
@@ -41,15 +41,15 @@ func (a *absences) of(id raft.ServerID) contact {
 	return c
 }
 
-// note records the end of a request.
-func (a *absences) note(id raft.ServerID, err error) {
+// noteEnd records the end of a request that was sent at asked.
+func (a *absences) noteEnd(id raft.ServerID, asked time.Time, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.nodes[id]
 	if err != nil {
 		c.missed = time.Now()
 		a.lastMiss.Store(new(c.missed))
-	} else if c.answered = time.Now(); c.back != nil {
+	} else if c.asked = asked; c.back != nil {
 		close(c.back)
 		c.back = nil
 	}

@@ -38,7 +38,7 @@ func (c *Consensus) keepTime() {
 		r, timeout := c.Raft(), time.Duration(t.heartbeat.Load()) // Restart replaces both
 		beat := timeout / beatsPerTimeout
 		if r.State() == raft.Leader {
-			t.replication.beat(r, timeout)
+			t.beat(r, timeout)
 			timer.Reset(pace.Next(t.local, beat))
 			continue
 		}
@@ -69,14 +69,14 @@ func (c *Consensus) keepTime() {
 // By itself Raft sends each one a tenth to a fifth of its timeout after the last, which wakes the process for each
 // node. With twice the timeout it sends one only if a beat is late. The timeout also limits the pause after a failed
 // heartbeat, so it is not doubled while a node is away.
-func (r *replication) beat(leader *raft.Raft, timeout time.Duration) {
-	if last := r.absences.lastMiss.Load(); last == nil || time.Since(*last) > pace.Patience {
+func (t *Transport) beat(leader *raft.Raft, timeout time.Duration) {
+	if last := t.replication.absences.lastMiss.Load(); last == nil || time.Since(*last) > pace.Patience {
 		timeout *= 2
 	}
-	r.retune(leader, func(is *raft.ReloadableConfig) {
-		is.HeartbeatTimeout, is.ElectionTimeout = timeout, max(timeout, is.ElectionTimeout)
+	t.retune(leader, func(is *raft.ReloadableConfig) {
+		is.HeartbeatTimeout, is.ElectionTimeout = timeout, max(timeout, t.elections.patience())
 	})
-	r.look(leader)
+	t.look(leader)
 }
 
 // look makes a follower compare its leader's silence with the heartbeat timeout now, and a leader send heartbeats.

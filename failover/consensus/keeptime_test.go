@@ -66,3 +66,22 @@ func TestOnlyALeaderWithAllNodesDoublesItsTimeout(t *testing.T) {
 		}
 	})
 }
+
+// A transfer in vain costs one election timeout without a primary, whatever Raft's timeouts are meanwhile.
+func TestTransferWaitsForTheConfiguredTimeout(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, all []*member) {
+		leader, configured := all[0], all[1].raft.ReloadableConfig().ElectionTimeout
+		lead(t, leader)
+		for _, write := range []time.Duration{time.Second, 0} { // a slow write counts only while it is recent
+			leader.slowest.Store(int64(write))
+			<-time.After(time.Second)
+		}
+		over := make(chan struct{})
+		defer close(over)
+		leader.valve.handing = func() { <-over }
+		began := time.Now()
+		if err := leader.cons.Transfer(t.Context(), all[1].trans.local); err == nil || time.Since(began) != configured {
+			t.Errorf("got %v after %v, want an error after %v", err, time.Since(began), configured)
+		}
+	})
+}

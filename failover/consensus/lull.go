@@ -53,7 +53,7 @@ func (l *lull) await(r *replication, id raft.ServerID, args *raft.AppendEntriesR
 	}
 	beat := time.Duration(r.heartbeat.Load()) / beatsPerTimeout
 	for range lullBeats {
-		if time.Since(r.absences.of(id).answered) > beat+beat/4 {
+		if time.Since(r.absences.of(id).asked) > beat+beat/4 { // from the sending, as the lease counts
 			return
 		}
 		select {

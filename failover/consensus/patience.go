@@ -20,8 +20,8 @@ const (
 // patience returns how long a candidate waits for votes at least. On a slow disk a vote takes longer than the
 // configured election timeout. All candidates would then begin the next term before they get the votes of the last
 // one, again and again.
-func patience(configured, write time.Duration) time.Duration {
-	return max(configured, min(writesPerVote*write, maxPatience))
+func (e *elections) patience() time.Duration {
+	return max(time.Duration(e.timeout.Load()), min(writesPerVote*e.writeTime(), maxPatience))
 }
 
 // minExclusive is the shortest time for which a pre-vote is exclusive. On an ordinary disk a vote
@@ -32,9 +32,6 @@ const minExclusive = pace.Tick
 // On a slow disk all followers would otherwise stand before the first candidate has stored its vote,
 // and nobody would win. A pre-vote binds nobody, so a wrong refusal costs only that time.
 func (e *elections) exclusive() time.Duration {
-	if e.writeTime == nil {
-		return 0
-	}
 	if hold := min(writesPerVote*e.writeTime(), maxPatience); hold >= minExclusive {
 		return hold
 	}
@@ -44,11 +41,10 @@ func (e *elections) exclusive() time.Duration {
 // adjustPatience makes Raft wait for votes as long as patience says, from its next campaign on.
 // A campaign that is lost ends after the configured timeout.
 func (e *elections) adjustPatience(r *raft.Raft) {
-	configured := time.Duration(e.timeout.Load())
-	want := configured // after a lost campaign the next call lengthens it, before the next one
+	want, configured := e.patience(), time.Duration(e.timeout.Load())
 	lost := r.ReloadableConfig().ElectionTimeout > configured && e.prospects.newlyLost(r)
-	if e.writeTime != nil && !lost {
-		want = patience(configured, e.writeTime())
+	if lost {
+		want = configured // the next call sets it back, before the next campaign
 	}
 	e.retune(r, func(is *raft.ReloadableConfig) { is.ElectionTimeout = want })
 	if lost {

@@ -36,9 +36,9 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	if err := r.withhold(id, args); err != nil {
 		return err
 	}
-	sent := r.clock()
+	sent, asked := r.clock(), time.Now()
 	err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp)
-	if r.absences.note(id, err); err != nil {
+	if r.absences.noteEnd(id, asked, err); err != nil {
 		return err
 	}
 	if heartbeat {
