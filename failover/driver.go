@@ -48,7 +48,6 @@ type Driver struct {
 	wake         chan struct{}
 	promised     chan struct{}        // a promise is to be settled; see settlePromises
 	promising    chan struct{}        // semaphore: one promise at a time
-	published    DriverStatus         // by run
 	seenRead     *positionRead        // board.lastRead, as last seen by run
 	silentPolls  int                  // by run, since the database last returned its position
 	lastLed      atomic.Uint64        // the last epoch in which the guard was opened

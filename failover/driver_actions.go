@@ -51,8 +51,10 @@ func (d *Driver) perform(action machine.Action) {
 			}
 			position, durable, err := d.promise(ctx, a.Epoch, d.cfg.Local)
 			if errors.Is(err, ErrStarting) {
-				ready, _ := d.surveyor.target(ctx, protocol.NoNode) // NoNode if no other database answers
-				return machine.Failed{Attempt: a.Attempt, Reason: err.Error(), Starting: true, Successor: ready}, nil
+				failed := machine.Failed{Attempt: a.Attempt, Reason: err.Error(), Starting: true}
+				t := d.surveyor.survey(ctx, d.surveyor.table().Candidates())
+				d.surveyor.plan(func(p *succession.Planner) { failed.Successor = p.Standby(t) })
+				return failed, nil
 			}
 			if err != nil {
 				return nil, err

@@ -59,8 +59,7 @@ func (d *Driver) publish() {
 	d.mu.Lock()
 	d.confirmed, d.confirmedBy = m.Confirmed, m.ConfirmedBy
 	d.mu.Unlock()
-	if status != d.published {
-		d.published = status
+	if status != d.board.status { // only this function writes it
 		d.board.change(func() { d.board.status = status })
 	}
 }
@@ -117,6 +116,6 @@ func (d *Driver) pollPosition() {
 	}
 }
 
-func (s DriverStatus) primaryOf(epoch protocol.Epoch) bool {
-	return s.Role == protocol.RolePrimary && s.Epoch == epoch
+func (s DriverStatus) primaryOf(e protocol.Epoch) bool {
+	return s.Role == protocol.RolePrimary && s.Epoch == e
 }

@@ -3,6 +3,7 @@ package core
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -136,7 +137,10 @@ func (r *Reports) own() Readiness {
 		own.Fitness = r.cfg.Fitness()
 	}
 	own.Storage = cmp.Or(r.disk.Full(), own.Storage)
-	var fault, leaving string
+	var fault, starting, leaving string
+	if _, _, unread := r.custodian.ledger.facts(allEpochs); errors.Is(unread, failover.ErrStarting) {
+		starting = "its database is starting"
+	}
 	if own.Database != nil && !own.Database.Disconnected {
 		fault = own.Database.Fault
 	}
@@ -144,7 +148,8 @@ func (r *Reports) own() Readiness {
 		leaving = "it is being removed"
 	}
 	backlog, shutOut, status := r.backlog(own.Database), r.shutOut(r.cfg.Local), r.driver.Status()
-	own.AwaitsLeader = r.custodian.awaitsLeader() && own.Storage+leaving+shutOut+backlog == "" && r.databaseWorks()
+	own.AwaitsLeader = r.custodian.awaitsLeader() && own.Storage+starting+leaving+shutOut+backlog == "" &&
+		r.databaseWorks()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -161,7 +166,7 @@ func (r *Reports) own() Readiness {
 	if ago := now.Sub(status.Resigned); ago < succession.Window {
 		own.Resigned = []time.Duration{ago}
 	}
-	own.Obstacle = cmp.Or(own.Storage, fault, leaving, shutOut, backlog)
+	own.Obstacle = cmp.Or(own.Storage, fault, starting, leaving, shutOut, backlog)
 	if own.CoolsDown = own.Obstacle == "" && now.Before(status.CoolDownUntil); own.CoolsDown {
 		own.Obstacle = "it has failed lately, and cools down for " + status.CoolDownUntil.Sub(now).Round(time.Second).String()
 	}
@@ -271,7 +276,10 @@ func (r *Reports) Describe(t *succession.Table) {
 		}
 		if slices.Contains(heard, id) {
 			own.Hears[id] = succession.Link{RoundTrip: other.roundTrip}
-			n.Alive = n.Alive || other.deadToGossip // behind a slow link or a firewall
+			n.Alive = n.Alive || other.deadToGossip                 // behind a slow link or a firewall
+			if other.AwaitsLeader && t.Primary == protocol.NoNode { // the node that asks is that leader
+				n.Obstacle = ""
+			}
 			n.Hears, n.CoolsDown, n.CatchesUp = other.links(t.CheckTimeout), other.CoolsDown, other.catchesUp
 			n.Still = other.Database != nil && !other.stillSince.IsZero() && other.At.Sub(other.stillSince) >= maxLogStill
 		}

@@ -132,7 +132,7 @@ func (p *player) play(words []string) {
 				p.say("commit %+v", p.set)
 			}
 		}
-	case "lead", "offer", "instead", "target", "sooner", "restart", "stood", "replaced", "failed":
+	case "lead", "offer", "instead", "target", "sooner", "restart", "stood", "replaced", "failed", "starting":
 		p.succeed(verb, p.table(v))
 	default:
 		p.t.Fatalf("unknown input %q", verb)
@@ -237,6 +237,8 @@ func (p *player) succeed(verb string, t succession.Table) {
 		} else if rivals := t.Rivals(previous); len(rivals) > 0 {
 			p.say("node %d", p.planner.Sooner(p.survey(t, rivals)))
 		}
+	case "starting":
+		p.say("node %d", p.planner.Standby(p.survey(t, without(t.Voters, 1))))
 	case "restart":
 		risk, of := t.RestartRisk()
 		p.say("%q, of node %d", risk, of)

@@ -246,6 +246,19 @@ func TestSharedFaultChangesThePrimaryAtMostTwice(t *testing.T) {
 	}
 }
 
+// The leader's database never ends its start, and only the witness hears the other node.
+func TestStartingLeaderMakesWayThroughTheWitness(t *testing.T) {
+	withoutRaceDetector(t)
+	s, err := ParseScript("nodes=3 seed=1 witness; 1s switch 1; 2s cut 1 2 forever; 2.6s ail 1 3 forever")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := Run(t, s, Options{})
+	if len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > DefaultBound*3/4 {
+		t.Errorf("%+v: %v", r.Liveness, r)
+	}
+}
+
 // The only node that can win opens no connections, so Raft cannot elect it. Each offer to it would use an epoch.
 func TestNoEpochIsUsedWhileNoNodeCanWin(t *testing.T) {
 	withoutRaceDetector(t)

@@ -5,6 +5,7 @@
 //	Planner.Target     who takes over in a switchover
 //	Planner.Offer      who is offered leadership, through which node, and for how long
 //	Planner.Sooner     whether an elected node that is not ready makes way
+//	Planner.Standby    for which node a leader makes way while its database starts
 //	Table.RestartRisk  whether a node can be restarted
 //
 // All of them read one table, one [Memory] of failures, one order of the candidates (Planner.Best) and one
@@ -65,10 +66,10 @@ type Transfer struct {
 
 // Offer plans an offer of leadership to a node, which the memory has noted. For NoNode it chooses and notes one.
 func (p *Planner) Offer(t Table, to protocol.NodeID) (Transfer, error) {
-	candidates := without(t.candidates(), p.Withheld(t)...)
+	candidates := without(t.Candidates(), p.Withheld(t)...)
 	if to == protocol.NoNode {
 		switch to = p.Best(t, candidates); {
-		case to == protocol.NoNode && len(t.candidates()) > 0:
+		case to == protocol.NoNode && len(t.Candidates()) > 0:
 			return Transfer{}, errors.New("the other voters that may become primary hear no majority")
 		case to == protocol.NoNode:
 			return Transfer{}, errors.New("no other voter may become primary")
@@ -88,7 +89,7 @@ func (p *Planner) Instead(t Table, named protocol.NodeID) protocol.NodeID {
 	if p.Count(t.Now, named, Offer) == 0 {
 		return named
 	}
-	return p.Best(t, without(append(t.candidates(), named), p.Withheld(t)...))
+	return p.Best(t, without(append(t.Candidates(), named), p.Withheld(t)...))
 }
 
 // Targets returns the nodes that Target needs answers of, for a switchover to a node or to NoNode.
@@ -96,10 +97,10 @@ func (t Table) Targets(to protocol.NodeID) ([]protocol.NodeID, error) {
 	switch n := t.Nodes[to]; {
 	case to == t.Local:
 		return nil, fmt.Errorf("node %d is already primary", to)
-	case to == protocol.NoNode && len(t.candidates()) == 0:
+	case to == protocol.NoNode && len(t.Candidates()) == 0:
 		return nil, errors.New("no node to hand over to: no other voter may become primary")
 	case to == protocol.NoNode:
-		return t.candidates(), nil
+		return t.Candidates(), nil
 	case !slices.Contains(t.Voters, to):
 		return nil, fmt.Errorf("node %d is not a voter of this cluster", to)
 	case n.Witness || n.Maintenance:
@@ -125,7 +126,14 @@ func (p *Planner) Target(t Table, targets []protocol.NodeID) (best protocol.Node
 	for _, id := range without(targets, answering...) {
 		causes += fmt.Sprintf("; node %d %s", id, t.Nodes[id].Silence)
 	}
-	return p.Best(t, without(answering, p.Withheld(t)...)), causes
+	return p.Best(t, answering), causes
+}
+
+// Standby returns the candidate for which a leader makes way while its own database starts, or NoNode. That is one
+// whose database has answered a survey, or that another voter finds ready.
+func (p *Planner) Standby(t Table) protocol.NodeID {
+	running := func(id protocol.NodeID) bool { return t.answered(id) || t.route(id) != id }
+	return p.Best(t, without(only(t.Candidates(), running), p.Withheld(t)...))
 }
 
 // Unready returns the voters that the ballot of this ready node passes over, after the primacy of previous. There
@@ -140,7 +148,7 @@ func (t Table) Unready(previous protocol.NodeID) []protocol.NodeID {
 
 // Rivals returns the nodes that Sooner needs answers of. There are none unless a candidate is ready.
 func (t Table) Rivals(previous protocol.NodeID) []protocol.NodeID {
-	if count(t.ready, without(t.candidates(), previous)...) == 0 {
+	if count(t.ready, without(t.Candidates(), previous)...) == 0 {
 		return nil
 	}
 	return without(t.Alive(), t.Local, previous)
@@ -148,7 +156,36 @@ func (t Table) Rivals(previous protocol.NodeID) []protocol.NodeID {
 
 // Sooner returns a surveyed node that is ready and would win its ballot, or NoNode.
 func (p *Planner) Sooner(t Table) protocol.NodeID {
-	return p.Best(t, only(t.candidates(), func(id protocol.NodeID) bool {
+	return p.Best(t, only(t.Candidates(), func(id protocol.NodeID) bool {
 		return t.answered(id) && t.ready(id) && t.wins(id)
 	}))
+}
+
+// RestartRisk returns why no node should be restarted now, and the only node to which that applies, if there is one.
+// A restart is a short loss of one node. Writes go on if all others can replace it.
+func (t Table) RestartRisk() (risk string, of protocol.NodeID) {
+	var fault, caveat string
+	for _, id := range t.Voters {
+		fault, caveat = cmp.Or(fault, t.Nodes[id].Fault), cmp.Or(caveat, t.Nodes[id].Caveat)
+	}
+	t.Local = t.Primary // the successors are those of the primary, whichever node asks
+	others := only(without(t.Voters, t.Primary), func(id protocol.NodeID) bool { return !t.Nodes[id].Witness })
+	switch {
+	case t.Primary == protocol.NoNode:
+		return "there is no primary", protocol.NoNode
+	case fault != "":
+		return fault, protocol.NoNode
+	case len(t.Voters)-1 < t.majority():
+		return fmt.Sprintf("writes would stop, because they need %d of %d voters", t.majority(), len(t.Voters)),
+			protocol.NoNode
+	case caveat != "":
+		return caveat, protocol.NoNode
+	case t.Paused:
+		return "failover is paused", t.Primary
+	case len(t.Candidates()) > 0 || len(others) == 0:
+		return "", protocol.NoNode
+	case count(func(id protocol.NodeID) bool { return t.Nodes[id].Maintenance }, others...) == len(others):
+		return "all other nodes with data are in maintenance", t.Primary
+	}
+	return "no other node has every acknowledged write yet", t.Primary
 }

@@ -61,7 +61,7 @@ func (s *streak) lasts(t Table, id protocol.NodeID, length time.Duration) bool {
 
 // Next decides whether this node stays primary, or goes on with its promotion. It is called periodically.
 func (p *Planner) Next(t Table) Step {
-	why, successors := t.stall(), only(t.candidates(), t.relieves)
+	why, successors := t.stall(), only(t.Candidates(), t.relieves)
 	stalled := protocol.NoNode
 	if why != "" && !t.Paused && len(successors) > 0 {
 		stalled = t.Local
@@ -86,16 +86,16 @@ func (p *Planner) Next(t Table) Step {
 // handover plans the switchover that no operator has asked for, if one is due and no back-off holds it up.
 func (p *Planner) handover(t Table) Step {
 	preferred, highest := protocol.NoNode, t.Nodes[t.Local].Priority
-	for _, id := range t.candidates() {
+	for _, id := range t.Candidates() {
 		if priority := t.Nodes[id].Priority; priority > highest && !t.Paused && t.ready(id) && t.keepsLease(id) {
 			preferred, highest = id, priority
 		}
 	}
 	due := p.preferred.lasts(t, preferred, priorityDelay)
-	rested := only(t.candidates(), func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) })
+	rested := only(t.Candidates(), func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) })
 	switch ready := only(rested, t.ready); {
 	case t.Primary != t.Local || p.backsOff(t.Now, t.Local, Handover):
-	case t.Nodes[t.Local].Maintenance && len(rested) == len(t.candidates()):
+	case t.Nodes[t.Local].Maintenance && len(rested) == len(t.Candidates()):
 		return Step{Do: Vacate}
 	case t.Nodes[t.Local].Maintenance && len(ready) > 0:
 		return Step{Do: Vacate, To: p.Best(t, ready)}

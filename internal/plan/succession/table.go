@@ -2,6 +2,7 @@ package succession
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -70,8 +71,8 @@ func (t Table) Alive() []protocol.NodeID {
 
 func (t Table) majority() int { return election.Quorum(len(t.Voters)) }
 
-// candidates returns the other voters that may become primary.
-func (t Table) candidates() []protocol.NodeID {
+// Candidates returns the other voters that may become primary.
+func (t Table) Candidates() []protocol.NodeID {
 	return only(t.Voters, func(id protocol.NodeID) bool {
 		n := t.Nodes[id]
 		return id != t.Local && !n.Witness && !n.Maintenance && !n.Lacks
@@ -115,7 +116,7 @@ func (t Table) near(id protocol.NodeID, among []protocol.NodeID, limit time.Dura
 
 // electable reports whether Raft could elect a node.
 func (t Table) electable(id protocol.NodeID) bool {
-	return count(func(voter protocol.NodeID) bool { return t.linked(id, voter) }, t.Voters...) >= t.majority()
+	return t.near(id, t.Voters, math.MaxInt64) >= t.majority()
 }
 
 // keepsLease reports whether a majority answers a node soon enough to renew its lease.
