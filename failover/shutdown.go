@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -119,18 +119,7 @@ func (s *handovers) whileAnotherStays(ctx context.Context) (_ context.Context, s
 
 // anotherStays reports whether another voter answers and is not shutting down.
 func (s *handovers) anotherStays(ctx context.Context) bool {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var stays atomic.Bool
-	var asked sync.WaitGroup
-	for _, id := range s.cfg.otherVoters() {
-		asked.Go(func() {
-			if _, err := s.surveyor.positionOf(ctx, id); err == nil {
-				stays.Store(true)
-				cancel()
-			}
-		})
-	}
-	asked.Wait()
-	return stays.Load()
+	others := s.cfg.otherVoters()
+	t := s.surveyor.survey(ctx, others)
+	return slices.ContainsFunc(others, func(id protocol.NodeID) bool { return t.Nodes[id].Answered })
 }
