@@ -125,8 +125,9 @@ func (h *host) hasFailed(cause error) {
 	if answer, err := h.HandleMessage(r.Context(), r.third.id, ballot); err == nil {
 		r.Errorf("it answers a ballot: %+v", answer)
 	}
-	if state := h.Consensus.Raft().State(); state != raft.Shutdown {
-		r.Errorf("Raft is %v", state)
+	// Raft's state would not tell; see TestStateDoesNotShowTheShutdown.
+	if err := h.Consensus.Raft().Snapshot().Error(); !errors.Is(err, raft.ErrRaftShutdown) {
+		r.Errorf("Raft runs, and answers %v", err)
 	}
 	began := time.Now()
 	if r.must(h.Close()); time.Since(began) > time.Second {

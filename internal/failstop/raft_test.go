@@ -287,3 +287,23 @@ func TestPanicsOfRaftAreKnown(t *testing.T) {
 		t.Errorf("Raft has the panics %v, want %v", found, want)
 	}
 }
+
+// The main loop finishes its current step after Shutdown, and that step may overwrite the state. So only the refusal of
+// a request shows that Raft has ended.
+func TestStateDoesNotShowTheShutdown(t *testing.T) {
+	withFollower(t, "a leader that cannot append", func(t *testing.T, f *follower) {
+		must(t, f.BootstrapCluster(raft.Configuration{Servers: []raft.Server{{ID: "1", Address: "1"}}}).Error())
+		<-f.LeaderCh()
+		must(t, f.Barrier(0).Error())
+		if err := f.Snapshot().Error(); errors.Is(err, raft.ErrRaftShutdown) {
+			t.Fatalf("a running Raft answers %v", err)
+		}
+		f.latch.react = func(error) { f.Shutdown() }
+		f.store.writes.Store(new(error(syscall.EROFS)))
+		_ = f.Barrier(0).Error()
+		must(t, f.Shutdown().Error())
+		if err := f.Snapshot().Error(); f.State() != raft.Follower || !errors.Is(err, raft.ErrRaftShutdown) {
+			t.Errorf("after its end, Raft is %v and answers %v", f.State(), err)
+		}
+	})
+}
