@@ -338,8 +338,11 @@ bench-etcd: build ## compare reads and writes of small keys with etcd, in cluste
 	cd bench && GOWORK=off $(GO) run ./etcd -etcd $(ETCD)
 
 .PHONY: bench-aiondb
-bench-aiondb: build ## compare a cluster with the lone server AIONDB_BIN (PARTS=rates,rows,vectors or growth)
-	cd bench && GOWORK=off $(GO) run ./aiondb $(PARTS:%=-parts=%)
+bench-aiondb: PEER = $(if $(filter file,$(origin OLD)),,$(OLD))
+bench-aiondb: build ## compare a cluster with the lone AIONDB_BIN, or OLD=commit (PARTS=rates,rows,vectors or growth)
+	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && $(if $(PEER),git archive $(PEER) | tar -x -C $$dir && \
+		CGO_ENABLED=0 $(GO) -C $$dir build -trimpath ./cmd/aiondb-ha &&) \
+		cd bench && GOWORK=off $(GO) run ./aiondb $(PARTS:%=-parts=%) $(if $(PEER),-old $$dir/aiondb-ha)
 
 .PHONY: aiondb-test
 aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills of each and 200 seeds

@@ -19,7 +19,8 @@ import (
 )
 
 type options struct {
-	binary, server, dir    string
+	binary, old            string
+	server, dir            string
 	rounds, megabytes      int
 	kills, sizeMB, vectors int
 	length                 time.Duration
@@ -32,6 +33,7 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	flags := flag.NewFlagSet("aiondb", flag.ContinueOnError)
 	flags.SetOutput(progress)
 	flags.StringVar(&o.binary, "binary", "../bin/aiondb-ha", "the `program` aiondb-ha")
+	flags.StringVar(&o.old, "old", "", "compare with this `program` of an earlier release, and not with a lone server")
 	flags.StringVar(&o.dir, "dir", "", "`directory` for the data (default: the system's temporary directory)")
 	list := flags.String("parts", "rates,rows,vectors", "what to measure: rates, the pause with rows or vectors, growth")
 	flags.IntVar(&o.rounds, "rounds", 7, "make each measurement of rates and growth this many times, and print medians")
@@ -51,6 +53,9 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 		if !slices.Contains([]string{"rates", "rows", "vectors", "growth"}, part) {
 			return fmt.Errorf("-parts: %q is unknown: want rates, rows, vectors or growth", part)
 		}
+	}
+	if o.old != "" && slices.Contains(parts, "growth") {
+		return errors.New("-old does not compare the part growth: run that part without it")
 	}
 	if o.server, err = engines.AionDBBin(); err != nil {
 		return errors.New("set AIONDB_BIN to the program of an optimized AionDB server")
@@ -82,10 +87,12 @@ func measure(ctx context.Context, o options, part string, out, progress io.Write
 		return err
 	}
 	defer c.Shutdown(true)
-	switch part {
-	case "rates":
+	switch {
+	case o.old != "":
+		return c.compareWithRelease(ctx, part, out, progress)
+	case part == "rates":
 		return c.compareRates(ctx, out, progress)
-	case "growth":
+	case part == "growth":
 		return c.growth(ctx, out)
 	}
 	return c.comparePauses(ctx, out, progress)
