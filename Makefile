@@ -345,9 +345,10 @@ bench-aiondb: build ## compare a cluster with the lone AIONDB_BIN, or OLD=commit
 		cd bench && GOWORK=off $(GO) run ./aiondb $(PARTS:%=-parts=%) $(if $(PEER),-old $$dir/aiondb-ha)
 
 .PHONY: aiondb-test
-aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills of each and 200 seeds
+aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills and 200 seeds (FIRST=n)
 	$(GO) test -count=1 -race ./aiondb/... $(TESTFLAGS)
-	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50 -aiondb.seeds=200
+	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50 -aiondb.seeds=200 \
+		$(FIRST:%=-aiondb.seed=%)
 
 WATCHERS ?= 1000
 
