@@ -89,7 +89,7 @@ func TestWayOutAloneSavesADroppedColumnUnderLoad(t *testing.T) {
 	c := g.begin(1, 2)
 	w := aiontest.StartWorkload(t, aiontest.ConnString(g.addrs...))
 	w.Progress(0)
-	c.Do(dropColumn...)
+	w.Define(c, dropColumn...)
 	began := time.Now()
 	g.DBs[1].way.doubt.Store(true) // which only spares the pause between two trials
 	g.awaitWarning("would be broken after a failover: its rows have more values")

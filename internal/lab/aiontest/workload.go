@@ -149,6 +149,14 @@ func (w *Workload) once(c *Client, j job, n int) error {
 	return nil
 }
 
+// Define runs statements that commit to the catalog, while no job does.
+func (w *Workload) Define(c *Client, statements ...string) {
+	w.t.Helper()
+	w.catalog.Lock()
+	defer w.catalog.Unlock()
+	c.Do(statements...)
+}
+
 func (w *Workload) counts() (each []int, all int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
