@@ -164,8 +164,9 @@ func (db *DB) copyDatabase(from, print string, mark func() error) (err error) {
 	found, err := mirror.Adopt(staged, from, func(dataDir string) error {
 		db.logger.Info("trying whether a server starts from the copy")
 		if err := db.tryStart(context.Background(), dataDir); err != nil {
-			return fmt.Errorf("a server cannot use the copy: %w: the original is unchanged: correct that with a lone "+
-				"server, and run CHECKPOINT before you stop it", err)
+			return fmt.Errorf("a server cannot use the copy: %w: the original is unchanged: keep a copy of it, because "+
+				"a lone server silently drops all commits after a record that it cannot read. Then correct the fault "+
+				"with a lone server, check the rows, and run CHECKPOINT before you stop it", err)
 		}
 		return nil
 	})

@@ -8,6 +8,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
@@ -20,6 +22,8 @@ const (
 	currentName = "current-as-of"
 	// currentPatience is how long a backup waits for that time to pass its own beginning.
 	currentPatience = 15 * time.Second
+	// partialPrefix begins the name of a copy that is not complete. Its writer has a lock on it.
+	partialPrefix = ".aiondb-ha-partial-"
 )
 
 // ErrNotCurrent is wrapped by the error of a backup from a node that may lack acknowledged writes.
@@ -72,6 +76,9 @@ func (t Tool) Backup(ctx context.Context, dir, to string) (r Released, err error
 	if exists(r.To) || within(r.To, dir) {
 		return r, fmt.Errorf("%s exists, or lies among the node's files: give the backup a new name", r.To)
 	}
+	if t.Salvage && t.Bin == "" {
+		return r, errors.New("a salvage needs the server's program, because only a start shows what it can read")
+	}
 	if !t.Force {
 		if err := t.awaitCurrent(ctx, dir); err != nil {
 			return r, err
@@ -92,22 +99,61 @@ func (t Tool) Backup(ctx context.Context, dir, to string) (r Released, err error
 // writeCopy writes a temporary directory for a lone server in parent, checks it, and offers it to keep.
 func (t Tool) writeCopy(ctx context.Context, still *mirror.Still, parent string, r *Released,
 	keep func(plain string) error) (err error) {
+	removeAbandoned(parent)
 	const copies = 2 // a server writes pages of its own
 	if need := copies * still.Bytes(); lacksSpace(parent, need) {
 		return fmt.Errorf("the copy may need %d MiB in %s: free space on that disk", need>>20+1, parent)
 	}
-	plain, err := os.MkdirTemp(parent, ".aiondb-ha-partial-")
+	plain, err := os.MkdirTemp(parent, partialPrefix)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(plain)) }()
-	login, err := still.WritePlain(plain, t.watch(ctx, "copying", still.Bytes()))
+	if lock, err := lockDirectory(plain); err == nil { // where that fails, it does for removeAbandoned too
+		defer lock.Close()
+	}
+	write := func(rescue *mirror.Rescue) error {
+		login, err := still.WritePlain(plain, rescue, t.watch(ctx, "copying", still.Bytes()))
+		if r.Position, r.Role = still.End, login.User; err == nil {
+			r.Checked, err = t.finishPlain(ctx, plain)
+		}
+		return err
+	}
+	if err = write(nil); t.Salvage && errors.Is(err, ErrCheckFailed) {
+		var rescue *mirror.Rescue
+		if rescue, err = salvage(write); err == nil {
+			r.LeftOut = strings.Join(rescue.LeftOut, "\n")
+		}
+	}
 	if err != nil {
 		return err
 	}
-	r.Position, r.Role = still.End, login.User
-	if r.Checked, err = t.finishPlain(ctx, plain); err != nil {
-		return err
-	}
 	return keep(plain)
+}
+
+// lockDirectory returns an open directory with a lock, or fails if another process has that.
+func lockDirectory(path string) (*os.File, error) {
+	dir, err := os.Open(path)
+	if err != nil {
+		return nil, err
+	}
+	if err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	return dir, nil
+}
+
+// removeAbandoned removes the temporary copies in parent whose process was killed. An empty one may be new.
+func removeAbandoned(parent string) {
+	names, _ := fs.Glob(os.DirFS(parent), partialPrefix+"*") // the pattern is valid
+	for _, name := range names {
+		path := filepath.Join(parent, name)
+		if files, _ := os.ReadDir(path); len(files) == 0 {
+			continue
+		}
+		if lock, err := lockDirectory(path); err == nil {
+			_ = os.RemoveAll(path) // it may be another user's
+			lock.Close()
+		}
+	}
 }

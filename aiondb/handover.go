@@ -19,8 +19,9 @@ const (
 )
 
 // PrepareHandover implements failover.Drainer. It waits for a new mirror if the present one has a fault, because only
-// this node's server has the sound rows.
+// this node's server has the sound rows. An earlier failure of that renewal does not count: its cause may be gone.
 func (db *DB) PrepareHandover(ctx context.Context, _ failover.Handover) error {
+	db.way.obstacle.Store("")
 	for db.way.fault.Load() != nil {
 		if db.way.obstacle.Load() != "" || ctx.Err() != nil {
 			return errors.New(db.way.warning())

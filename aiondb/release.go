@@ -36,6 +36,8 @@ type Released struct {
 	Role string `json:"role,omitempty"`
 	// Checked means that a server has started from the files in To.
 	Checked bool `json:"checked"`
+	// LeftOut has a line for each row that Tool.Salvage has left out.
+	LeftOut string `json:"left_out,omitempty"`
 }
 
 // notePrimary records an epoch of this node for Release. If the note is lost, Release only asks for force.

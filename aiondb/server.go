@@ -89,15 +89,23 @@ func (db *DB) keepServer(s *server) {
 	db.hasServer.Store(true)
 }
 
-// launch starts a server on the committed files. It does not wait for the server's recovery.
+// launch starts a server on the committed files. It does not wait for the server's recovery. After a failed
+// start it spares the server the log's history, and calls for a trial of the mirror.
 func (db *DB) launch(ctx context.Context) (*server, error) {
 	login, dir := db.mirror.Summary().Login, db.home()
-	if db.cfg.Host != nil {
-		if err := db.rehearse(ctx, dir, login); err != nil {
+	endedProcess := db.cfg.Host != nil && exists(filepath.Join(db.cfg.Dir, startingName))
+	var rescue *mirror.Rescue
+	if endedProcess || db.startFailure.Load() != "" {
+		db.logger.Warn("the last start has failed, so this node replays the log, and gives the server the present rows")
+		rescue = &mirror.Rescue{}
+		db.way.doubt.Store(true)
+	}
+	if endedProcess {
+		if err := db.rehearse(ctx, dir, login, rescue); err != nil {
 			return nil, err
 		}
 	}
-	tail, err := db.mirror.Stage(dir)
+	tail, err := db.mirror.StageWith(dir, rescue)
 	if err != nil {
 		return nil, err
 	}
@@ -113,13 +121,10 @@ func (db *DB) launch(ctx context.Context) (*server, error) {
 	return &server{process: p, dir: dir, tail: tail, control: &control{addr: p.addr, login: login}}, nil
 }
 
-// rehearse starts the server in a child process first if its last start has ended the node's process. So a server
+// rehearse starts the server in a child process first, after a start that has ended the node's process. So a server
 // that cannot start does not keep its node from voting and from telling why.
-func (db *DB) rehearse(ctx context.Context, dir string, login mirror.Login) error {
-	if !exists(filepath.Join(db.cfg.Dir, startingName)) {
-		return nil
-	}
-	if _, err := db.mirror.Stage(dir); err != nil {
+func (db *DB) rehearse(ctx context.Context, dir string, login mirror.Login, rescue *mirror.Rescue) error {
+	if _, err := db.mirror.StageWith(dir, rescue); err != nil {
 		return err
 	}
 	p, err := spawn(db.cfg.Bin, db.env, dir, dir, login, hclog.NewNullLogger())

@@ -34,6 +34,9 @@ type Tool struct {
 	Environ []string
 	// Force accepts a node that may lack acknowledged writes.
 	Force bool
+	// Salvage makes a Backup of a mirror from which no server starts. It leaves out the rows that the server cannot
+	// read, which it finds by many starts. It needs Bin.
+	Salvage bool
 	// Progress gets each step when it begins. For a step with a total, it also gets the bytes that are done.
 	Progress func(step string, done, total int64)
 
@@ -120,6 +123,7 @@ func (t Tool) Check(ctx context.Context, dir string) (started bool, err error) {
 		return false, err
 	}
 	var r Released
+	t.Salvage = false // the result must be about the mirror
 	if err = t.writeCopy(ctx, still, dir, &r, func(string) error { return nil }); errors.Is(err, mirror.ErrEmpty) {
 		return false, nil
 	}

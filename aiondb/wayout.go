@@ -26,7 +26,7 @@ type wayOut struct {
 	alerted  atomic.Bool             // one has on a standby
 	fault    atomic.Pointer[verdict] // that a renewal should cure; nil if there is none
 	live     atomic.Pointer[verdict] // the faults that no renewal cures, because the running server has them
-	obstacle note                    // why the last renewal has failed
+	obstacle note                    // why the last renewal has failed; "": the next one is due
 }
 
 func (w *wayOut) forget() {
@@ -47,7 +47,8 @@ func (w *wayOut) warning() string {
 	case v == nil:
 		return live.describe(live.failing)
 	case v.failure != nil:
-		return "no node can take over, because no server starts from the mirror: " + v.failure.Error() + cure
+		return "no node can take over, because no server starts from the mirror" + cure + ". The failed start: " +
+			v.failure.Error()
 	}
 	return v.describe(v.broken()) + cure
 }
@@ -70,7 +71,8 @@ func (t *tenure) takeWayOut() {
 			r = rescue{tenure: t}
 			return
 		}
-		if !r.retry.due() || r.failed == 1+db.mirror.Summary().Rounds || !db.aside.TryLock() {
+		pauses := db.way.obstacle.Load() != "" && (!r.retry.due() || r.failed == 1+db.mirror.Summary().Rounds)
+		if pauses || !db.aside.TryLock() {
 			return
 		}
 		defer db.aside.Unlock()

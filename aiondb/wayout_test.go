@@ -51,6 +51,14 @@ func (g *group) settle() {
 	g.awaitLong("a trial", func() bool { return db.way.live.Load() != nil })
 }
 
+// deepen makes a value of the table doc unreadable.
+func deepen(c *aiontest.Client, key int) {
+	for range 26 {
+		c.Do("UPDATE doc SET value = " + strings.Repeat("jsonb_build_object('a', ", 5) + "value))))) WHERE key = " +
+			fmt.Sprint(key))
+	}
+}
+
 // A server logs a JSONB value of 128 levels, and cannot read it. Only the standby's server can notice that.
 func TestWayOutOfAnUnreadableRecord(t *testing.T) {
 	g := newGroup(t, 3)
@@ -58,9 +66,7 @@ func TestWayOutOfAnUnreadableRecord(t *testing.T) {
 	c.Do("CREATE TABLE doc (key INT, value JSONB)", "INSERT INTO doc (key, value) VALUES (1, '{}')", insert(1, 1))
 	g.awaitLong("a warm standby", g.DBs[2].standby.loaded.Load)
 	g.settle()
-	for range 26 {
-		c.Do("UPDATE doc SET value = " + strings.Repeat("jsonb_build_object('a', ", 5) + "value))))) WHERE key = 1")
-	}
+	deepen(c, 1)
 	g.awaitWarning("no node can take over")
 	g.awaitLong("a renewal", func() bool { return g.DBs[1].way.obstacle.Load() != "" || g.DBs[1].way.fault.Load() == nil })
 	if g.DBs[1].way.fault.Load() == nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -36,6 +37,7 @@ func (a *app) backupCommand() *cobra.Command {
 func setupBackup(fs *pflag.FlagSet) runner {
 	flags := addToolFlags(fs)
 	force := fs.Bool("force", false, "copy a node that is stopped or may lack acknowledged writes")
+	salvage := fs.Bool("salvage", false, "if no server starts from the data, leave out the rows that it cannot read")
 	return func(a *app, in *input) error {
 		dir, err := databaseDir(in.args[0])
 		if err = cmp.Or(err, checkRootOwns(in.args[1])); err != nil {
@@ -45,6 +47,7 @@ func setupBackup(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
+		tool.Salvage = *salvage
 		r, err := tool.Backup(a.ctx, dir, in.args[1])
 		switch {
 		case err != nil && a.ctx.Err() != nil:
@@ -52,12 +55,17 @@ func setupBackup(fs *pflag.FlagSet) runner {
 		case errors.Is(err, aiondb.ErrNotCurrent):
 			return fmt.Errorf("%w: use another node, or accept missing writes with --force", err)
 		case errors.Is(err, aiondb.ErrCheckFailed):
-			return fmt.Errorf("%w: there is no backup: see `aiondb-ha status`, or keep such files with --unchecked", err)
+			return fmt.Errorf("%w: there is no backup: see `aiondb-ha status`; --salvage leaves out unreadable rows, "+
+				"and --unchecked keeps the files as they are", err)
 		case err != nil:
 			return err
 		}
+		notes := describeCheck(r.Checked)
+		for row := range strings.Lines(r.LeftOut) {
+			notes += "\nLEFT OUT: " + term.Safe(strings.TrimSuffix(row, "\n"))
+		}
 		return a.result(in, r, "%s is a backup with the data up to %s\n%s", term.Safe(r.To),
-			describePosition(&r.Position), describeCheck(r.Checked))
+			describePosition(&r.Position), notes)
 	}
 }
 

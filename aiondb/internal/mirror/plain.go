@@ -137,7 +137,7 @@ func (m *Mirror) WritePlain(to string) (Login, error) {
 	if err := s.open(); err != nil {
 		return Login{}, err
 	}
-	return s.WritePlain(to, io.Discard)
+	return s.WritePlain(to, nil, io.Discard)
 }
 
 // ReadSchema returns the Schema in the data directory of a stopped server.

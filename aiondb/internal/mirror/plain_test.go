@@ -117,7 +117,7 @@ func TestStillOfARunningNode(t *testing.T) {
 	r.ship()
 	r.Must(still.Verify(io.Discard))
 	r.Must(os.Remove(r.mirror.files.path(format.Rows.Segment(1)))) // as a checkpoint does
-	_, err = still.WritePlain(plain, io.Discard)
+	_, err = still.WritePlain(plain, nil, io.Discard)
 	if _, got := r.open(plain, format.Rows); err != nil || got != "W1 C1 W2 C2" {
 		t.Errorf("%q, %v", got, err)
 	}

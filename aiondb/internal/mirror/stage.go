@@ -22,14 +22,18 @@ type staging struct {
 	altering map[uint64][]uint64 // the tables that open transactions have altered
 	rows     logWriter
 	catalog  *compactor
+	rescue   *Rescue // nil: the server replays the log
 }
 
 // Stage makes dir the data directory for a server, and returns the Tail of that server. No round may be applied
 // until the server has started.
 //
 // Stage removes the logs of an earlier server in dir. What the mirror lacks of them was never acknowledged.
-func (m *Mirror) Stage(dir string) (*Tail, error) {
-	s, err := m.stage(directory(dir), nil)
+func (m *Mirror) Stage(dir string) (*Tail, error) { return m.StageWith(dir, nil) }
+
+// StageWith is Stage with a Rescue, unless that is nil.
+func (m *Mirror) StageWith(dir string, rescue *Rescue) (*Tail, error) {
+	s, err := m.stageWith(directory(dir), nil, rescue)
 	if err != nil {
 		return nil, err
 	}
@@ -54,10 +58,17 @@ func Unstage(dir string) error {
 
 // stage fills d with the present state, which shorten may cut first. Rounds are applied meanwhile.
 func (m *Mirror) stage(d directory, shorten func(*state) error) (*staging, error) {
+	return m.stageWith(d, shorten, nil)
+}
+
+func (m *Mirror) stageWith(d directory, shorten func(*state) error, rescue *Rescue) (*staging, error) {
 	if err := Unstage(string(d)); err != nil {
 		return nil, err
 	}
 	s := &staging{mirror: m, dir: d, altering: map[uint64][]uint64{}, rows: logWriter{dir: d}, catalog: newCompactor(d)}
+	if s.rescue = rescue; rescue != nil {
+		rescue.written = map[RowID]bool{}
+	}
 	rows, catalog, err := s.link(shorten)
 	if err != nil {
 		return nil, err
@@ -71,6 +82,9 @@ func (m *Mirror) stage(d directory, shorten func(*state) error) (*staging, error
 	err = rows.read(&s.at[format.Rows], func(p format.Payload) error {
 		for _, table := range s.note(p) {
 			altered[table] = nil
+		}
+		if rescue != nil {
+			rescue.note(p, altered)
 		}
 		return nil
 	})
@@ -164,6 +178,10 @@ func (s *staging) rewriteRows(rows *view, altered rebuild) error {
 		}
 		return rest.encode(write)
 	})
+	if s.rescue != nil {
+		s.rescue.sift(altered, s.catalog.schema)
+		clear(open) // no commit follows
+	}
 	if err == nil {
 		err = altered.result().encode(write)
 	}

@@ -138,8 +138,8 @@ func (s *Still) Verify(watch io.Writer) error {
 }
 
 // WritePlain writes a data directory for a lone server to the new directory to, durably. Its catalog log has only
-// the last value of each sequence. It also writes the Bytes that it copies to watch.
-func (s *Still) WritePlain(to string, watch io.Writer) (_ Login, err error) {
+// the last value of each sequence. It also writes the Bytes that it copies to watch. rescue may be nil.
+func (s *Still) WritePlain(to string, rescue *Rescue, watch io.Writer) (_ Login, err error) {
 	whole := New(to)
 	defer func() { err = errors.Join(err, os.RemoveAll(string(whole.files))) }()
 	if whole.state, err = s.writeWhole(whole.files, watch); err != nil {
@@ -148,7 +148,7 @@ func (s *Still) WritePlain(to string, watch io.Writer) (_ Login, err error) {
 	if whole.state.Storage.Size == 0 {
 		return Login{}, ErrEmpty
 	}
-	if _, err := whole.Stage(to); err != nil {
+	if _, err := whole.StageWith(to, rescue); err != nil {
 		return Login{}, err
 	}
 	return whole.state.Login, filepath.WalkDir(to, func(path string, _ fs.DirEntry, err error) error {
