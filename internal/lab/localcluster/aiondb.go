@@ -25,7 +25,7 @@ const (
 	aiondbUser = "admin"
 	// aiondbSessions limits the sessions with a node. A login costs as much as hundreds of statements.
 	aiondbSessions = 8
-	// sharedTable has the shared keys. An UPDATE in AionDB takes time in proportion to its table, and sqlTable grows.
+	// sharedTable has the keys that change. An UPDATE in AionDB takes time in proportion to its table, and sqlTable grows.
 	sharedTable = "shared"
 )
 
@@ -153,11 +153,13 @@ func (a *aiondbRows) query(ctx context.Context, node Node, table, sql string) (_
 
 func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 
+// tableOf keeps the keys that a single INSERT adds apart from those that a transaction adds. In one table, even a lone
+// server can give both the same place, and loses one; see TestFaultsOfALoneServer.
 func tableOf(key string) string {
-	if strings.HasPrefix(key, sharedPrefix) {
-		return sharedTable
+	if writtenOnce(key) {
+		return sqlTable
 	}
-	return sqlTable
+	return sharedTable
 }
 
 // put adds a new key with a single INSERT. Transactions and RETURNING take AionDB time in proportion to the database:
