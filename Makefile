@@ -357,13 +357,17 @@ bench-etcd: build ## compare reads and writes of small keys with etcd, in cluste
 	cd bench && GOWORK=off $(GO) run ./etcd -etcd $(ETCD)
 
 .PHONY: bench-aiondb
-bench-aiondb: build ## compare a cluster with the lone server AIONDB_BIN (PARTS=rates,rows,vectors or growth)
-	cd bench && GOWORK=off $(GO) run ./aiondb $(PARTS:%=-parts=%)
+bench-aiondb: PEER = $(if $(filter file,$(origin OLD)),,$(OLD))
+bench-aiondb: build ## compare a cluster with the lone AIONDB_BIN, or OLD=commit (PARTS=rates,rows,vectors or growth)
+	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && $(if $(PEER),git archive $(PEER) | tar -x -C $$dir && \
+		CGO_ENABLED=0 $(GO) -C $$dir build -trimpath ./cmd/aiondb-ha &&) \
+		cd bench && GOWORK=off $(GO) run ./aiondb $(PARTS:%=-parts=%) $(if $(PEER),-old $$dir/aiondb-ha)
 
 .PHONY: aiondb-test
-aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills of each and 200 seeds
+aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills and 200 seeds (FIRST=n)
 	$(GO) test -count=1 -race ./aiondb/... $(TESTFLAGS)
-	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50 -aiondb.seeds=200
+	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50 -aiondb.seeds=200 \
+		$(FIRST:%=-aiondb.seed=%)
 
 WATCHERS ?= 1000
 
