@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
@@ -22,7 +21,7 @@ const (
 	currentName = "current-as-of"
 	// currentPatience is how long a backup waits for that time to pass its own beginning.
 	currentPatience = 15 * time.Second
-	// partialPrefix begins the name of a copy that is not complete. Its writer has a lock on it.
+	// partialPrefix begins the name of a copy that is not complete.
 	partialPrefix = ".aiondb-ha-partial-"
 )
 
@@ -99,7 +98,7 @@ func (t Tool) Backup(ctx context.Context, dir, to string) (r Released, err error
 // writeCopy writes a temporary directory for a lone server in parent, checks it, and offers it to keep.
 func (t Tool) writeCopy(ctx context.Context, still *mirror.Still, parent string, r *Released,
 	keep func(plain string) error) (err error) {
-	removeAbandoned(parent)
+	t.reportPartials(parent)
 	const copies = 2 // a server writes pages of its own
 	if need := copies * still.Bytes(); lacksSpace(parent, need) {
 		return fmt.Errorf("the copy may need %d MiB in %s: free space on that disk", need>>20+1, parent)
@@ -109,9 +108,6 @@ func (t Tool) writeCopy(ctx context.Context, still *mirror.Still, parent string,
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(plain)) }()
-	if lock, err := lockDirectory(plain); err == nil { // where that fails, it does for removeAbandoned too
-		defer lock.Close()
-	}
 	write := func(rescue *mirror.Rescue) error {
 		login, err := still.WritePlain(plain, rescue, t.watch(ctx, "copying", still.Bytes()))
 		if r.Position, r.Role = still.End, login.User; err == nil {
@@ -131,29 +127,12 @@ func (t Tool) writeCopy(ctx context.Context, still *mirror.Still, parent string,
 	return keep(plain)
 }
 
-// lockDirectory returns an open directory with a lock, or fails if another process has that.
-func lockDirectory(path string) (*os.File, error) {
-	dir, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	if err := syscall.Flock(int(dir.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
-		return nil, errors.Join(err, dir.Close())
-	}
-	return dir, nil
-}
-
-// removeAbandoned removes the temporary copies in parent whose process was killed. An empty one may be new.
-func removeAbandoned(parent string) {
+// reportPartials names the temporary copies of other processes in parent. They stay, because the node that such a copy
+// came from may be gone.
+func (t Tool) reportPartials(parent string) {
 	names, _ := fs.Glob(os.DirFS(parent), partialPrefix+"*") // the pattern is valid
 	for _, name := range names {
-		path := filepath.Join(parent, name)
-		if files, _ := os.ReadDir(path); len(files) == 0 {
-			continue
-		}
-		if lock, err := lockDirectory(path); err == nil {
-			_ = os.RemoveAll(path) // it may be another user's
-			lock.Close()
-		}
+		t.tell(fmt.Sprintf("keeping %q, the unfinished copy of another command: remove it if that command has ended",
+			filepath.Join(parent, name)), 0, 0)
 	}
 }

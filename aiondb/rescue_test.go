@@ -83,24 +83,14 @@ func TestSalvageLeavesOutOnlyUnreadableRows(t *testing.T) {
 	c.Want("SELECT n FROM t", "1")
 }
 
-func TestOnlyAbandonedCopiesAreRemoved(t *testing.T) {
-	parent := t.TempDir()
-	stays := map[string]bool{partialPrefix + "killed/files": false, partialPrefix + "running/files": true,
-		partialPrefix + "new": true, "monday/wal": true}
-	for name := range stays {
-		if err := os.MkdirAll(filepath.Join(parent, name), 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
-	lock, err := lockDirectory(filepath.Join(parent, partialPrefix+"running"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer lock.Close()
-	removeAbandoned(parent)
-	for name, want := range stays {
-		if got := exists(filepath.Join(parent, name)); got != want {
-			t.Errorf("%s exists: %v", name, got)
-		}
+func TestCopyOfAKilledBackupIsKeptAndNamed(t *testing.T) {
+	g, parent, steps := newGroup(t, 1), t.TempDir(), ""
+	left := filepath.Join(parent, partialPrefix+"killed")
+	g.Must(os.MkdirAll(filepath.Join(left, "wal"), 0o700))
+	g.begin(1)
+	tool := Tool{Force: true, Progress: func(step string, _, _ int64) { steps += step }}
+	_, err := tool.Backup(t.Context(), g.Dir(1), filepath.Join(parent, "monday"))
+	if g.Must(err); !exists(filepath.Join(left, "wal")) || !strings.Contains(steps, left) {
+		t.Errorf("the copy is gone, or these steps do not name it: %s", steps)
 	}
 }

@@ -90,7 +90,7 @@ func (db *DB) keepServer(s *server) {
 }
 
 // launch starts a server on the committed files. It does not wait for the server's recovery. After a failed
-// start it spares the server the log's history, and calls for a trial of the mirror.
+// start, the server gets only the present rows, and a trial of the mirror follows.
 func (db *DB) launch(ctx context.Context) (*server, error) {
 	login, dir := db.mirror.Summary().Login, db.home()
 	endedProcess := db.cfg.Host != nil && exists(filepath.Join(db.cfg.Dir, startingName))
