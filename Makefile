@@ -6,6 +6,7 @@ VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null
 LDFLAGS := -X main.version=$(VERSION)
 TESTFLAGS ?=
 IMAGES  ?= 100000
+CORES   := $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN)
 
 # The published modules below the main one. go.work joins them, and the pattern
 # "work" stands for the packages of all; "./..." means the main module alone.
@@ -62,7 +63,8 @@ export AIONDB_HA_LIBRARY := $(CURDIR)/$(LIB)
 export CARGO_TARGET_DIR := $(CURDIR)/bin/cargo
 
 .PHONY: test-rust
-test-rust: lib ## test the Rust crates; says so if Rust is not installed
+test-rust: lib bin/testreport ## test the Rust crates; says so if Rust is not installed
+	@command -v $(CARGO) >/dev/null || $(REPORT) skip "the Rust crates" "cargo is not installed"
 	@rust/test $(CRATES)
 
 TOUR    ?= -kills 20 -stops 10 -cuts 3
@@ -117,39 +119,56 @@ REPORT  := GO="$(GO)" $(CURDIR)/bin/testreport $(RESULTS)
 bin/testreport: $(wildcard internal/lab/testreport/*.go)
 	$(GO) build -o $@ ./internal/lab/testreport
 
-.PHONY: test
-test: bin/testreport ## run the tests, those with concurrency under the race detector, and list what was left out
+# With PART=quick a target runs only the tests of make test, and with PART=long all others; see tools/make/long.mk.
+PART :=
+# $(call parts,PART,TARGETS) makes each target even if one fails, and prints its time.
+parts = failed=; for part in $(2); do \
+		began=$$(date +%s); $(MAKE) -s $$part PART=$(1) || failed="$$failed $$part"; \
+		echo "make $$part PART=$(1) took $$(($$(date +%s) - began)) s"; \
+	done; $(REPORT) list
+verdict = [ -z "$$failed" ] || { echo "FAILED: make$$failed"; exit 1; }
+
+.PHONY: test test-long
+test: bin/testreport ## run the quick tests of every package under the race detector, and list what was left out
 	@command -v cc >/dev/null || { echo "the race detector needs a C compiler: install gcc or clang" >&2; exit 1; }
 	@rm -f $(RESULTS)
-	@command -v $(CARGO) >/dev/null || $(REPORT) skip "the Rust crates" "cargo is not installed"
 	@[ -n "$$AIONDB_BIN" ] || $(REPORT) skip "the engine aiondb" "AIONDB_BIN is not set: a stand-in replaced AionDB"
-	@failed=; for part in test-go test-processes test-nested test-c test-rust test-rust-demo; do \
-		began=$$(date +%s); $(MAKE) -s $$part || failed="$$failed $$part"; \
-		echo "make $$part took $$(($$(date +%s) - began)) s"; \
-	done; $(REPORT) list; echo "CI also runs: make test-searches test-releases slow-tests upgrade-test"; \
-	[ -z "$$failed" ] || { echo "FAILED: make$$failed"; exit 1; }
+	+@$(call parts,quick,test-go test-processes test-nested); \
+		echo "make test-long runs the long tests, most of those with servers and clusters, and those of C and Rust"; \
+		echo "CI also runs: make test-searches test-releases slow-tests upgrade-test"; $(verdict)
+
+test-long: bin/testreport ## run what make test leaves out: long tests, most servers and clusters, C and Rust
+	+@$(call parts,long,test-go test-processes test-c test-rust test-rust-demo); $(verdict)
 
 GO_PARTS := test-clock test-race test-postgres test-processes test-oldest test-models test-nested test-releases
-GOTEST    = $(REPORT) test -timeout $(TEST_TIMEOUT) $(TESTFLAGS)
+GOTEST    = $(REPORT) test -timeout $(TEST_TIMEOUT) $(CHOICE) $(TESTFLAGS)
 
 .PHONY: $(GO_PARTS)
 $(GO_PARTS): bin/testreport
 # Most tests have small heaps, and take a quarter longer with the usual GOGC.
-$(GO_PARTS): export GOGC = 400
+$(GO_PARTS) test-go: export GOGC = 400
+
+test-clock test-race: CHOICE = $(BY_LONG_$(PART))
+test-postgres test-processes: CHOICE = $(BY_SAMPLE_$(PART))
+# The packages of test-clock and test-race.
+ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list work) | grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$'
 
 test-clock:
-	$(GOTEST) -race -cpu 1 $$($(SYNCTEST))
+	$(GOTEST) -race -cpu 1 $$($(ORDINARY) | grep -xF "$$($(SYNCTEST))")
 
+# Many of these tests wait for timers. In the quick part no servers of PostgreSQL run beside, so one more package does.
 test-race:
-	$(GOTEST) -race $$({ $(GO) list work; $(SYNCTEST); } | sort | uniq -u | \
-		grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$')
+	$(GOTEST) -race $(if $(filter quick,$(PART)),-p $$(($(CORES) + 1))) $$($(ORDINARY) | grep -vxF "$$($(SYNCTEST))")
 
 test-postgres:
+	$(if $(filter quick,$(PART)),$(GOTEST) -race -short -run . ./postgres)
 	$(GOTEST) -race ./postgres
 
 # The tests of PostgreSQL's engine mostly wait for servers, and no heartbeat depends on them. So others run beside.
+# Without the first line, both sides would compile the same packages at the same time.
 .PHONY: test-go
 test-go: bin/testreport
+	@$(GO) build -race work
 	@$(MAKE) -s test-postgres & $(MAKE) -s test-clock; clock=$$?; \
 		$(MAKE) -s test-race; race=$$?; wait $$! && exit $$((clock + race))
 
@@ -181,8 +200,8 @@ test-releases: ## install from a clone, and run the programs and the data of the
 	$(GOTEST) -count=1 ./internal/lab/releases
 
 .PHONY: check-results
-check-results: bin/testreport ## fail if the runs since make test left out more than .ci/skips allows, or a cited test
-	@$(REPORT) check .ci/skips $$(git ls-files '*.md')
+check-results: bin/testreport ## fail if the runs since make test left out a test, unless .ci/skips allows it
+	@$(REPORT) check .ci/skips $$(git ls-files '*.md' '*_test.go')
 
 .PHONY: mutants
 mutants: ## remove each safety condition, and see its test fail; SAMPLE=text chooses a few
@@ -218,7 +237,7 @@ crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the 
 	CRASH_IMAGES=$(IMAGES) $(GO) test -count=1 -timeout 60m -v -run '^TestCrash' ./jsonlstore/...
 
 .PHONY: check
-check: format vet lint tidy test test-searches ## run format, vet, lint, tidy and the tests that every change must pass
+check: format vet lint tidy test test-long test-searches ## run the linters and the tests that every change must pass
 
 .PHONY: format
 format: ## fail if a file is not formatted
@@ -265,7 +284,7 @@ pause-trials:
 .PHONY: flap-test
 flap-test: build ## run ten minutes with six busy processes per core (PROFILE=calm); fail if the primary changes
 	@$(BIN) torture --faults calm --minutes 10 --profile $(or $(PROFILE),calm) \
-		--busy $$(( 6 * $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) ))
+		--busy $$((6 * $(CORES)))
 
 .PHONY: flood
 flood: ## open 10,000 hostile connections during writes; fail if the p99 of writes more than doubles

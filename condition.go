@@ -12,6 +12,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -28,9 +29,6 @@ type (
 	// SettingsState is what such a database has done with them.
 	SettingsState = failover.SettingsState
 )
-
-// maxReportAge is how long the condition that another node has reported counts.
-const maxReportAge = 5 * time.Second
 
 // condition returns the condition of this node's database, nil on a witness.
 func (n *Node) condition() *api.Condition {
@@ -83,7 +81,7 @@ func encodeCondition(c *api.Condition) []byte {
 // reportedCondition returns the condition that a member has reported lately, or nil.
 func reportedCondition(m gossip.Member, now time.Time) *api.Condition {
 	var c api.Condition
-	if !m.Alive || now.Sub(m.Reported) > maxReportAge || json.Unmarshal([]byte(m.Report), &c) != nil {
+	if !m.Alive || now.Sub(m.Reported) > pace.Patience || json.Unmarshal([]byte(m.Report), &c) != nil {
 		return nil
 	}
 	return &c

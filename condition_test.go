@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/gossip"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -83,7 +84,7 @@ func TestLongConditionFitsAReport(t *testing.T) {
 		!strings.HasSuffix(got.Warnings[0], "500 more") || long.Warnings[0] != "w" {
 		t.Errorf("the report is %s", m.Report)
 	}
-	if reportedCondition(m, now.Add(2*maxReportAge)) != nil {
+	if reportedCondition(m, now.Add(2*pace.Patience)) != nil {
 		t.Error("an old report counts")
 	}
 }

@@ -113,7 +113,8 @@ type Config struct {
 	Profile Profile
 
 	// HealthCheckInterval is how often the node checks its own database and sends
-	// the result to the others. Default: from Profile.
+	// the result to the others. A node that follows a primary checks less often; see
+	// docs/timeouts.md. Default: from Profile.
 	HealthCheckInterval time.Duration
 
 	// HealthCheckTimeout is how long the leader may be silent before the others

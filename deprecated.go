@@ -12,6 +12,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -34,7 +35,7 @@ type Quorum = api.Quorum
 //
 // Deprecated: A program does not need them.
 const (
-	CredentialInterval = credentials.Interval
+	CredentialInterval = pace.PollSlow
 	CertificateWarning = credentials.ExpiryWarning
 	MaxRequestTimeout  = core.MaxRequestTimeout
 )

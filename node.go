@@ -23,17 +23,11 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
 	"github.com/aiondb/aiondb-ha/internal/overview"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// peerCheckTimeout bounds how long Prepare waits for other nodes to prove that they have
-// the same secret. They need not answer: most of the cluster may be down.
-const peerCheckTimeout = 2 * time.Second
-
-// twinTimeout bounds how long Prepare looks for another node with the same ID.
-const twinTimeout = 500 * time.Millisecond
 
 // ErrWrongSecret is returned when the running nodes have another cluster secret.
 var ErrWrongSecret = transport.ErrWrongSecret
@@ -119,7 +113,7 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 // checkSecret fails if all running nodes have a different secret. If one of them has the
 // same secret, the others are wrong.
 func (p *Prepared) checkSecret(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, peerCheckTimeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*pace.Near.Answer()) // most of the cluster may be down
 	defer cancel()
 	found := transport.CheckPeers(ctx, p.mux, p.config.peers())
 	if len(found.Self) > 0 {
@@ -154,7 +148,7 @@ func (p *Prepared) checkTwin(ctx context.Context) error {
 	if uint64(id) > uint64(len(nodes)) || nodes[id-1] == p.config.AdvertiseAddr {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, twinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer()/2)
 	defer cancel()
 	listed := nodes[id-1]
 	found := transport.CheckPeers(ctx, p.mux, []string{listed})
@@ -287,8 +281,7 @@ type Node struct {
 
 // How Raft uses the port.
 const (
-	raftConnPool    = 3 // idle connections kept for each peer
-	raftDialTimeout = 2 * time.Second
+	raftConnPool    = 3  // idle connections kept for each peer
 	raftMaxInFlight = 64 // AppendEntries requests in a pipeline
 )
 
@@ -356,7 +349,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Logger:      raftLog,
 		MaxPool:     raftConnPool,
 		MaxInFlight: raftMaxInFlight,
-		Timeout:     raftDialTimeout,
+		Timeout:     2 * pace.Near.Answer(),
 	})
 	n.core, err = core.New(core.Config{
 		Local:          n.config.NodeID,

@@ -91,12 +91,7 @@ func (n *Node) Status() Status {
 		s.Warnings = append(s.Warnings, w.texts(n, survey{s, nodes, readiness, lost})...)
 	}
 	s.Versions, s.Streams = versions(nodes), streams(nodes)
-	s.RestartRisk, s.RestartRiskOf = restartRisk(s, nodes, lost)
-	if s.RestartRisk == "" || s.RestartRiskOf != protocol.NoNode {
-		if risk := reportedRisk(readiness, s.Primary); risk != "" {
-			s.RestartRisk, s.RestartRiskOf = risk, protocol.NoNode
-		}
-	}
+	s.RestartRisk, s.RestartRiskOf = restartRisk(survey{s, nodes, readiness, lost})
 	q, why := s.Quorum, n.core.Waiting()
 	switch {
 	case failure != nil: // what it knew of the cluster is out of date

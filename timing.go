@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -67,20 +68,13 @@ func (n *Node) ResetTiming(ctx context.Context, t Timing, reason string) (api.Ti
 	return reset, err
 }
 
-const (
-	// setTimeoutInReset bounds the attempt to do without a reset.
-	setTimeoutInReset = 2 * time.Second
-	// leaderLookInReset is the time between two looks for the leader in that attempt.
-	leaderLookInReset = 10 * time.Millisecond
-)
-
 // setInsteadOfReset commits a timing if there is a primary, and reports whether it has. It does not while an earlier
 // change has not reached this node, so a second reset is a real one if no primary lasts for the first.
 func (n *Node) setInsteadOfReset(ctx context.Context, wanted fsm.Timing) bool {
 	if _, _, adopted := n.core.Timing.Committed(); !adopted {
 		return false
 	}
-	limit := setTimeoutInReset
+	limit := 2 * pace.Near.Answer()
 	if deadline, has := ctx.Deadline(); has {
 		limit = min(limit, time.Until(deadline)/3)
 	}
@@ -92,7 +86,7 @@ func (n *Node) setInsteadOfReset(ctx context.Context, wanted fsm.Timing) bool {
 // primaryLasts reports whether the primary of the epoch that this node knows still leads. A node that has just
 // restarted Raft has to hear from it first.
 func (n *Node) primaryLasts(ctx context.Context) bool {
-	look := time.NewTicker(leaderLookInReset)
+	look := time.NewTicker(pace.PollBusy)
 	defer look.Stop()
 	for epoch := n.core.Driver.Status().Epoch; ; {
 		leader, _ := n.core.Consensus.Leader()

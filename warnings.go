@@ -10,7 +10,8 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/core"
-	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -139,12 +140,12 @@ func resignationWarning(voters []core.Readiness) string {
 			stalled = r.Heartbeat.NodeID
 		}
 	}
-	if stalled == protocol.NoNode || resigned < plan.MaxResignations {
+	if stalled == protocol.NoNode || resigned < succession.MaxResignations {
 		return ""
 	}
 	return fmt.Sprintf("the primary will not resign although it cannot commit, because %d primaries have resigned within "+
 		"%.0f minutes: look for a cause that all nodes share, or stop node %s to replace it", resigned,
-		plan.ResignWindow.Minutes(), stalled)
+		succession.Window.Minutes(), stalled)
 }
 
 func behindInRaft(r core.Readiness) string {
@@ -159,9 +160,9 @@ func gossipWarnings(now time.Time, voters []protocol.NodeID, members []gossip.Me
 		i := slices.IndexFunc(reports, func(r core.Readiness) bool { return r.Heartbeat.NodeID == m.NodeID })
 		switch {
 		case m.Local || !slices.Contains(voters, m.NodeID):
-		case i >= 0 && min(reports[i].At.Sub(reports[i].Since), reports[i].At.Sub(m.Reported)) > maxReportAge:
+		case i >= 0 && min(reports[i].At.Sub(reports[i].Since), reports[i].At.Sub(m.Reported)) > pace.Patience:
 			tcpOnly = append(tcpOnly, m.NodeID)
-		case !m.Alive && now.Sub(m.Seen) > maxReportAge:
+		case !m.Alive && now.Sub(m.Seen) > pace.Patience:
 			warnings = append(warnings, fmt.Sprintf("node %s does not answer: start it, or repair the network", m.NodeID))
 		}
 	}

@@ -140,7 +140,7 @@ func TestReadinessOfOthersShowsInStatus(t *testing.T) {
 	} {
 		c.Heartbeat.NodeID = 2
 		voters := []core.Readiness{c.Readiness}
-		for got, want := range map[*string]string{new(reportedRisk(voters, 1)): c.risk,
+		for got, want := range map[*string]string{new(reportedRisk(c.Readiness, 1)): c.risk,
 			new(strings.Join(reportedWarnings(1, voters, nil), "")): c.warning} {
 			if !strings.HasPrefix(*got, want) || want == "" && *got != "" {
 				t.Errorf("%q, want %q", *got, want)

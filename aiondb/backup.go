@@ -13,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/replog"
 )
 
@@ -20,7 +21,7 @@ const (
 	// currentName is an empty file in Config.Dir. The node has every write that was acknowledged before its time.
 	currentName = "current-as-of"
 	// currentPatience is how long a backup waits for that time to pass its own beginning.
-	currentPatience = 15 * time.Second
+	currentPatience = 3 * pace.Patience
 	// partialPrefix begins the name of a copy that is not complete.
 	partialPrefix = ".aiondb-ha-partial-"
 )

@@ -13,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -21,12 +22,7 @@ const (
 	maxCheckpointBytes = 1 << 30
 
 	// maintenanceInterval is the time between two looks at the mirror.
-	maintenanceInterval = 100 * time.Millisecond
-	// inspectInterval is the time between two checks for changes from outside.
-	inspectInterval = time.Second
-	// firstRetry is the first pause after a server has failed. It doubles up to lastRetry.
-	firstRetry = time.Second
-	lastRetry  = time.Minute
+	maintenanceInterval = 2 * pace.Tick
 )
 
 // backoff spaces the attempts at something that fails.
@@ -38,7 +34,7 @@ type backoff struct {
 func (b *backoff) due() bool { return time.Now().After(b.next) }
 
 func (b *backoff) failed() {
-	b.pause = min(max(2*b.pause, firstRetry), lastRetry)
+	b.pause = pace.RetrySlow.After(b.pause)
 	b.next = time.Now().Add(b.pause)
 }
 

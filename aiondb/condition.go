@@ -13,6 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // maxLogBytes is the size of a log that no round may exceed. A server refuses to start with more than 4 GiB.
@@ -58,7 +59,7 @@ func (n *note) Load() string {
 func (db *DB) scrub(ctx context.Context) {
 	const pause = 99
 	var next time.Time
-	every(ctx, inspectInterval, func() {
+	every(ctx, pace.PollSlow, func() {
 		if began := time.Now(); began.After(next) {
 			db.mirror.Scrub(ctx)
 			next = time.Now().Add(pause * time.Since(began))

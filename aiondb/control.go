@@ -22,18 +22,16 @@ import (
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/gate"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// rolePrefix begins the name of the node's own role.
 	rolePrefix = "aiondb_ha_"
-	// controlAttempts and controlPause bound the attempts at a statement. The server ends sessions at a certain
+	// controlAttempts bounds the attempts at a statement. The server ends sessions at a certain
 	// age, and refuses work while it is overloaded.
 	controlAttempts = 50
-	controlPause    = 20 * time.Millisecond
-	// knockTimeout is how long a new client may keep the node from finding out that the server is silent.
-	knockTimeout = 2 * time.Second
 )
 
 // newLogin returns a role that does not exist yet, with a password that every policy accepts.
@@ -112,7 +110,7 @@ func (c *control) repeat(ctx context.Context, sql string, attempts int) (rows []
 		select {
 		case <-ctx.Done():
 			return nil, context.Cause(ctx)
-		case <-time.After(controlPause):
+		case <-time.After(pace.PollBusy):
 		}
 	}
 	return rows, err
@@ -232,7 +230,7 @@ func (c *control) dialFor(ctx context.Context, client net.Addr, epoch protocol.E
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	_ = conn.SetDeadline(time.Now().Add(knockTimeout))
+	_ = conn.SetDeadline(time.Now().Add(pace.PatienceShort))
 	if err := errors.Join(knock(conn), conn.SetDeadline(time.Time{})); err != nil {
 		conn.Close()
 		return nil, err

@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/clock"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/replog"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -27,12 +28,8 @@ import (
 const (
 	// compactBytes is the least growth of the replicated log between two of its compactions.
 	compactBytes = 4 << 20
-	// peerTimeout ends a stream between two nodes that has stalled.
-	peerTimeout = 2 * time.Second
 	// restartDelay lets a former primary answer the request for a switchover before its Host restarts.
-	// restartLimit is how long one that has failed waits for its successor, which may need it for a quorum.
-	restartDelay = 200 * time.Millisecond
-	restartLimit = 5 * time.Second
+	restartDelay = pace.Poll
 )
 
 var (
@@ -102,7 +99,7 @@ func Open(cfg Config) (_ *DB, err error) {
 	db.mirror.Uncorrected = cfg.uncorrected
 	db.log, err = replog.Open(replog.Config{
 		Dir: cfg.Dir, NodeID: cfg.NodeID, Machine: db.mirror, Listener: cfg.Listener, Dial: db.dial,
-		Logger: db.logger.Named("log"), Clock: clock.Boot, PeerTimeout: peerTimeout, SendEarly: true,
+		Logger: db.logger.Named("log"), Clock: clock.Boot, PeerTimeout: 2 * pace.Near.Answer(), SendEarly: true,
 		CompactBytes: min(compactBytes, cmp.Or(cfg.CheckpointBytes, compactBytes)),
 		Alerted:      func() { db.way.alerted.Store(true) },
 	})
@@ -133,14 +130,14 @@ func (db *DB) startMaintenance() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var tasks sync.WaitGroup
 	tasks.Go(func() { db.makeCheckpoints(ctx) })
-	tasks.Go(func() { every(ctx, inspectInterval, db.inspect) })
+	tasks.Go(func() { every(ctx, pace.PollSlow, db.inspect) })
 	tasks.Go(func() { db.makeTrialStarts(ctx) })
 	tasks.Go(func() { db.standby.run(ctx) })
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.retire) })
-	tasks.Go(func() { every(ctx, inspectInterval, db.checkEntrance) })
+	tasks.Go(func() { every(ctx, pace.PollSlow, db.checkEntrance) })
 	tasks.Go(func() { db.scrub(ctx) })
 	tasks.Go(func() { db.program.watch(ctx, db.cfg.Bin) })
-	tasks.Go(func() { every(ctx, inspectInterval, db.noteCurrent) })
+	tasks.Go(func() { every(ctx, pace.PollSlow, db.noteCurrent) })
 	tasks.Go(func() { every(ctx, maintenanceInterval, db.watchSpace) })
 	db.stopMaintenance = func() { cancel(); tasks.Wait() }
 }
@@ -214,7 +211,7 @@ func (db *DB) listen(ctx context.Context) (net.Listener, error) {
 		if i == attempts || !errors.Is(err, syscall.EADDRINUSE) {
 			return l, err
 		}
-		time.Sleep(controlPause)
+		time.Sleep(pace.PollBusy)
 	}
 }
 
@@ -228,7 +225,7 @@ func (db *DB) Demote(ctx context.Context, d failover.Demotion) error {
 	if d.Established {
 		db.restartHost(restartDelay)
 	} else {
-		db.restartHost(restartLimit)
+		db.restartHost(pace.Near.Work()) // its successor may need it for a quorum
 	}
 	return err
 }

@@ -6,16 +6,17 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
 	// firstHold is how long a drain holds new transactions at first. Each further attempt takes twice as long.
-	firstHold = 500 * time.Millisecond
+	firstHold = pace.PatienceBrief
 	// holdPause lets the held transactions through between two attempts. An open transaction may be waiting for one
 	// of them, if a thread of the application uses two connections.
-	holdPause = 20 * time.Millisecond
+	holdPause = pace.PollBusy
 	// stopGrace is how long StopWrites waits for open transactions if there was no drain.
-	stopGrace = time.Second
+	stopGrace = 2 * pace.PatienceBrief
 )
 
 // PrepareHandover implements failover.Drainer. It waits for a new mirror if the present one has a fault, because only

@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
 
@@ -25,8 +26,6 @@ const (
 	pidName = "aiondb.pid"
 	// maxLineBytes limits a line of the server's output in the log. Longer ones are divided.
 	maxLineBytes = 4 << 10
-	// startPoll is the time between two attempts to reach a server that starts.
-	startPoll = 2 * time.Millisecond
 )
 
 // errKilled is wrapped by the cause of a server that another program or the kernel has killed.
@@ -64,7 +63,7 @@ func spawn(bin string, env environment, home, dir string, login mirror.Login, lo
 	out := &output{log: log}
 	cmd := exec.Command(bin, "--no-observability")
 	cmd.Dir, cmd.Env, cmd.SysProcAttr = home, env.forServer(dir, addr, login), childAttributes()
-	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, time.Second
+	cmd.Stdout, cmd.Stderr, cmd.WaitDelay = out, out, 2*pace.PatienceBrief
 	alive, ended := context.WithCancelCause(context.Background())
 	started := make(chan error)
 	go func() {
@@ -99,7 +98,7 @@ func (p *process) notePID(dir string) {
 
 // await returns a connection when the server listens, which it does after its recovery.
 func (p *process) await(ctx context.Context) (net.Conn, error) {
-	tick := time.NewTicker(startPoll)
+	tick := time.NewTicker(pace.PollUrgent)
 	defer tick.Stop()
 	for {
 		if conn, err := new(net.Dialer).DialContext(ctx, "tcp", p.addr); err == nil {

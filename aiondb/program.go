@@ -6,11 +6,9 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
-	"time"
-)
 
-// versionPatience limits the answer of the server's program to --version.
-const versionPatience = 10 * time.Second
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 var versionLine = regexp.MustCompile(`(?m)^aiondb ([\w.+-]{1,40})(\s|$)`)
 
@@ -34,17 +32,17 @@ func (p *program) watch(ctx context.Context, bin string) {
 		p.installed.Store(version)
 	}
 	look()
-	every(ctx, inspectInterval, look)
+	every(ctx, pace.PollSlow, look)
 }
 
 // askVersion returns the version of a program, or "". A script that drops the argument starts a server without files.
 func askVersion(ctx context.Context, bin string) string {
-	ctx, cancel := context.WithTimeout(ctx, versionPatience)
+	ctx, cancel := context.WithTimeout(ctx, 2*pace.Patience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, bin, "--version")
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "LD_LIBRARY_PATH=" + os.Getenv("LD_LIBRARY_PATH"),
 		"AIONDB_IN_MEMORY=true", "AIONDB_PGWIRE_LISTEN_ADDR=127.0.0.1:0", "AIONDB_OBSERVABILITY_PORT=0"}
-	cmd.WaitDelay = time.Second
+	cmd.WaitDelay = 2 * pace.PatienceBrief
 	out, _ := cmd.Output() // the start of a server reports what is wrong with the program
 	if found := versionLine.FindSubmatch(out); found != nil {
 		return string(found[1])

@@ -10,13 +10,14 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
 	// lagLooks is how many times in a row a standby server may be found replaying before it counts as behind: 2 s.
 	lagLooks = 20
 	// finishPoll is the time between two looks at a standby server that a promotion waits for.
-	finishPoll = 250 * time.Microsecond
+	finishPoll = pace.PollUrgent / 8
 )
 
 // standby keeps a warm server on a node that is not primary: one that has loaded the database and follows the mirror.
@@ -162,7 +163,7 @@ func (s *standby) fail(err error) {
 
 func (s *standby) failLocked(err error) {
 	s.db.logger.Warn("the standby server has failed, so a promotion starts a new one", "error", err)
-	if time.Since(s.retry.next) > lastRetry {
+	if time.Since(s.retry.next) > pace.RetrySlow.Most {
 		s.retry = backoff{}
 	}
 	s.retry.failed()

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/internal/lab/aionfiles"
 	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // noStart is a variable with which no server starts.
@@ -167,7 +168,7 @@ func TestNoBackupThatIsOldOrUnusable(t *testing.T) {
 		t.Fatal(err, left)
 	}
 	g.Stop(1)
-	tool := Tool{patience: inspectInterval * 3 / 2}
+	tool := Tool{patience: pace.PollSlow * 3 / 2}
 	if _, err := tool.Backup(t.Context(), g.Dir(2), to); !errors.Is(err, ErrNotCurrent) {
 		t.Fatalf("a standby without a primary: %v", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // trialPause is how many times as long as its last trial a primary waits with one that no failure calls for.
@@ -200,7 +201,7 @@ func (db *DB) alert(ctx context.Context) {
 // onPrimary tries the mirror after a failure on any node, and after changes that no standby server would stumble over.
 func (tr *trials) onPrimary(ctx context.Context) {
 	db, changes := tr.db, tr.db.changes.Load()
-	if v := db.way.fault.Load(); v != nil && time.Since(v.at) < lastRetry {
+	if v := db.way.fault.Load(); v != nil && time.Since(v.at) < pace.RetrySlow.Most {
 		return // the way out comes first
 	}
 	due := db.way.doubt.Load() || db.way.alerted.Load() || changes != tr.changes && time.Now().After(tr.rested)
@@ -211,7 +212,7 @@ func (tr *trials) onPrimary(ctx context.Context) {
 	db.way.doubt.Store(false)
 	began := time.Now()
 	v, err := db.tryOwn(ctx, db.way.alerted.Swap(false))
-	tr.changes, tr.rested = changes, time.Now().Add(max(firstRetry, trialPause*time.Since(began)))
+	tr.changes, tr.rested = changes, time.Now().Add(max(pace.RetrySlow.First, trialPause*time.Since(began)))
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:

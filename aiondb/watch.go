@@ -8,18 +8,19 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// probeInterval is the time between two transactions that prove that SQL works.
-	probeInterval = 500 * time.Millisecond
+	probeInterval = pace.PollSlow / 2
 	// probeFault is how long one may wait before the primary no longer counts as working.
-	probeFault = 1500 * time.Millisecond
+	probeFault = 3 * probeInterval
 
 	// watchInterval is the time between two looks at a probe that waits. The limits count looks and not time,
 	// because a node that was stopped has not asked.
-	watchInterval = 250 * time.Millisecond
+	watchInterval = probeInterval / 2
 	// silentLooks end a server that reacts to no connection: about 2 s.
 	silentLooks = 8
 	// stuckLooks end a server that accepts connections and answers nobody: 2 minutes after its statements time out.
@@ -28,13 +29,11 @@ const (
 	computingTicks = 5
 )
 
-// every calls f at intervals until ctx ends.
+// every calls f at intervals, on the node's tick, until ctx ends.
 func every(ctx context.Context, interval time.Duration, f func()) {
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
 	for ctx.Err() == nil {
 		select {
-		case <-tick.C:
+		case <-time.After(pace.Next(protocol.NoNode, interval)):
 			f()
 		case <-ctx.Done():
 		}

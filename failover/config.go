@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/go-hclog"
 )
@@ -68,12 +70,12 @@ type Timeouts struct {
 
 // The defaults of DriverConfig.
 const (
-	DefaultDatabaseTimeout = 5 * time.Second
-	DefaultStallTimeout    = time.Second
-	DefaultCommitTimeout   = 5 * time.Second
-	DefaultHandoverTimeout = 5 * time.Second
-	DefaultDrainTimeout    = 3 * time.Second
-	DefaultPollInterval    = 20 * time.Millisecond
+	DefaultDatabaseTimeout = pace.Patience
+	DefaultStallTimeout    = 2 * pace.PatienceBrief
+	DefaultCommitTimeout   = pace.Patience
+	DefaultHandoverTimeout = pace.Patience
+	DefaultDrainTimeout    = 3 * pace.PollSlow
+	DefaultPollInterval    = pace.PollBusy
 )
 
 // Validate reports every fault at once.
@@ -125,4 +127,26 @@ func (c DriverConfig) withDefaults() DriverConfig {
 	c.Timeouts.Drain = cmp.Or(c.Timeouts.Drain, DefaultDrainTimeout)
 	c.PollInterval = cmp.Or(c.PollInterval, DefaultPollInterval)
 	return c
+}
+
+// rules returns the operators' rules. A node without data adds itself to the witnesses,
+// because that may not be committed yet.
+func (c *DriverConfig) rules() machine.Rules {
+	rules := c.Cluster.Rules()
+	if _, is := c.Database.(Witness); is {
+		rules = rules.WithWitness(c.Local)
+	}
+	return rules
+}
+
+// condition returns the condition of the database, zero if it reports none.
+func (c *DriverConfig) condition() Condition {
+	if reporter, reports := c.Database.(ConditionReporter); reports {
+		return reporter.Condition()
+	}
+	return Condition{}
+}
+
+func (c *DriverConfig) otherVoters() []protocol.NodeID {
+	return slices.DeleteFunc(slices.Clone(c.Raft.Voters()), func(id protocol.NodeID) bool { return id == c.Local })
 }

@@ -1,9 +1,8 @@
 package failover
 
 import (
-	"time"
-
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -96,7 +95,7 @@ const DefaultDeferMemory = machine.DefaultPassOver
 // DefaultRaftTimeout was the time that a commit could take.
 //
 // Deprecated: The limit is Timeouts.Commit, by default DefaultCommitTimeout.
-const DefaultRaftTimeout = 2 * time.Second
+const DefaultRaftTimeout = pace.PatienceShort
 
 // JournalSize is the number of records that a node keeps.
 //

@@ -11,7 +11,7 @@
 //	       │ Driver: goroutines, deadlines, disk, network                          │
 //	       │    │ inputs with their time              ▲ actions                    │
 //	       │    ▼                                     │                            │
-//	       │ machine.Orchestrator: every decision ────┘                            │
+//	       │ machine.Orchestrator: every step ────────┘                            │
 //	       └───────────────────────────────────────────────────────────────────────┘
 //	           │              │                 │                  │
 //	           ▼              ▼                 ▼                  ▼
@@ -37,7 +37,7 @@
 // that was stopped, cut off or suspended therefore stops acknowledging before another one
 // is promoted.
 //
-// Package machine contains the decisions. Package consensus implements [Consensus] and
-// [Lease] with hashicorp/raft. docs/failover.md explains the protocol, and docs/invariants.md the invariants
-// I1 to I7 that comments refer to.
+// Package machine decides the steps of a failover, and internal/plan/succession who leads next. Package consensus
+// implements [Consensus] and [Lease] with hashicorp/raft. docs/failover.md explains the protocol, and
+// docs/invariants.md the invariants I1 to I7 that comments refer to.
 package failover

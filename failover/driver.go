@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -24,52 +25,39 @@ type Driver struct {
 	times   atomic.Pointer[times]
 	machine *machine.Orchestrator // owned by run after Start
 	journal journal
-	started time.Time // of the process, for the time stamps of heartbeats
+
+	board         *board
+	surveyor      *surveyor
+	handovers     *handovers
+	databaseCalls *databaseWorker
 
 	ctx    context.Context // ends with Close
 	cancel context.CancelCauseFunc
 	calls  sync.WaitGroup // every goroutine of the driver
 
-	leaving context.Context // ends with Resign
-	leave   context.CancelFunc
-
 	mu             sync.Mutex
 	queue          []machine.Input // inputs from calls and messages
 	clusterChanged bool            // the replicated state has changed since run last read it
-	status         DriverStatus
 	tally          Tally
 	confirmed      []protocol.NodeID // see ConfirmedVoters
-	declined       []protocol.NodeID // have not taken over leadership, since the last node that did
 	confirmedBy    protocol.WriteQuorum
-	promoted       machine.EpochSeen // the latest completed promotion that another node reported
-	proxies        map[uint64]bool   // the loops of WatchPrimary that park sessions
-	lastProxy      uint64
-	announced      *announcement // nil: no drain
-	changed        chan struct{} // closed and replaced when status, promoted, announced or the cluster changes
 	running        bool          // Start was called
 	closed         chan struct{} // nil before Close; closed when Close has finished
 	closeErr       error         // the result of Close
 
-	wake          chan struct{}
-	promised      chan struct{} // a promise is to be settled; see settlePromises
-	promising     chan struct{} // semaphore: one promise at a time
-	switching     chan struct{} // semaphore: one handover at a time
-	position      atomic.Pointer[protocol.Position]
-	lastRead      atomic.Pointer[positionRead] // of the position, by pollPosition
-	seenRead      *positionRead                // lastRead, as last seen by run
-	silentPolls   int                          // by run, since the database last returned its position
-	lastLed       atomic.Uint64                // the last epoch in which the guard was opened
-	stalled       bool                         // the disk is stalled, as last seen by run
-	dead          []protocol.NodeID            // nodes that gossip had found dead, as last seen by run
-	quorum        protocol.WriteQuorum         // the last one that the database was to prepare for
-	resigning     atomic.Bool                  // Resign was called
-	establishing  atomic.Bool                  // pollEstablished is committing
-	vacating      atomic.Bool                  // a switchover for maintenance is in progress
-	stopVacating  context.CancelFunc           // ends that switchover; owned by run
-	renewing      atomic.Bool                  // a drain for a new write quorum is in progress
-	drainedFor    atomic.Uint64                // the last epoch in which that drain has taken place
-	progress      atomic.Pointer[string]       // see DriverStatus.Handover
-	databaseCalls *databaseWorker
+	wake         chan struct{}
+	promised     chan struct{}        // a promise is to be settled; see settlePromises
+	promising    chan struct{}        // semaphore: one promise at a time
+	seenRead     *positionRead        // board.lastRead, as last seen by run
+	silentPolls  int                  // by run, since the database last returned its position
+	lastLed      atomic.Uint64        // the last epoch in which the guard was opened
+	stalled      bool                 // the disk is stalled, as last seen by run
+	dead         []protocol.NodeID    // nodes that gossip had found dead, as last seen by run
+	quorum       protocol.WriteQuorum // the last one that the database was to prepare for
+	resigning    atomic.Bool          // Resign or Leave was called
+	establishing atomic.Bool          // pollEstablished is committing
+	renewing     atomic.Bool          // a drain for a new write quorum is in progress
+	drainedFor   atomic.Uint64        // the last epoch in which that drain has taken place
 }
 
 // NewDriver returns a driver. It does nothing before Start.
@@ -77,18 +65,16 @@ func NewDriver(cfg DriverConfig) (*Driver, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	d := &Driver{cfg: cfg.withDefaults(), started: time.Now(),
-		tally:   Tally{Failovers: map[string]uint64{}, Steps: map[string]StepTally{}},
-		changed: make(chan struct{}), wake: make(chan struct{}, 1), promised: make(chan struct{}, 1),
-		promising: make(chan struct{}, 1), switching: make(chan struct{}, 1),
-		proxies: map[uint64]bool{}, stopVacating: func() {}}
-	d.leaving, d.leave = context.WithCancel(context.Background())
-	d.progress.Store(new(string))
+	d := &Driver{cfg: cfg.withDefaults(), tally: Tally{Failovers: map[string]uint64{}, Steps: map[string]StepTally{}},
+		wake: make(chan struct{}, 1), promised: make(chan struct{}, 1), promising: make(chan struct{}, 1)}
 	d.ctx, d.cancel = context.WithCancelCause(context.Background())
-	d.databaseCalls = newDatabaseWorker(d)
 	d.times.Store(&times{d.cfg.Timing, d.cfg.Timeouts.Stall, d.cfg.PollInterval})
-	d.position.Store(&protocol.Position{})
-	d.lastRead.Store(&positionRead{})
+	d.board = newBoard(&d.cfg)
+	d.surveyor = &surveyor{cfg: &d.cfg, times: &d.times, board: d.board}
+	d.handovers = &handovers{cfg: &d.cfg, times: &d.times, board: d.board, surveyor: d.surveyor, life: d.ctx,
+		post: d.post, record: d.record, turn: make(chan struct{}, 1)}
+	d.handovers.leaving, d.handovers.leave = context.WithCancel(context.Background())
+	d.databaseCalls = newDatabaseWorker(d)
 	return d, nil
 }
 
@@ -115,6 +101,7 @@ func (d *Driver) Start(ctx context.Context) error {
 		return fmt.Errorf("start failover: fence the database at epoch %d: %w", floor.Epoch, err)
 	}
 	d.machine = machine.New(d.cfg.Local, floor.Epoch, d.times.Load().Timing)
+	d.machine.RememberIn(&d.surveyor.planner.Memory)
 	d.databaseCalls.demote(machine.Demote{Epoch: floor.Epoch})
 	d.ClusterChanged()
 	d.publish()
@@ -122,6 +109,7 @@ func (d *Driver) Start(ctx context.Context) error {
 	d.calls.Go(d.databaseCalls.run)
 	d.calls.Go(d.pollPosition)
 	d.calls.Go(d.settlePromises)
+	d.calls.Go(d.followPlanner)
 	return nil
 }
 
@@ -159,23 +147,11 @@ func (d *Driver) Close() error {
 	return d.closeErr
 }
 
-// spawn starts a goroutine for a caller that is none of the driver's own. After Close nobody waits for it, and it ends
-// by its context: a WaitGroup panics if it grows from zero during Wait.
-func (d *Driver) spawn(f func()) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if d.closed != nil {
-		go f()
-		return
-	}
-	d.calls.Go(f)
-}
-
 // run owns the state machine.
 func (d *Driver) run() {
 	poll := time.NewTimer(d.nextPoll())
 	defer poll.Stop()
-	due := time.NewTimer(time.Hour)
+	due := time.NewTimer(math.MaxInt64)
 	defer due.Stop()
 	leadership := d.cfg.Raft.Leadership()
 	for d.ctx.Err() == nil {
@@ -190,6 +166,7 @@ func (d *Driver) run() {
 				change.Campaign.LastContact = d.lastContact(change.Term)
 			}
 			d.step(change, due)
+			poll.Reset(d.nextPoll()) // a leader polls more often
 		case <-d.wake:
 			d.drain(due)
 		case <-due.C:
@@ -224,20 +201,19 @@ func (d *Driver) drain(due *time.Timer) {
 		return
 	}
 	d.databaseCalls.established(d.cfg.Cluster.Established())
-	d.step(machine.RulesChanged{Rules: d.rules()}, due)
+	d.step(machine.RulesChanged{Rules: d.cfg.rules()}, due)
 	if history := d.cfg.Cluster.History(); len(history) > 0 {
 		last := history[len(history)-1]
 		d.step(machine.PrimaryKnown{Primary: machine.Primary{Node: last.NodeID, Epoch: last.Epoch,
 			Address: d.cfg.Cluster.Address(last.NodeID)}}, due)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.notifyWatchers()
+	d.board.change(func() {})
 }
 
 // step feeds one input to the machine, starts its actions and sets the timer due.
 func (d *Driver) step(in machine.Input, due *time.Timer) {
-	out := d.machine.Step(time.Now(), in)
+	var out machine.Output
+	d.surveyor.plan(func(*succession.Planner) { out = d.machine.Step(time.Now(), in) })
 	for _, action := range out.Actions {
 		d.perform(action)
 	}
@@ -254,7 +230,7 @@ func (d *Driver) post(in machine.Input) {
 	d.mu.Lock()
 	d.queue = append(d.queue, in)
 	d.mu.Unlock()
-	d.notifyRun()
+	poke(d.wake)
 }
 
 // ClusterChanged must be called after every change of the timeline history, the operators'
@@ -264,27 +240,5 @@ func (d *Driver) ClusterChanged() {
 	d.mu.Lock()
 	d.clusterChanged = true
 	d.mu.Unlock()
-	d.notifyRun()
-}
-
-func (d *Driver) notifyRun() {
-	select {
-	case d.wake <- struct{}{}:
-	default:
-	}
-}
-
-// rules returns the operators' rules. A node without data adds itself to the witnesses,
-// because that may not be committed yet.
-func (d *Driver) rules() machine.Rules {
-	rules := d.cfg.Cluster.Rules()
-	if d.isWitness() {
-		rules = rules.WithWitness(d.cfg.Local)
-	}
-	return rules
-}
-
-func (d *Driver) isWitness() bool {
-	_, is := d.cfg.Database.(Witness)
-	return is
+	poke(d.wake)
 }

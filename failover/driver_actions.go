@@ -5,12 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fencing"
-	"github.com/aiondb/aiondb-ha/health"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -38,9 +37,10 @@ func (d *Driver) perform(action machine.Action) {
 			d.calls.Go(d.promiseEarly)
 			epoch, err := d.cfg.Raft.CommitNoop(ctx)
 			previous := d.previous(epoch)
-			return machine.EpochBegun{Attempt: a.Attempt, Epoch: epoch, Rules: d.rules(),
-				Previous:  machine.Primary{Node: previous.NodeID, Epoch: previous.Epoch},
-				Reachable: d.offerable(previous.NodeID)}, err
+			in, t := machine.EpochBegun{Attempt: a.Attempt, Epoch: epoch, Rules: d.cfg.rules(),
+				Previous: machine.Primary{Node: previous.NodeID, Epoch: previous.Epoch}}, d.surveyor.table()
+			d.surveyor.plan(func(p *succession.Planner) { in.Reachable = p.Offerable(t) })
+			return in, err
 		})
 	case machine.Prepare:
 		// The deadline is that of a ballot, not of a promotion: a node whose disk or database
@@ -51,24 +51,27 @@ func (d *Driver) perform(action machine.Action) {
 			}
 			position, durable, err := d.promise(ctx, a.Epoch, d.cfg.Local)
 			if errors.Is(err, ErrStarting) {
-				ready, _ := d.target(ctx, protocol.NoNode) // NoNode if no other database answers
-				return machine.Failed{Attempt: a.Attempt, Reason: err.Error(), Starting: true, Successor: ready}, nil
+				failed := machine.Failed{Attempt: a.Attempt, Reason: err.Error(), Starting: true}
+				t := d.surveyor.survey(ctx, d.surveyor.table().Candidates())
+				d.surveyor.plan(func(p *succession.Planner) { failed.Successor = p.Standby(t) })
+				return failed, nil
 			}
 			if err != nil {
 				return nil, err
 			}
 			if to, err := d.cfg.Inspector.Candidate(ctx, a.Epoch, position); err != nil {
-				return unfit(a.Attempt, err, d.unlessDeclined(to)), nil
+				t := d.surveyor.table()
+				d.surveyor.plan(func(p *succession.Planner) { to = p.Instead(t, to) })
+				return unfit(a.Attempt, err, to), nil
 			}
 			previous := d.previous(a.Epoch)
-			in := machine.Prepared{Attempt: a.Attempt, Durable: durable, Position: position, Voters: d.cfg.Raft.Voters(),
-				Reachable: d.reachable(), Address: d.cfg.Cluster.Address(d.cfg.Local),
+			in := machine.Prepared{Attempt: a.Attempt, Durable: durable, Position: position,
+				Address: d.cfg.Cluster.Address(d.cfg.Local),
 				// Leaders after the previous primary have no lease: their forks were not committed
 				// before this epoch began, and never will be.
 				Age: d.age(a.Epoch, previous.Epoch+1), Previous: previous.NodeID,
 				Lease: cmp.Or(previous.Lease, d.times.Load().Lease), MaxLag: d.cfg.MaxFailoverLag}
-			in.Lag, in.Successor = d.lag(position)
-			d.weighReadiness(ctx, &in)
+			d.surveyor.weigh(ctx, &in)
 			return in, nil
 		})
 	case machine.CommitFork:
@@ -83,15 +86,9 @@ func (d *Driver) perform(action machine.Action) {
 			return machine.TokenAcquired{Attempt: a.Attempt}, d.acquire(a.Epoch)
 		})
 	case machine.OfferLeadership:
-		d.attempt(d.offerTimeout(), a.Attempt, func(ctx context.Context) (machine.Input, error) {
-			to := a.To
-			if to == protocol.NoNode {
-				var err error
-				if to, err = d.successor(); err != nil {
-					return nil, err
-				}
-			}
-			return machine.LeadershipOffered{Attempt: a.Attempt}, d.transfer(ctx, d.toward(to))
+		limit := d.times.Load().StepDownTimeout + d.cfg.Timeouts.Handover // includes the time for a snapshot
+		d.attempt(limit, a.Attempt, func(ctx context.Context) (machine.Input, error) {
+			return machine.LeadershipOffered{Attempt: a.Attempt}, d.surveyor.offer(ctx, a.To)
 		})
 	case machine.NewTerm:
 		d.attempt(d.times.Load().StepDownTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {
@@ -115,12 +112,7 @@ func (d *Driver) notify(ctx context.Context, m protocol.DirectedMessage) {
 			return
 		}
 		d.cfg.Logger.Debug("cannot notify a node", "node", m.To, "try", try, "error", err)
-		if try == maxNotifications {
-			return
-		}
-		select {
-		case <-time.After(d.times.Load().BackoffMin):
-		case <-ctx.Done():
+		if try == maxNotifications || !pause(ctx, d.times.Load().BackoffMin) {
 			return
 		}
 	}
@@ -174,27 +166,6 @@ func (d *Driver) previous(epoch protocol.Epoch) protocol.Fork {
 		}
 	}
 	return protocol.Fork{}
-}
-
-// lag returns the number of LSNs between own and the last known position of a primary, and
-// a node that is known to lag no more than allowed.
-func (d *Driver) lag(own protocol.Position) (uint64, protocol.NodeID) {
-	if d.cfg.Health == nil || d.cfg.MaxFailoverLag == 0 {
-		return 0, protocol.NoNode
-	}
-	last := d.cfg.Health.Primary()
-	if last.Epoch == 0 || own.Timeline > last.Epoch || own.LSN >= last.LSN {
-		return 0, protocol.NoNode
-	}
-	successor := protocol.NoNode
-	voters := d.cfg.Raft.Voters()
-	if best, there := d.cfg.Health.BestReplica(); there && best != d.cfg.Local && slices.Contains(voters, best) {
-		successor = best
-	}
-	if last.Kind == health.Healthy && last.Node != d.cfg.Local && slices.Contains(voters, last.Node) {
-		successor = last.Node
-	}
-	return uint64(last.LSN - own.LSN), successor
 }
 
 // acquire stores the fencing token of epoch and opens the guard. From then on renewals of the

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -51,7 +52,7 @@ func (w *databaseWorker) demote(a machine.Demote) {
 	w.demotion, w.promotion = &a, nil
 	w.cancel(errReplaced)
 	w.mu.Unlock()
-	w.poke()
+	poke(w.wake)
 }
 
 // again repeats the last Demote, after a Fence, when the database answers again after errors.
@@ -63,7 +64,7 @@ func (w *databaseWorker) again() {
 		return
 	}
 	w.demotion, w.unfenced = w.last, true
-	w.poke()
+	poke(w.wake)
 }
 
 // established repeats the last Demote if it named the primary of epoch, whose timeline is now
@@ -80,7 +81,7 @@ func (w *databaseWorker) established(epoch protocol.Epoch) {
 		return // a Demote that comes later reads it itself
 	}
 	w.demotion = w.last
-	w.poke()
+	poke(w.wake)
 }
 
 func (w *databaseWorker) promote(a machine.Promote) {
@@ -90,7 +91,7 @@ func (w *databaseWorker) promote(a machine.Promote) {
 		w.failPromotion(errDemoteHangs)
 	}
 	w.mu.Unlock()
-	w.poke()
+	poke(w.wake)
 }
 
 // failPromotion fails the Promote that waits, if there is one. The caller holds mu.
@@ -134,13 +135,6 @@ func (w *databaseWorker) ready() error {
 	return nil
 }
 
-func (w *databaseWorker) poke() {
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
-}
-
 // take returns the next call, at most one of the two, and a context that a later Demote
 // cancels.
 func (w *databaseWorker) take() (ctx context.Context, demotion *machine.Demote, promotion *machine.Promote) {
@@ -157,7 +151,7 @@ func (w *databaseWorker) take() (ctx context.Context, demotion *machine.Demote, 
 
 func (w *databaseWorker) run() {
 	failures := 0
-	retry, raise := time.NewTimer(time.Hour), time.NewTimer(time.Hour)
+	retry, raise := time.NewTimer(math.MaxInt64), time.NewTimer(math.MaxInt64)
 	retry.Stop()
 	defer retry.Stop()
 	defer raise.Stop()
@@ -232,7 +226,7 @@ func (w *databaseWorker) tryPromote(ctx context.Context, a machine.Promote) {
 	answer := make(chan error, 1)
 	promotion := Promotion{Epoch: a.Epoch, Guard: d.cfg.Guard, Lineage: lineage, Quorum: a.Quorum,
 		Acknowledging: sync.OnceFunc(func() { d.post(machine.Acknowledging{Epoch: a.Epoch}) }),
-		Failed:        func(err error) { d.databaseFailed(a.Epoch, fmt.Errorf("the database has failed: %w", err)) },
+		Failed:        func(err error) { d.GiveUp(a.Epoch, fmt.Errorf("the database has failed: %w", err)) },
 		Restart: func(ctx context.Context) error {
 			return d.Interrupt(ctx, "a restart of the database", func(context.Context) error { return nil })
 		}}
@@ -243,10 +237,7 @@ func (w *databaseWorker) tryPromote(ctx context.Context, a machine.Promote) {
 				answer <- err
 				return
 			}
-			select {
-			case <-time.After(d.times.Load().BackoffMin):
-			case <-ctx.Done():
-			}
+			pause(ctx, d.times.Load().BackoffMin)
 		}
 	})
 	select {

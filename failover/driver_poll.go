@@ -5,21 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/health"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// poll checks what nobody reports: the disk, the voters, maintenance, and the health of the
-// primary.
+// poll checks what nobody reports: the disk, the voters, and the health of the primary.
 func (d *Driver) poll(due *time.Timer) {
 	d.pollDisk(due)
 	d.pollDatabase()
 	d.pollVoters(due)
 	d.pollEstablished()
-	d.vacateForMaintenance()
 	d.pollPrimary(due)
 	d.pollNodes()
 }
@@ -81,7 +82,7 @@ type positionRead struct{ err error }
 //
 // It counts polls instead of time, because a process that was stopped has not asked.
 func (d *Driver) pollDatabase() {
-	status, last := d.machine.Status(), d.lastRead.Load()
+	status, last := d.machine.Status(), d.board.lastRead.Load()
 	limit := d.times.Load().stall
 	switch status.State {
 	case machine.Promoted:
@@ -103,14 +104,8 @@ func (d *Driver) pollDatabase() {
 		if last.err != nil {
 			err = fmt.Errorf("%w: %w", err, last.err)
 		}
-		d.databaseFailed(status.Epoch, err)
+		d.GiveUp(status.Epoch, err)
 	}
-}
-
-// databaseFailed ends the primacy of epoch. It may be called by the database.
-func (d *Driver) databaseFailed(epoch protocol.Epoch, err error) {
-	d.cfg.Guard.CloseBelow(epoch+1, err)
-	d.post(machine.DatabaseFailed{Epoch: epoch, Reason: err.Error()})
 }
 
 // pollVoters reports the committed voters while this node is primary, and the write quorum that
@@ -126,7 +121,7 @@ func (d *Driver) pollVoters(due *time.Timer) {
 		return
 	}
 	if prepares {
-		quorum := d.rules().WriteQuorum(d.cfg.Local, voters)
+		quorum := d.cfg.rules().WriteQuorum(d.cfg.Local, voters)
 		if quorum.Copies != d.quorum.Copies || !slices.Equal(quorum.Nodes, d.quorum.Nodes) {
 			d.quorum = quorum
 			preparer.PrepareQuorum(quorum)
@@ -152,28 +147,21 @@ func (d *Driver) pollEstablished() {
 	})
 }
 
-// vacateForMaintenance starts a switchover if this node is primary and in maintenance. The
-// node stays primary until another one takes over, so a healthy database is not demoted
-// without a successor.
-func (d *Driver) vacateForMaintenance() {
-	if !d.machine.Status().InMaintenance {
-		d.stopVacating() // a preparation can outlast the maintenance
-		return
-	}
-	if d.Status().Role != protocol.RolePrimary || d.resigning.Load() || !d.vacating.CompareAndSwap(false, true) {
-		return
-	}
-	ctx, cancel := context.WithCancel(d.ctx)
-	d.stopVacating = cancel
-	d.calls.Go(func() {
-		defer d.vacating.Store(false)
-		defer cancel()
-		if err := d.Switchover(ctx, protocol.NoNode); err == nil || errors.Is(err, ErrNotPrimary) {
-			return
+// followPlanner carries out what the planner decides about the primacy or the promotion of this node. A switchover
+// runs beside it, because a primary that cannot commit must resign even during a long preparation.
+func (d *Driver) followPlanner() {
+	var switching atomic.Bool
+	for pause(d.ctx, pace.Next(d.cfg.Local, pace.Poll)) && !d.resigning.Load() {
+		if state := d.Status().State; state != machine.Promoted && state != machine.PromotionPending {
+			continue
 		}
-		select { // wait before the next attempt
-		case <-time.After(d.times.Load().BackoffMax):
-		case <-d.ctx.Done():
+		switch step, epoch := d.surveyor.next(d.ctx); {
+		case step.Do == succession.Resign:
+			d.cfg.Logger.Warn("this node cannot commit, and resigns", "reason", step.Why)
+			d.board.change(func() { d.board.resigned = time.Now() })
+			d.GiveUp(epoch, errors.New("it cannot commit, and another node is ready: "+step.Why))
+		case step.Do != "" && switching.CompareAndSwap(false, true):
+			d.calls.Go(func() { d.handovers.unasked(step); switching.Store(false) })
 		}
-	})
+	}
 }

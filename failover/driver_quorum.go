@@ -15,7 +15,7 @@ import (
 func (d *Driver) drainsForQuorum(voters []protocol.NodeID) bool {
 	status := d.machine.Status()
 	if protocol.Epoch(d.drainedFor.Load()) == status.Epoch || d.resigning.Load() ||
-		!plannedChange(status, voters, d.rules().WriteQuorum(d.cfg.Local, voters)) || d.cannotCommit() {
+		!plannedChange(status, voters, d.cfg.rules().WriteQuorum(d.cfg.Local, voters)) || d.cfg.condition().CannotCommit {
 		return false
 	}
 	if !d.renewing.CompareAndSwap(false, true) {
@@ -23,11 +23,11 @@ func (d *Driver) drainsForQuorum(voters []protocol.NodeID) bool {
 	}
 	d.calls.Go(func() {
 		defer d.renewing.Store(false)
-		err := d.inTurn(d.ctx, func(ctx context.Context, epoch protocol.Epoch) error {
+		err := d.handovers.inTurn(d.ctx, func(ctx context.Context, epoch protocol.Epoch) error {
 			if epoch != status.Epoch {
 				return errPrimacyEnded
 			}
-			return d.carryOut(ctx, handover{epoch: epoch, why: "a change of the write quorum", inevitable: true,
+			return d.handovers.carryOut(ctx, handover{epoch: epoch, why: "a change of the write quorum", inevitable: true,
 				act: func(ctx context.Context) error { return d.beginEpoch(ctx, epoch) }})
 		})
 		if !errors.Is(err, ErrBusy) { // after any other error, the next poll begins the epoch without a drain
@@ -61,10 +61,7 @@ func (d *Driver) beginEpoch(ctx context.Context, epoch protocol.Epoch) error {
 	d.post(machine.VotersCommitted{Voters: d.cfg.Raft.CommittedVoters()})
 	ctx, cancel := context.WithTimeout(ctx, d.times.Load().BallotTimeout) // the change may have been taken back
 	defer cancel()
-	serving, stop := d.whilePrimary(ctx, epoch)
-	defer stop()
-	<-serving.Done()
-	if d.isPrimary(epoch) {
+	if !d.board.await(ctx, func(s DriverStatus) bool { return !s.primaryOf(epoch) }) {
 		return context.Cause(ctx)
 	}
 	return nil

@@ -36,13 +36,12 @@ type DriverStatus struct {
 	// Handover is the reason and the present step of a planned end of this primary's sessions. It is empty if there is
 	// none.
 	Handover string
+	// Resigned is when this node last gave up a primacy that could not commit, zero if it has not since its start.
+	Resigned time.Time
 }
 
 // Status returns the current status. It does not block.
-func (d *Driver) Status() DriverStatus {
-	status, _ := d.watch()
-	return status
-}
+func (d *Driver) Status() DriverStatus { return d.board.read() }
 
 // publish makes the status of the machine visible to other goroutines.
 func (d *Driver) publish() {
@@ -58,11 +57,10 @@ func (d *Driver) publish() {
 		}
 	}
 	d.mu.Lock()
-	defer d.mu.Unlock()
 	d.confirmed, d.confirmedBy = m.Confirmed, m.ConfirmedBy
-	if status != d.status {
-		d.status = status
-		d.notifyWatchers()
+	d.mu.Unlock()
+	if status != d.board.status { // only this function writes it
+		d.board.change(func() { d.board.status = status })
 	}
 }
 
@@ -86,35 +84,6 @@ func (d *Driver) ConfirmedQuorum() protocol.WriteQuorum {
 	return d.confirmedBy
 }
 
-// notifyWatchers closes the channel that watch has returned. The caller holds mu.
-func (d *Driver) notifyWatchers() {
-	close(d.changed)
-	d.changed = make(chan struct{})
-}
-
-// watch returns the status, and a channel that is closed when it changes.
-func (d *Driver) watch() (DriverStatus, <-chan struct{}) {
-	d.mu.Lock()
-	status, changed := d.status, d.changed
-	d.mu.Unlock()
-	status.Floor = d.cfg.Floor.Current().Epoch
-	status.Position = *d.position.Load()
-	status.Handover = *d.progress.Load()
-	status.Role = protocol.RoleReplica
-	if d.isWitness() {
-		status.Role = protocol.RoleStandalone
-	}
-	if epoch, open := d.cfg.Guard.Epoch(); status.State == machine.Promoted {
-		if open && epoch == status.Epoch {
-			status.Role = protocol.RolePrimary
-		} else { // the guard was closed, and the machine does not know it yet
-			status.State, status.Primary, status.PrimaryAddress = machine.ElectionInProgress, protocol.NoNode, ""
-			status.Blocked = "the guard of this node has just closed"
-		}
-	}
-	return status, changed
-}
-
 // Subscribe returns a channel of all records from now on. It is closed when ctx ends or the
 // driver is closed. A slow reader loses the oldest records, and receives a record named
 // RecordsSkipped instead.
@@ -127,37 +96,26 @@ func (d *Driver) Journal(after uint64) []Record { return d.journal.after(after) 
 // Heartbeat returns this node's heartbeat to other nodes. It does not block. Its Epoch is
 // the floor. Its TimestampUS increases as long as the process runs, even if the wall clock
 // is set back.
-func (d *Driver) Heartbeat() protocol.Heartbeat {
-	status := d.Status()
-	return protocol.Heartbeat{Epoch: status.Floor, NodeID: d.cfg.Local, WALLSN: status.Position.LSN, Role: status.Role,
-		TimestampUS: uint64(d.started.UnixMicro() + time.Since(d.started).Microseconds())}
-}
+func (d *Driver) Heartbeat() protocol.Heartbeat { return d.board.heartbeat() }
 
 // pollPosition reads the position of the database at every poll interval.
 func (d *Driver) pollPosition() {
 	for {
 		ctx, cancel := context.WithTimeout(d.ctx, d.cfg.Timeouts.Database)
-		_, err := d.readPosition(ctx)
-		if last := d.lastRead.Swap(&positionRead{err}); err == nil && last.err != nil {
+		_, err := d.board.readPosition(ctx)
+		if last := d.board.lastRead.Swap(&positionRead{err}); err == nil && last.err != nil {
 			d.databaseCalls.again()
 		}
 		if err != nil && d.ctx.Err() == nil {
 			d.cfg.Logger.Debug("cannot read the position of the database", "error", err)
 		}
 		cancel()
-		select {
-		case <-time.After(d.nextPoll()):
-		case <-d.ctx.Done():
+		if !pause(d.ctx, d.nextPoll()) {
 			return
 		}
 	}
 }
 
-func (d *Driver) readPosition(ctx context.Context) (protocol.Position, error) {
-	position, err := d.cfg.Inspector.Position(ctx)
-	if err != nil {
-		return protocol.Position{}, fmt.Errorf("read the position of the database: %w", err)
-	}
-	d.position.Store(&position)
-	return position, nil
+func (s DriverStatus) primaryOf(e protocol.Epoch) bool {
+	return s.Role == protocol.RolePrimary && s.Epoch == e
 }

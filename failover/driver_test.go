@@ -3,6 +3,7 @@ package failover
 import (
 	"context"
 	"errors"
+	"fmt"
 	"strings"
 	"sync"
 	"testing"
@@ -137,4 +138,13 @@ func TestLeaseHasTheCommittedLength(t *testing.T) {
 			t.Errorf("committed %v, used %v", committed, time.Duration(b.raft.renewed.Load()))
 		}
 	})
+}
+
+// The defaults derive from the classes of time, and programs and the manual rely on their values.
+func TestDefaultTimes(t *testing.T) {
+	c := DriverConfig{}.withDefaults()
+	if got := fmt.Sprint(c.Timing, c.Timeouts, c.PollInterval, DefaultRaftTimeout); got !=
+		"{500ms 25ms 2s 50ms 2s 10s 10s 0s} {5s 1s 5s 5s 3s 0s} 20ms 2s" {
+		t.Error(got)
+	}
 }

@@ -24,7 +24,6 @@ func (d *Driver) HandleMessage(ctx context.Context, from protocol.NodeID,
 	}
 	switch m := m.(type) {
 	case protocol.BallotRequest:
-		d.takenOver()
 		return d.vote(ctx, from, m)
 	case protocol.Heartbeat:
 		if d.resigning.Load() {
@@ -32,7 +31,7 @@ func (d *Driver) HandleMessage(ctx context.Context, from protocol.NodeID,
 		}
 		ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeouts.Database)
 		defer cancel()
-		position, err := d.readPosition(ctx)
+		position, err := d.board.readPosition(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -41,7 +40,7 @@ func (d *Driver) HandleMessage(ctx context.Context, from protocol.NodeID,
 	case protocol.PromoteNotify:
 		if m.NewPrimaryID != d.cfg.Local {
 			d.epochBegan(m.Epoch, m.NewPrimaryID)
-			d.notePromotion(machine.EpochSeen{Epoch: m.Epoch, Node: m.NewPrimaryID})
+			d.board.notePromotion(machine.EpochSeen{Epoch: m.Epoch, Node: m.NewPrimaryID})
 		}
 		return d.ack(), nil
 	case protocol.DemoteRequest:
@@ -53,7 +52,7 @@ func (d *Driver) HandleMessage(ctx context.Context, from protocol.NodeID,
 	case protocol.VoteRequest:
 		// AionDB's own vote request is never granted. Elections use ballots.
 		return protocol.VoteResponse{Epoch: d.cfg.Floor.Current().Epoch, VoterID: d.cfg.Local,
-			VoterLSN: d.position.Load().LSN}, nil
+			VoterLSN: d.board.position.Load().LSN}, nil
 	case protocol.AppendEntries, protocol.AppendEntriesResponse:
 		d.post(machine.MessageReceived{From: from, Message: m})
 		return d.ack(), nil
@@ -103,16 +102,6 @@ func (d *Driver) ack() protocol.Ack {
 func (d *Driver) epochBegan(epoch protocol.Epoch, node protocol.NodeID) {
 	d.post(machine.EpochSeen{Epoch: epoch, Node: node})
 	d.cfg.Guard.CloseBelow(epoch, fmt.Errorf("node %d has begun epoch %d", node, epoch))
-}
-
-// notePromotion stores the latest completed promotion, for a switchover that waits for it.
-func (d *Driver) notePromotion(promoted machine.EpochSeen) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if promoted.Epoch > d.promoted.Epoch {
-		d.promoted = promoted
-		d.notifyWatchers()
-	}
 }
 
 // vote answers a ballot request. It grants only if all steps below succeed, in this order
@@ -202,15 +191,12 @@ func (d *Driver) promiseNow(ctx context.Context, epoch protocol.Epoch,
 		return protocol.Position{}, time.Time{}, err
 	}
 	durable = time.Now()
-	select {
-	case d.promised <- struct{}{}:
-	default:
-	}
+	poke(d.promised)
 	d.cfg.Lease.Bar(epoch)
 	if err := d.cfg.Database.Fence(ctx, epoch); err != nil {
 		return protocol.Position{}, durable, fmt.Errorf("fence the database at epoch %d: %w", epoch, err)
 	}
-	position, err = d.readPosition(ctx)
+	position, err = d.board.readPosition(ctx)
 	return position, durable, err
 }
 

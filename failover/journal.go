@@ -48,16 +48,9 @@ func (j *journal) add(r Record) Record {
 			rd.skipped++
 		}
 		rd.queue = append(rd.queue, r)
-		rd.poke()
+		poke(rd.wake)
 	}
 	return r
-}
-
-func (rd *reader) poke() {
-	select {
-	case rd.wake <- struct{}{}:
-	default:
-	}
 }
 
 // after returns the records with a Seq above seq that are still in the ring, oldest first.
@@ -139,6 +132,6 @@ func (j *journal) close() {
 	defer j.mu.Unlock()
 	j.closed = true
 	for rd := range j.readers {
-		rd.poke()
+		poke(rd.wake)
 	}
 }

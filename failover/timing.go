@@ -5,6 +5,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // times are the times of a driver that can change while it runs.
@@ -16,12 +17,18 @@ type times struct {
 
 // maxPollInterval is half of the shortest stall limit. A poll that was planned under long timeouts must come
 // before shorter ones count the database as silent.
-const maxPollInterval = 250 * time.Millisecond
+const maxPollInterval = pace.PatienceBrief / 2
 
 func (d *Driver) pollInterval() time.Duration { return min(d.times.Load().poll, maxPollInterval) }
 
-// nextPoll returns the time until the next poll.
-func (d *Driver) nextPoll() time.Duration { return pace.Next(d.cfg.Local, d.pollInterval()) }
+// nextPoll returns the time until the next poll. No failover waits for the polls of a node that follows a primary.
+func (d *Driver) nextPoll() time.Duration {
+	interval := d.pollInterval()
+	if s := d.Status(); !s.Leading && s.Primary != protocol.NoNode && interval < pace.Poll {
+		interval = min(interval*(pace.Poll/pace.Tick), pace.Poll)
+	}
+	return pace.Next(d.cfg.Local, interval)
+}
 
 // SetTiming changes the times of a driver. None of the arguments may be zero, except Lease and
 // the fields of timing that have defaults. The lease of the current primary keeps its length,

@@ -5,12 +5,13 @@ import (
 	"sync"
 )
 
-// decoded has the rules and the changes of members, which a node reads many times a second. The first reader decodes
-// them. Clones share them until one of their keys is written.
+// decoded has the rules, the timing and the changes of members, which a node reads many times a second. The first
+// reader decodes them. Clones share them until one of their keys is written.
 type decoded struct {
 	once    sync.Once
 	rules   Rules
 	changes []MemberChange
+	timing  *Timing // nil: there is none
 }
 
 // decoded returns values that the caller must not modify.
@@ -19,13 +20,13 @@ func (s *State) decoded() *decoded {
 	if d == nil { // the zero State
 		d = new(decoded)
 	}
-	d.once.Do(func() { d.rules, d.changes = s.decodeRules(), s.decodeMemberChanges() })
+	d.once.Do(func() { d.rules, d.changes, d.timing = s.decodeRules(), s.decodeMemberChanges(), s.decodeTiming() })
 	return d
 }
 
 // forgetDecoded must be called for each key that is written or deleted.
 func (s *State) forgetDecoded(key string) {
-	if strings.HasPrefix(key, rulesPrefix) || strings.HasPrefix(key, memberPrefix) {
+	if strings.HasPrefix(key, rulesPrefix) || strings.HasPrefix(key, memberPrefix) || key == timingKey {
 		s.cache = new(decoded)
 	}
 }

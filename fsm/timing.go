@@ -22,11 +22,19 @@ type Timing struct {
 // Timing returns the timing of the cluster and the index of the entry that has set it. The
 // index is 0 if there is none yet. Then every node uses its own settings.
 func (s *State) Timing() (t Timing, revision uint64) {
-	v, there := s.kv.get(timingKey)
-	if !there || json.Unmarshal(v.data, &t) != nil {
-		return Timing{}, 0
+	v, _ := s.kv.get(timingKey)
+	if decoded := s.decoded().timing; decoded != nil {
+		return *decoded, v.revision
 	}
-	return t, v.revision
+	return Timing{}, 0
+}
+
+func (s *State) decodeTiming() *Timing {
+	var t Timing
+	if v, there := s.kv.get(timingKey); !there || json.Unmarshal(v.data, &t) != nil {
+		return nil
+	}
+	return &t
 }
 
 // TimingCommand returns the command that sets the timing of the cluster.

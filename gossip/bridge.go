@@ -7,14 +7,12 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
-const (
-	// bridgeWindow is how long further lines of the same kind are suppressed.
-	bridgeWindow = time.Minute
-	// bridgeKinds bounds the kinds of lines in a window.
-	bridgeKinds = 128
-)
+// bridgeKinds bounds the kinds of lines in a window.
+const bridgeKinds = 128
 
 // bridge is the io.Writer for memberlist's log. Each line starts with a level in
 // brackets and is logged one level lower, because this package logs membership
@@ -78,7 +76,7 @@ func (b *bridge) first(text string) bool {
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if now := time.Now(); b.seen == nil || now.Sub(b.since) >= bridgeWindow {
+	if now := time.Now(); b.seen == nil || now.Sub(b.since) >= pace.Memory {
 		b.since, b.seen = now, make(map[string]bool)
 	}
 	if b.seen[kind] || len(b.seen) >= bridgeKinds {

@@ -15,27 +15,17 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// DefaultInterval is the time between two probes of this node. Each probe goes
 	// to one peer, in turn.
-	DefaultInterval = 200 * time.Millisecond
+	DefaultInterval = pace.Poll
 	// MinInterval is the minimum of Config.Interval.
 	MinInterval = 10 * time.Millisecond
 
-	// streamTimeout bounds connecting to a peer and exchanging state with it.
-	streamTimeout = 2 * time.Second
-	// leaveTimeout bounds how long Close informs other nodes.
-	leaveTimeout = 500 * time.Millisecond
-	// announceTimeout bounds how long Announce waits for the first peer to learn
-	// the addresses.
-	announceTimeout = time.Second
-	// exchangeInterval is how often the complete state is exchanged with one peer.
-	exchangeInterval = 10 * time.Second
-	// forgetAfter is how long memberlist keeps contacting a dead node.
-	forgetAfter = 30 * time.Second
 	// maxMembers bounds the known nodes.
 	maxMembers = 256
 )
@@ -259,6 +249,7 @@ func (g *Gossip) startAt(endpoint netip.AddrPort) error {
 	if err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
+	pace.Align() // with the tickers of memberlist
 	g.list.Store(list)
 	g.endpoint, g.member = endpoint, true
 	return nil
@@ -277,9 +268,9 @@ func (g *Gossip) memberlistConfig(endpoint netip.AddrPort) *memberlist.Config {
 	c.ProbeInterval = g.config.Interval
 	c.ProbeTimeout = g.config.Interval / 2
 	c.GossipInterval = g.config.Interval // probes and their answers carry the news too
-	c.PushPullInterval = exchangeInterval
-	c.TCPTimeout = streamTimeout
-	c.GossipToTheDeadTime = forgetAfter
+	c.PushPullInterval = 10 * pace.PollSlow
+	c.TCPTimeout = 2 * pace.Near.Answer()
+	c.GossipToTheDeadTime = pace.PatienceLong
 	// A node in trouble probes more slowly, but at most by half, because probes
 	// also keep heartbeats recent.
 	c.AwarenessMaxMultiplier = 2
@@ -294,7 +285,7 @@ func (g *Gossip) memberlistConfig(endpoint netip.AddrPort) *memberlist.Config {
 }
 
 // Announce publishes new addresses of this node's database and API. It waits at
-// most announceTimeout until another node has received them; if none has, they
+// most a second until another node has received them; if none has, they
 // still learn them later. It fails if the addresses are too long.
 func (g *Gossip) Announce(databaseAddr, apiAddr string) error {
 	g.announce.Lock()
@@ -309,13 +300,13 @@ func (g *Gossip) Announce(databaseAddr, apiAddr string) error {
 		return err
 	}
 	g.meta.Store(&encoded)
-	if err := g.list.Load().UpdateNode(announceTimeout); err != nil {
+	if err := g.list.Load().UpdateNode(pace.Near.Answer()); err != nil {
 		g.logger.Debug("no node has received the new addresses yet", "error", err)
 	}
 	return nil
 }
 
-// Close announces that this node leaves, for at most leaveTimeout. It shuts the
+// Close announces that this node leaves, for at most half a second. It shuts the
 // transport down and waits for the goroutines of Gossip; those of memberlist end
 // within a probe interval. Further calls return the same error.
 func (g *Gossip) Close() error {

@@ -11,32 +11,23 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/hosts"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
-	// joinBackoffMin and joinBackoffMax bound the pause between two attempts to
-	// join missing nodes.
-	joinBackoffMin = 100 * time.Millisecond
-	joinBackoffMax = 5 * time.Second
 	// maxJoins bounds the addresses that are tried at the same time.
 	maxJoins = 16
-	// resolveTimeout bounds the resolution of a host name.
-	resolveTimeout = 2 * time.Second
 	// maxResolved bounds the addresses of a host name that are used.
 	maxResolved = 4
 	// maxClaims bounds the queue of second addresses.
 	maxClaims = 16
-	// claimQuiet is how long a duplicate node ID is not checked or logged again.
-	claimQuiet = time.Minute
-	// claimRecheck is the minimum time between two checks of the same node.
-	claimRecheck = time.Second
 )
 
 // keep joins the configured nodes until all are alive, and again after one was
 // lost.
 func (g *Gossip) keep() {
-	backoff := joinBackoffMin
+	backoff := pace.Retry.First
 	for {
 		if !g.whole() {
 			g.join(g.absent())
@@ -44,9 +35,9 @@ func (g *Gossip) keep() {
 		g.followOwnName()
 		pause := backoff
 		if g.whole() {
-			backoff, pause = joinBackoffMin, joinBackoffMax
+			backoff, pause = pace.Retry.First, pace.Retry.Most
 		} else {
-			backoff = min(2*backoff, joinBackoffMax)
+			backoff = pace.Retry.After(backoff)
 		}
 		timer := time.NewTimer(pause)
 		select {
@@ -54,7 +45,7 @@ func (g *Gossip) keep() {
 			timer.Stop()
 			return
 		case <-g.kick:
-			backoff = joinBackoffMin
+			backoff = pace.Retry.First
 		case <-timer.C:
 		}
 		timer.Stop()
@@ -113,7 +104,7 @@ func (g *Gossip) absent() []string {
 }
 
 // join exchanges state with each address, several at a time, because one that does
-// not answer takes streamTimeout.
+// not answer takes seconds.
 func (g *Gossip) join(addrs []string) {
 	var wg sync.WaitGroup
 	slots := make(chan struct{}, maxJoins)
@@ -153,11 +144,11 @@ func (g *Gossip) judge() {
 		if c.id != g.config.Local {
 			g.view.claim(c.id, c.claimed)
 		}
-		if last, ok := looked[c.id]; ok && time.Since(last) < claimRecheck {
+		if last, ok := looked[c.id]; ok && time.Since(last) < pace.PollSlow {
 			continue
 		}
 		looked[c.id] = time.Now()
-		if last, ok := logged[c.id]; ok && time.Since(last) < claimQuiet {
+		if last, ok := logged[c.id]; ok && time.Since(last) < pace.Memory {
 			continue
 		}
 		if (c.id == g.config.Local || g.answers(c.id, c.known)) && g.answers(c.id, c.claimed) {
@@ -198,7 +189,7 @@ func resolve(ctx context.Context, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip.Unmap()}, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, resolveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.PatienceShort)
 	defer cancel()
 	ips, err := hosts.System(ctx, host)
 	return ips[:min(len(ips), maxResolved)], err

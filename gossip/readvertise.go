@@ -4,6 +4,8 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // followOwnName restarts memberlist if the advertised host name no longer resolves to the IP address that
@@ -46,7 +48,7 @@ func (g *Gossip) leave() {
 	}
 	g.member = false
 	list := g.list.Load()
-	if err := list.Leave(leaveTimeout); err != nil {
+	if err := list.Leave(pace.PatienceBrief); err != nil {
 		g.logger.Debug("left without informing other nodes", "error", err)
 	}
 	_ = list.Shutdown() // it returns only nil

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"encoding/binary"
 	"net/netip"
 	"time"
@@ -22,25 +23,31 @@ const (
 	reportHeaderLen = 9
 )
 
-// spreadReports sends the report of this node to all that are alive, at every second probe. The next
-// report replaces one that was lost.
+// reportsPerRepeat is at which of its looks a node repeats a report that has not changed.
+const reportsPerRepeat = 3
+
+// spreadReports looks at the report of this node at every second probe. It sends a new one to all that are alive at
+// once, and repeats it for those that have lost it.
 func (g *Gossip) spreadReports() {
-	for {
+	var last []byte
+	for looks := 0; ; looks++ {
 		select {
 		case <-g.ctx.Done():
 			return
 		case <-time.After(pace.Next(g.config.Local, 2*g.config.Interval)):
-			g.sendReport()
 		}
+		if !g.begin() {
+			return
+		}
+		if report := g.config.Report(); looks%reportsPerRepeat == 0 || !bytes.Equal(report, last) {
+			last = append(last[:0], report...)
+			g.sendReport(report)
+		}
+		g.running.Done()
 	}
 }
 
-func (g *Gossip) sendReport() {
-	if !g.begin() {
-		return
-	}
-	defer g.running.Done()
-	report := g.config.Report()
+func (g *Gossip) sendReport(report []byte) {
 	if len(report) > MaxReportLen {
 		g.logger.Error("the report of this node is too long to send", "bytes", len(report), "limit", MaxReportLen)
 		return

@@ -3,9 +3,14 @@ package postgres
 import (
 	"context"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -13,8 +18,8 @@ import (
 func (c *cluster) outdate(id protocol.NodeID) {
 	db := c.nodes[id-1]
 	db.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
-	db.update(func() { db.outdated = db.outdated.Add(-time.Hour) })
-	db.follower.poke()
+	db.role.Update(func(cur *role.Standing) { cur.Outdated = cur.Outdated.Add(-time.Hour) })
+	db.role.Wake.Ring()
 }
 
 // handOverWithout hands over to node 2 when a replica has lost its stream. resume lets it open the next one.
@@ -22,7 +27,7 @@ func (c *cluster) handOverWithout(id protocol.NodeID, resume func()) {
 	c.t.Helper()
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
 	time.AfterFunc(time.Second, resume)
-	c.handOver(lastGrace)
+	c.handOver(primary.LastGrace)
 	c.untilLevel(id)
 }
 
@@ -33,7 +38,7 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 	for {
 		c.untilWay(2, from, "")
 		resume = c.suspend(2, "backend_type = 'startup'")
-		c.configure(2, waySetting+" = "+to)
+		c.configure(2, decide.WaySetting+" = "+to)
 		var lags bool
 		c.until("node 2 to give up its stream", func() error {
 			if c.must(1, "SELECT count(*) FROM pg_stat_replication")[0][0] == "1" {
@@ -47,10 +52,10 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 		if !lags {
 			return resume
 		}
-		c.configure(2, waySetting+" = "+from)
-		c.untilAnswer(2, "SHOW "+waySetting, from)
+		c.configure(2, decide.WaySetting+" = "+from)
+		c.untilAnswer(2, "SHOW "+decide.WaySetting, from)
 		c.until("node 2 to see the setting", func() error {
-			if way := c.nodes[1].monitor.look().way; way != from {
+			if way := c.nodes[1].monitor.Vitals.Look().Way; way != from {
 				return errors.New("it has " + way)
 			}
 			return nil
@@ -62,11 +67,11 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 func TestHandoverDuringAReturnToTheRelay(t *testing.T) {
 	c := directCluster(t, "")
 	c.untilRows(2, "1")
-	c.handOverWithout(2, c.stallMove(directWay, relayWay))
+	c.handOverWithout(2, c.stallMove(decide.DirectWay, decide.RelayWay))
 }
 
 func TestHandoverDuringARestartInAdvance(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilRows(2, "1")
 	resume := c.suspend(2, "backend_type = 'background writer'")
 	c.outdate(2)
@@ -74,7 +79,7 @@ func TestHandoverDuringARestartInAdvance(t *testing.T) {
 }
 
 func TestHandoverDuringAnOrderedRestart(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilRows(2, "1")
 	resume := c.suspend(2, "backend_type = 'background writer'")
 	restarted, ctx := make(chan error), c.within()
@@ -84,49 +89,49 @@ func TestHandoverDuringAnOrderedRestart(t *testing.T) {
 }
 
 func TestReplicaKeepsItsStreamDuringAHandover(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
-	c.untilWay(2, relayWay, waySetting)
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilRows(2, "1")
-	primary, replica := c.nodes[0], c.nodes[1]
-	server := replica.server.postmaster.Current()
-	primary.update(func() { primary.phase = handingOver })
-	check(t, replica.lock(c.within()))
+	primary, second := c.nodes[0], c.nodes[1]
+	server := second.server.Current()
+	primary.role.Update(func(cur *role.Standing) { cur.Phase = role.HandingOver })
+	check(t, second.role.Lock(c.within()))
 	c.outdate(2)
-	next, err := replica.follower.takeStep()
-	replica.unlock()
-	if kept := replica.server.postmaster.Current() == server; next != renew || err != nil || !kept {
+	next, err := second.follower.TakeStep()
+	second.role.Unlock()
+	if kept := second.server.Current() == server; next != decide.Renew || err != nil || !kept {
 		t.Fatalf("the step %q ends with %v, and the server runs on: %t", next, err, kept)
 	}
 	hurry, cancel := context.WithTimeout(t.Context(), time.Second)
 	defer cancel()
-	if err := replica.restartServer(hurry); err == nil || replica.server.postmaster.Current() != server {
+	if err := second.restartServer(hurry); err == nil || second.server.Current() != server {
 		t.Fatalf("an ordered restart ends with %v", err)
 	}
-	primary.update(func() { primary.phase = serving })
+	primary.role.Update(func(cur *role.Standing) { cur.Phase = role.Serving })
 	c.untilAnswer(2, "SELECT current_setting('synchronous_standby_names') LIKE '%node4%'", "t")
 }
 
 // A failover takes much longer while the replicas count by an old quorum, and commits must not wait for the cure.
 func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
-	primary, replica := c.nodes[0], c.nodes[1]
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	primary, second := c.nodes[0], c.nodes[1]
 	renews := func() bool {
-		check(t, replica.lock(c.within()))
-		defer replica.unlock()
-		replica.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
-		replica.update(func() {
-			replica.outdated = replica.outdated.Add(-renewAfter)
-			replica.target.since = replica.target.since.Add(-renewAfter)
+		check(t, second.role.Lock(c.within()))
+		defer second.role.Unlock()
+		second.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
+		second.role.Update(func(cur *role.Standing) {
+			cur.Outdated = cur.Outdated.Add(-replica.RenewAfter)
+			cur.Target.Since = cur.Target.Since.Add(-replica.RenewAfter)
 		})
-		defer replica.PrepareQuorum(c.quorum())
-		server := replica.server.postmaster.Current()
-		replica.follower.refused = time.Time{}
-		if next, err := replica.follower.takeStep(); next != renew || err != nil {
+		defer second.PrepareQuorum(c.quorum())
+		server := second.server.Current()
+		second.follower.Refused = time.Time{}
+		if next, err := second.follower.TakeStep(); next != decide.Renew || err != nil {
 			t.Fatalf("the step %q ends with %v", next, err)
 		}
-		return replica.server.postmaster.Current() != server
+		return second.server.Current() != server
 	}
-	c.untilWay(2, relayWay, waySetting)
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
 	c.must(1, "INSERT INTO t VALUES (2)")
@@ -146,7 +151,7 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	if renews() {
 		t.Fatal("it has given up its stream although the next one cannot log in")
 	}
-	if replica.server.askLeave(replica.look().target) == nil {
+	if replica.AskTurn(second.peers, second.role.Look().Target, decide.Insist, true) == nil {
 		t.Fatal("it may give up its stream for another reason")
 	}
 	check(t, holder.Close())
@@ -159,35 +164,30 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	})
 }
 
-func TestOneReplicaAtATimeIsSpared(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
-	ask := func(id protocol.NodeID) error { return c.nodes[id-1].server.askSpare(c.nodes[id-1].look().target) }
-	c.until("a turn for node 2", func() error { return ask(2) })
-	err := ask(3)
-	if _, absent := c.nodes[0].usher.Expected(2); absent && err == nil {
-		t.Error("both replicas may leave")
-	}
-}
-
-func TestCanSpare(t *testing.T) {
-	type absent = map[protocol.NodeID]string
-	primary, two, three := sender{"", 1, 9, 9, 9, 0}, sender{"two", 2, 9, 9, 9, 0}, sender{"three", 3, 9, 9, 9, 0}
-	for name, c := range map[string]struct {
-		all    senders
-		absent absent
-		copies int
-		want   bool
-	}{
-		"the target still has its last sender": {senders{primary, two, three}, absent{2: ""}, 2, false},
-		"it has asked for the next":            {senders{primary, three}, absent{2: "two"}, 2, false},
-		"it is back":                           {senders{primary, two}, absent{2: "two"}, 2, true},
-		"commits can do without a node":        {senders{primary, two}, absent{3: ""}, 2, true},
-		"they need it":                         {senders{primary, two, three}, absent{3: ""}, 3, false},
-		"they need a node that is dead":        {senders{primary, two}, absent{2: "two"}, 3, true},
-	} {
-		q := protocol.WriteQuorum{Nodes: []protocol.NodeID{1, 2, 3}, Copies: c.copies}
-		if got := c.all.canSpare(c.absent, q, 2); got != c.want {
-			t.Errorf("%s: got %t", name, got)
+// The other replica is dead, and commits come. Neither a setting nor an operator takes the last one.
+func TestReplicaThatCommitsNeedStays(t *testing.T) {
+	c := directCluster(t, "")
+	db := c.nodes[1]
+	server, receiver := db.server.Current(), c.must(2, receiverPID)[0][0]
+	c.kill(3)
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.configure(2, decide.WaySetting+" = relay")
+	c.until("the end of node 3's last turn", func() error {
+		err := replica.AskTurn(db.peers, db.role.Look().Target, decide.Spare, false)
+		if errors.Is(err, decide.ErrNotItsTurn) {
+			return err
 		}
+		return nil
+	})
+	hurry, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	if err := db.restartServer(hurry); err == nil || !strings.Contains(err.Error(), "commits need") {
+		t.Errorf("an ordered restart ends with %v", err)
 	}
+	if db.server.Current() != server || c.must(2, receiverPID)[0][0] != receiver {
+		t.Error("the replica has given up its stream")
+	}
+	c.reopen(3)
+	c.demote(3, 2, 1)
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 }

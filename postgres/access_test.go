@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
@@ -18,21 +19,21 @@ import (
 func TestOnlyNodesNeedNoPassword(t *testing.T) {
 	c := workingCluster(t, "idle_session_timeout = 1h")
 	s := c.nodes[1].server
-	check(t, errors.Join(os.Chmod(s.cfg.Dir, 0o755), os.Chmod(s.path(relayDir), 0o777)))
+	check(t, errors.Join(os.Chmod(s.Dir, 0o755), os.Chmod(s.Path(process.RelayDir), 0o777)))
 	c.reopen(2)
 	c.demote(2, 2, 1)
 	c.untilRows(2, "1")
 
 	for _, replication := range []string{"true", "false"} {
-		conn, err := s.dialPeer(c.within(), stream.Peer{Node: 1})
+		conn, err := c.nodes[1].peers.Dial(c.within(), stream.Peer{Node: 1})
 		check(t, err)
-		node, err := pgwire.Start(c.within(), conn, replicationRole, "postgres", "replication", replication)
+		node, err := pgwire.Start(c.within(), conn, process.ReplicationRole, "postgres", "replication", replication)
 		check(t, err)
 		if rows, err := node.Query(c.within(), "SHOW idle_session_timeout"); err != nil || rows[0][0] != "0" {
 			t.Errorf("a node has the timeout %q, %v", rows, err)
 		}
 		node.Close()
-		for _, role := range []string{AdminRole, replicationRole} {
+		for _, role := range []string{AdminRole, process.ReplicationRole} {
 			conn, err := net.Dial("tcp", c.addrs[0])
 			check(t, err)
 			_, err = pgwire.Start(c.within(), conn, role, "postgres", "replication", replication)
@@ -42,26 +43,26 @@ func TestOnlyNodesNeedNoPassword(t *testing.T) {
 		}
 	}
 
-	sockets, err := files.List(s.path(relayDir), "", "")
+	sockets, err := files.List(s.Path(process.RelayDir), "", "")
 	check(t, err)
-	for _, path := range append(sockets, s.path(relayDir)) {
+	for _, path := range append(sockets, s.Path(process.RelayDir)) {
 		if info, err := os.Stat(path); err != nil || info.Mode().Perm()&0o077 != 0 {
 			t.Errorf("%s is open to other users: %v", path, err)
 		}
 	}
-	if !s.account.Other {
+	if !s.Account().Other {
 		t.Log("left out: only root can connect as another user")
 		return
 	}
-	stranger, err := newServer(Config{Bin: c.bin, User: "nobody"})
+	stranger, err := newHome(Config{Bin: c.bin, User: "nobody"})
 	check(t, err)
-	for port, want := range map[int]string{relayPort: "Permission denied", orderPort: "Permission denied",
-		s.port: "Peer authentication failed"} {
-		dir := s.path(relayDir)
-		if port == s.port {
-			dir = s.cfg.Dir
+	for port, want := range map[int]string{process.RelayPort: "Permission denied", orderPort: "Permission denied",
+		s.Port: "Peer authentication failed"} {
+		dir := s.Path(process.RelayDir)
+		if port == s.Port {
+			dir = s.Dir
 		}
-		_, err := stranger.programs.Run(c.within(), "psql", "-Xw", "-h", dir, "-p", strconv.Itoa(port), "-U", AdminRole,
+		_, err := stranger.Programs().Run(c.within(), "psql", "-Xw", "-h", dir, "-p", strconv.Itoa(port), "-U", AdminRole,
 			"-c", "")
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("another user at the socket %d: %v; want %q", port, err, want)
@@ -71,18 +72,18 @@ func TestOnlyNodesNeedNoPassword(t *testing.T) {
 
 // On Debian, the key for TLS belongs to a supplementary group of the server's user.
 func TestProgramsHaveAllGroups(t *testing.T) {
-	s, err := newServer(Config{Bin: emptyCluster(t).bin})
+	s, err := newHome(Config{Bin: emptyCluster(t).bin})
 	check(t, err)
-	owner, err := user.Lookup(s.account.Name)
+	owner, err := user.Lookup(s.Account().Name)
 	check(t, err)
 	groups, err := owner.GroupIds()
 	check(t, err)
-	id := s.programs.Command(t.Context(), "sh", "-c", `echo " $(id -G) "`)
+	id := s.Programs().Command(t.Context(), "sh", "-c", `echo " $(id -G) "`)
 	id.Path = "/bin/sh"
 	got, err := id.Output()
 	check(t, err)
 	for _, group := range groups {
-		if s.account.Other && !strings.Contains(string(got), " "+group+" ") {
+		if s.Account().Other && !strings.Contains(string(got), " "+group+" ") {
 			t.Errorf("a program has the groups %s, and not %s", got, group)
 		}
 	}

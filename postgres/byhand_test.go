@@ -5,6 +5,7 @@ import (
 	"os"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -13,7 +14,7 @@ import (
 // writeAlone commits a row on the data of a node that is closed.
 func (c *cluster) writeAlone(id protocol.NodeID) {
 	c.t.Helper()
-	check(c.t, files.Remove(c.nodes[id-1].server.dataPath(standbyFile)))
+	check(c.t, files.Remove(c.nodes[id-1].server.DataPath(process.StandbyFile)))
 	c.runByHand(id, "INSERT INTO t VALUES (0)")
 }
 
@@ -21,11 +22,11 @@ func (c *cluster) runByHand(id protocol.NodeID, statement string) {
 	c.t.Helper()
 	s := c.nodes[id-1].server
 	for _, args := range [][]string{
-		{"pg_ctl", "start", "-D", s.path(dataDir), "-l", s.path("alone.log"), "-o", "-h '' -p 1 -k " + s.cfg.Dir},
-		{"psql", "-h", s.cfg.Dir, "-p", "1", "-U", AdminRole, "-c", statement},
-		{"pg_ctl", "stop", "-D", s.path(dataDir)},
+		{"pg_ctl", "start", "-D", s.Data(), "-l", s.Path("alone.log"), "-o", "-h '' -p 1 -k " + s.Dir},
+		{"psql", "-h", s.Dir, "-p", "1", "-U", AdminRole, "-c", statement},
+		{"pg_ctl", "stop", "-D", s.Data()},
 	} {
-		_, err := s.programs.Run(c.within(), args[0], args[1:]...)
+		_, err := s.Programs().Run(c.within(), args[0], args[1:]...)
 		check(c.t, err)
 	}
 }
@@ -33,7 +34,10 @@ func (c *cluster) runByHand(id protocol.NodeID, statement string) {
 // closePrimary closes node 1, which has marked its WAL by then.
 func (c *cluster) closePrimary() {
 	c.t.Helper()
-	c.until("the record of the primacy", func() error { _, err := os.Stat(c.nodes[0].server.path(ledFile)); return err })
+	c.until("the record of the primacy", func() error {
+		_, err := os.Stat(c.nodes[0].server.Path(data.LedFile))
+		return err
+	})
 	c.position(1)
 	check(c.t, c.nodes[0].Close())
 }
@@ -50,22 +54,22 @@ func TestResetPrimaryHasNoVote(t *testing.T) {
 	c := workingCluster(t, "")
 	c.closePrimary()
 	s := c.nodes[0].server
-	_, err := s.programs.Run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
+	_, err := s.Programs().Run(c.within(), "pg_resetwal", "-f", s.Data())
 	check(t, err)
-	check(t, s.alone(c.within(), s.path(dataDir), "")) // removes the trace in pg_control
+	check(t, data.Alone(c.within(), s.Home, s.Data(), "")) // removes the trace in pg_control
 	c.hasNoVote(1, "has a gap")
 }
 
 func TestRestoredPrimaryHasNoVote(t *testing.T) {
 	c := workingCluster(t, "")
 	s := c.nodes[0].server
-	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", c.must(1, "SHOW port")[0][0], "-U",
+	_, err := s.Programs().Run(c.within(), "pg_basebackup", "-h", s.Dir, "-p", c.must(1, "SHOW port")[0][0], "-U",
 		AdminRole,
-		"-D", s.path("backup"), "-c", "fast", "-N")
+		"-D", s.Path("backup"), "-c", "fast", "-N")
 	check(t, err)
 	c.must(1, "INSERT INTO t VALUES (-1)")
 	c.closePrimary()
-	check(t, errors.Join(os.RemoveAll(s.path(dataDir)), os.Rename(s.path("backup"), s.path(dataDir))))
+	check(t, errors.Join(os.RemoveAll(s.Data()), os.Rename(s.Path("backup"), s.Data())))
 	c.runByHand(1, "CREATE TABLE ahead AS SELECT generate_series(1, 10000)")
 	c.hasNoVote(1, "after a restore")
 }
@@ -76,10 +80,10 @@ func TestReplicaWithOwnWALHasNoVote(t *testing.T) {
 		check(t, c.nodes[id-1].Close())
 	}
 	s := c.nodes[1].server
-	_, err := s.programs.Run(c.within(), "pg_resetwal", "-f", s.path(dataDir))
+	_, err := s.Programs().Run(c.within(), "pg_resetwal", "-f", s.Data())
 	check(t, err)
 	c.writeAlone(3)
-	check(t, s.account.WriteFile(c.nodes[2].server.dataPath(standbyFile), nil))
+	check(t, s.Account().WriteFile(c.nodes[2].server.DataPath(process.StandbyFile), nil))
 	c.hasNoVote(2, "pg_resetwal")
 	c.hasNoVote(3, "without its node")
 }
@@ -89,7 +93,7 @@ func TestStartAsReplicaHidesNoFork(t *testing.T) {
 	for _, id := range others(1) {
 		check(t, c.nodes[id-1].Close())
 	}
-	signal := c.nodes[2].server.dataPath(standbyFile)
+	signal := c.nodes[2].server.DataPath(process.StandbyFile)
 	check(t, os.Rename(signal, signal+".away"))
 	c.writeAlone(3)
 	check(t, os.Rename(signal+".away", signal))
@@ -115,12 +119,12 @@ func TestFormerPrimaryKeepsWhatItWroteAlone(t *testing.T) {
 func TestReplicaInSingleUserMode(t *testing.T) {
 	c := workingCluster(t, "")
 	db := c.nodes[1]
-	c.until("the record of the primary", func() error { _, err := os.Stat(db.server.path(followedFile)); return err })
-	check(t, db.lock(c.within()))
-	db.server.postmaster.Stop(process.FastShutdown, stepTimeout)
-	err := errors.Join(files.Remove(db.server.dataPath(standbyFile)),
-		db.server.alone(c.within(), db.server.path(dataDir), "DROP TABLE public.t\n"))
-	db.unlock()
+	c.until("the record of the primary", func() error { _, err := os.Stat(db.server.Path(data.FollowedFile)); return err })
+	check(t, db.role.Lock(c.within()))
+	db.server.Stop(process.FastShutdown, stepTimeout)
+	err := errors.Join(files.Remove(db.server.DataPath(process.StandbyFile)),
+		data.Alone(c.within(), db.server.Home, db.server.Data(), "DROP TABLE public.t\n"))
+	db.role.Unlock()
 	check(t, err)
 	c.untilFault(2, "without its node")
 }

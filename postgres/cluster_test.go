@@ -20,7 +20,11 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -84,7 +88,7 @@ func emptyCluster(t *testing.T) *cluster {
 				t.Error(err)
 			}
 			if t.Failed() {
-				t.Logf("node %d:\n%s", i+1, process.ReadFrom(db.server.path(logFile), 0))
+				t.Logf("node %d:\n%s", i+1, process.LogTail(db.server.Path(process.LogFile)))
 			}
 		}
 		if err := os.RemoveAll(dir); err != nil {
@@ -158,7 +162,7 @@ func (c *cluster) until(what string, condition func() error) {
 		if err == nil {
 			return
 		}
-		if sleep(ctx, 10*time.Millisecond) != nil {
+		if role.Sleep(ctx, 10*time.Millisecond) != nil {
 			c.t.Fatalf("waited too long for %s: %v", what, err)
 		}
 	}
@@ -227,7 +231,7 @@ func (c *cluster) promote(epoch protocol.Epoch, voters ...protocol.NodeID) (prot
 func (c *cluster) kill(id protocol.NodeID) {
 	c.t.Helper()
 	db := c.nodes[id-1]
-	server := process.LockOwner(filepath.Join(db.server.path(dataDir), "postmaster.pid"))
+	server := process.LockOwner(filepath.Join(db.server.Data(), "postmaster.pid"))
 	if err := syscall.Kill(server, syscall.SIGKILL); err != nil {
 		c.t.Fatal(err)
 	}
@@ -260,7 +264,7 @@ func (c *cluster) demote(id protocol.NodeID, epoch protocol.Epoch, primary proto
 // connect opens a session that the guard and the defaults of roles leave alone.
 func (c *cluster) connect(ctx context.Context, id protocol.NodeID) (*pgwire.Conn, error) {
 	s := c.nodes[id-1].server
-	return pgwire.Connect(ctx, s.cfg.Dir, s.port, AdminRole, "postgres", append(s.sessionSettings(), "search_path",
+	return pgwire.Connect(ctx, s.Dir, s.Port, AdminRole, "postgres", append(s.Programs().SessionSettings(), "search_path",
 		"public")...)
 }
 
@@ -297,14 +301,14 @@ func (c *cluster) untilRows(id protocol.NodeID, want string) {
 }
 
 // observe returns what the follower of a node would see now.
-func (c *cluster) observe(id protocol.NodeID) round {
+func (c *cluster) observe(id protocol.NodeID) replica.Round {
 	c.t.Helper()
 	db := c.nodes[id-1]
-	if err := db.lock(c.within()); err != nil {
+	if err := db.role.Lock(c.within()); err != nil {
 		c.t.Fatal(err)
 	}
-	defer db.unlock()
-	r, err := db.follower.observe()
+	defer db.role.Unlock()
+	r, err := db.follower.Observe()
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -323,9 +327,9 @@ func others(id protocol.NodeID) (all []protocol.NodeID) {
 
 // prepareSegments adds WAL files without records, as PostgreSQL does itself when it expects to need
 // them soon.
-func prepareSegments(t *testing.T, s *server, timeline protocol.Epoch) {
+func prepareSegments(t *testing.T, s *process.Server, timeline protocol.Epoch) {
 	t.Helper()
-	w, err := wal.Open(s.path(dataDir))
+	w, err := wal.Open(s.Data())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -333,7 +337,7 @@ func prepareSegments(t *testing.T, s *server, timeline protocol.Epoch) {
 		name := w.File(timeline, protocol.LSN(w.SegmentSize*n))
 		err := os.WriteFile(name, nil, 0o600)
 		if err == nil {
-			err = errors.Join(os.Truncate(name, int64(w.SegmentSize)), s.account.Own(name))
+			err = errors.Join(os.Truncate(name, int64(w.SegmentSize)), s.Account().Own(name))
 		}
 		if err != nil {
 			t.Fatal(err)
@@ -344,9 +348,9 @@ func prepareSegments(t *testing.T, s *server, timeline protocol.Epoch) {
 // TestFailover creates a cluster, replaces its primary by a failover and by a switchover, and
 // checks that the former primary loses only what no replica has.
 func TestFailover(t *testing.T) {
-	patience := quorumPatience
-	t.Cleanup(func() { quorumPatience = patience }) // after the nodes have been closed
-	quorumPatience = stepTimeout
+	patience := role.QuorumPatience
+	t.Cleanup(func() { role.QuorumPatience = patience }) // after the nodes have been closed
+	role.QuorumPatience = stepTimeout
 	c := newCluster(t)
 	first := c.elect(4, 1, 2, 3) // the epochs 2 and 3 had no primary
 	c.must(first, "CREATE TABLE t (id int PRIMARY KEY)")
@@ -429,8 +433,8 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	}
 	c.demote(former, epoch, next)
 	c.until("the former primary keeps its data", func() error {
-		if r := c.observe(former); !r.diverged || !r.Asking || decide(r.observation) != await {
-			return fmt.Errorf("it does not: %+v", r.observation)
+		if r := c.observe(former); !r.Diverged || !r.Asking || decide.Replica(r.ReplicaState) != decide.Await {
+			return fmt.Errorf("it does not: %+v", r.ReplicaState)
 		}
 		return nil
 	})
@@ -450,7 +454,7 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 	c.established = epoch
 	c.demote(former, epoch, next)
 	c.until("the rewind", func() error {
-		if !db.store.look().spare() && !db.relay.Follows(epoch, stream.Peer{Node: next, Address: c.addrs[next-1]}, true) {
+		if !db.store.Look().Spare() && !db.relay.Follows(epoch, stream.Peer{Node: next, Address: c.addrs[next-1]}, true) {
 			return errors.New("it has not begun")
 		}
 		return nil
@@ -463,7 +467,7 @@ func (c *cluster) dieDuringRewind(epoch protocol.Epoch, former protocol.NodeID) 
 		}
 	}
 	// If pg_rewind has not got to change anything, the node waits again for a quorum without it.
-	db.update(func() { db.target.since = time.Now().Add(-quorumPatience) })
+	db.role.Update(func(cur *role.Standing) { cur.Target.Since = time.Now().Add(-role.QuorumPatience) })
 	c.must(last, "INSERT INTO t VALUES (4001)")
 	c.untilRows(former, "1003")
 }
@@ -474,7 +478,7 @@ func TestArchive(t *testing.T) {
 	c := newCluster(t)
 	first := c.elect(2, 1, 2, 3)
 	archive := filepath.Join(c.dir, "archive")
-	if err := c.nodes[0].server.account.MakeDir(archive); err != nil {
+	if err := c.nodes[0].server.Account().MakeDir(archive); err != nil {
 		t.Fatal(err)
 	}
 	c.must(first, "CREATE TABLE t (id int PRIMARY KEY)")
@@ -510,15 +514,15 @@ func TestArchive(t *testing.T) {
 
 // oldServer makes a server as distributions do, with its configuration in another directory, and some
 // rows in the table t. The server runs.
-func (c *cluster) oldServer() (dir string, s *server) {
+func (c *cluster) oldServer() (dir string, s *process.Home) {
 	c.t.Helper()
-	s, err := newServer(Config{Dir: c.dir, Bin: c.bin})
+	s, err := newHome(Config{Dir: c.dir, Bin: c.bin})
 	check(c.t, err)
-	owner := s.account
+	owner := s.Account()
 	dir = filepath.Join(c.dir, "old")
 	run := func(name string, args ...string) {
 		c.t.Helper()
-		if _, err := s.programs.Run(c.within(), name, args...); err != nil {
+		if _, err := s.Programs().Run(c.within(), name, args...); err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -565,11 +569,11 @@ func TestAdopt(t *testing.T) {
 	if _, err := Open(t.Context(), refused); err == nil || !strings.Contains(err.Error(), "shut it down") {
 		t.Fatalf("adopting the data of a running server: %v", err)
 	}
-	if err := os.Remove(filepath.Join(refused.Dir, passFile)); err != nil { // the next one has another password
+	if err := os.Remove(filepath.Join(refused.Dir, process.PassFile)); err != nil { // the next one has another password
 		t.Fatal(err)
 	}
 	etc, standby := filepath.Join(c.dir, "etc"), filepath.Join(c.dir, "standby")
-	if err := s.account.MakeDir(standby); err != nil {
+	if err := s.Account().MakeDir(standby); err != nil {
 		t.Fatal(err)
 	}
 	for _, command := range [][]string{
@@ -581,7 +585,7 @@ func TestAdopt(t *testing.T) {
 		{"pg_ctl", "-D", old, "-w", "stop"},
 		{"pg_ctl", "-D", standby, "-w", "stop"},
 	} {
-		if _, err := s.programs.Run(c.within(), command[0], command[1:]...); err != nil {
+		if _, err := s.Programs().Run(c.within(), command[0], command[1:]...); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -605,7 +609,7 @@ func TestAdopt(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A node that was killed can start before its last server has ended.
-	if err := c.nodes[1].server.start(t.Context(), launch{quorum: c.quorum()}); err != nil {
+	if err := c.nodes[1].follower.Starter.Start(t.Context(), process.Launch{Quorum: c.quorum()}); err != nil {
 		t.Fatal(err)
 	}
 	c.until("the server listens", func() error {
@@ -636,7 +640,7 @@ func TestServerDies(t *testing.T) {
 	c.must(first, "INSERT INTO t SELECT generate_series(1, 1000)")
 	db := c.nodes[first-1]
 	before := c.position(first)
-	server := process.LockOwner(filepath.Join(db.server.path(dataDir), "postmaster.pid"))
+	server := process.LockOwner(filepath.Join(db.server.Data(), "postmaster.pid"))
 	if err := syscall.Kill(server, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
@@ -645,7 +649,7 @@ func TestServerDies(t *testing.T) {
 	case <-c.within().Done():
 		t.Fatal("the death of the server is not reported")
 	}
-	if end, err := End(c.within(), db.server.cfg.Dir); err != nil || end.Timeline != 2 || end.LSN < before.LSN {
+	if end, err := End(c.within(), db.server.Dir); err != nil || end.Timeline != 2 || end.LSN < before.LSN {
 		t.Errorf("the WAL ends at %v, %v; want %v or later", end, err, before)
 	}
 	second := c.elect(3, others(first)...)
@@ -684,7 +688,7 @@ func TestNewWriteQuorum(t *testing.T) {
 	prepared := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil)
 	counts := func(id protocol.NodeID, q protocol.WriteQuorum) error {
 		rows, err := c.query(id, "SHOW synchronous_standby_names")
-		if err == nil && rows[0][0] != c.nodes[id-1].server.names().Synchronous(q) {
+		if err == nil && rows[0][0] != c.nodes[id-1].server.Names().Synchronous(q) {
 			err = fmt.Errorf("node %d counts by %s", id, rows[0][0])
 		}
 		return err
@@ -694,13 +698,11 @@ func TestNewWriteQuorum(t *testing.T) {
 		c.demote(id, 2, first) // a quorum has the timeline now
 		changed := time.Now()
 		db.PrepareQuorum(prepared)
-		if c.observe(id).renewDue && time.Since(changed) < renewAfter {
+		if c.observe(id).RenewDue && time.Since(changed) < replica.RenewAfter {
 			t.Errorf("node %d does not wait for its turn", id)
 		}
-		db.mu.Lock()
-		db.outdated = db.outdated.Add(-time.Hour)
-		db.mu.Unlock()
-		db.follower.poke()
+		db.role.Update(func(cur *role.Standing) { cur.Outdated = cur.Outdated.Add(-time.Hour) })
+		db.role.Wake.Ring()
 		c.until("the replica to restart", func() error { return counts(id, prepared) })
 	}
 	c.must(first, "CREATE TABLE t (id int PRIMARY KEY)") // replicas confirm writes again
@@ -744,7 +746,7 @@ func TestQueriesHoldUpReplay(t *testing.T) {
 	c.must(first, "VACUUM t")
 	for _, id := range replicas {
 		c.until("the replay waits", func() error {
-			if rows := c.must(id, "SELECT "+replayWaits); rows[0][0] != "t" {
+			if rows := c.must(id, "SELECT "+health.ReplayWaits); rows[0][0] != "t" {
 				return errors.New("it does not")
 			}
 			return nil
@@ -795,10 +797,10 @@ func TestHigherLimits(t *testing.T) {
 	c.until("the other replica restarts in its turn", func() error {
 		db := c.nodes[third-1]
 		c.demote(third, 3, second) // a quorum has the timeline now
-		db.lock(c.within())
-		db.follower.limitedSince = time.Now().Add(-time.Hour)
-		db.unlock()
-		db.follower.poke()
+		db.role.Lock(c.within())
+		db.follower.LimitedSince = time.Now().Add(-time.Hour)
+		db.role.Unlock()
+		db.role.Wake.Ring()
 		rows, err := c.query(third, "SELECT count(*) FROM t")
 		if err == nil && rows[0][0] != "2" {
 			err = errors.New("it has not replayed everything")
@@ -820,11 +822,11 @@ func TestTwoNewDatabases(t *testing.T) {
 	c := newCluster(t)
 	for _, id := range []protocol.NodeID{1, 2} {
 		db := c.nodes[id-1]
-		if err := db.lock(c.within()); err != nil {
+		if err := db.role.Lock(c.within()); err != nil {
 			t.Fatal(err)
 		}
-		err := db.store.create(c.within())
-		db.unlock()
+		err := db.store.Create(c.within())
+		db.role.Unlock()
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,11 +1,11 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
-	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -15,29 +15,27 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
-	// MinVersion is the oldest supported major version of PostgreSQL.
-	MinVersion = 15
-	// DefaultUser is the operating system user that runs PostgreSQL if this process is root.
-	DefaultUser = "postgres"
-	// AdminRole is the superuser of a new database.
-	AdminRole = "postgres"
-
-	// replicationRole is used by replicas, also to copy or rewind their data.
-	replicationRole = "aiondb_ha"
+	// MinVersion is the oldest supported major version of PostgreSQL, 15.
+	MinVersion = process.MinVersion
+	// DefaultUser is the operating system user that runs PostgreSQL if this process is root, postgres.
+	DefaultUser = process.DefaultUser
+	// AdminRole is the superuser of a new database, postgres.
+	AdminRole = process.AdminRole
 	// maxSocketPath is the length of a Unix socket's path that Linux and PostgreSQL allow.
 	maxSocketPath = 107
 )
 
 var (
 	// ErrNotInstalled means that there is no suitable PostgreSQL on this machine.
-	ErrNotInstalled = errors.New("no PostgreSQL server is installed")
+	ErrNotInstalled = process.ErrNotInstalled
 	// ErrAddress means that the server cannot listen on Config.Addr.
-	ErrAddress = errors.New("the address of PostgreSQL cannot be used")
+	ErrAddress = process.ErrAddress
 )
 
 // Config is what Open needs.
@@ -77,7 +75,8 @@ type Config struct {
 	// InitOptions are more arguments for initdb, in case this node creates the database.
 	InitOptions []string
 	// Guard is the module aiondb_guard for this version of PostgreSQL, see FindGuard. It needs
-	// LeaseFile, the lease file of the node (package fencing/leasefile). Default: none.
+	// LeaseFile, the lease file of the node (package fencing/leasefile). After an update of PostgreSQL, the
+	// server starts with the module for the new version, and not at all while that is missing. Default: none.
 	Guard, LeaseFile string
 	// Logger may be nil.
 	Logger hclog.Logger
@@ -99,10 +98,10 @@ func (c Config) Validate() error {
 	fault((c.Listener == nil) != (c.DialNode == nil), "Listener and DialNode belong together: set both or none")
 	fault(strings.ContainsAny(c.Dir, ",\n\r"), "Dir is %q: PostgreSQL cannot use a socket whose path has a comma or a "+
 		"line break: choose another data directory", c.Dir)
-	errs = append(errs, checkInitOptions(c.InitOptions))
+	errs = append(errs, data.CheckInitOptions(c.InitOptions))
 	_, port, err := splitAddr(c.Addr)
 	fault(err != nil, "Addr: %w", err)
-	longest := pgwire.SocketPath(filepath.Join(c.Dir, relayDir), port)
+	longest := pgwire.SocketPath(filepath.Join(c.Dir, process.RelayDir), port)
 	fault(len(longest) > maxSocketPath, "the path of the socket %s has %d bytes, at most %d are possible: choose a "+
 		"shorter data directory", longest, len(longest), maxSocketPath)
 	return errors.Join(errs...)
@@ -130,7 +129,7 @@ func FindBin() (string, error) {
 	slices.SortFunc(packaged, func(a, b string) int { return packagedVersion(b) - packagedVersion(a) })
 	found := "none in PATH and /usr/lib/postgresql"
 	for _, dir := range append(candidates, packaged...) {
-		err := checkBin(dir)
+		_, err := process.Find(dir)
 		if err == nil {
 			return dir, nil
 		}
@@ -144,22 +143,27 @@ func packagedVersion(dir string) int {
 	return n
 }
 
-// programs are those that a node runs.
-var programs = []string{"postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_controldata", "psql"}
+// FindGuard returns the path of the module aiondb_guard for the server in the directory bin, or
+// "" if it is not installed. A module for another minor version is not suitable.
+func FindGuard(bin string) (string, error) {
+	in, err := process.Find(bin)
+	if err != nil {
+		return "", fmt.Errorf("%w: %w", ErrNotInstalled, err)
+	}
+	return in.FindGuard(), nil
+}
 
-// checkBin returns nil if dir has the programs of a supported version.
-func checkBin(dir string) error {
-	for _, name := range programs {
-		if _, err := os.Stat(filepath.Join(dir, name)); err != nil {
-			return fmt.Errorf("%s has no program %s", dir, name)
+// newHome finds the programs and the user of a server. It changes nothing.
+func newHome(cfg Config) (_ *process.Home, err error) {
+	if cfg.Bin == "" { // for good: a later major version in another directory could not run the data
+		if cfg.Bin, err = FindBin(); err != nil {
+			return nil, err
 		}
 	}
-	major, minor, err := process.Version(dir)
-	if err != nil {
-		return err
+	home := &process.Home{Node: cfg.NodeID, Dir: cfg.Dir, User: cfg.User, Guard: cfg.Guard, LeaseFile: cfg.LeaseFile,
+		Log: cmp.Or(cfg.Logger, hclog.NewNullLogger())}
+	if home.Bin, err = filepath.Abs(cfg.Bin); err == nil {
+		_, err = home.Inspect()
 	}
-	if major < MinVersion {
-		return fmt.Errorf("%s has version %d.%d, and %d is the oldest that works", dir, major, minor, MinVersion)
-	}
-	return nil
+	return home, err
 }

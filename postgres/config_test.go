@@ -2,33 +2,13 @@ package postgres
 
 import (
 	"errors"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// install writes programs that answer --version like PostgreSQL.
-func install(t *testing.T, version string) (dir string) {
-	t.Helper()
-	dir = t.TempDir()
-	for _, name := range programs {
-		script := "#!/bin/sh\necho '" + name + " (PostgreSQL) " + version + "'\n"
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(script), 0o700); err != nil {
-			t.Fatal(err)
-		}
-	}
-	return dir
-}
-
-func TestVersions(t *testing.T) {
-	for version, ok := range map[string]bool{"15.14 (Debian)": true, "18beta1": true, "14.9": false, "new": false} {
-		if err := checkBin(install(t, version)); (err == nil) != ok {
-			t.Errorf("version %s: %v", version, err)
-		}
-	}
+func TestDirectoryWithoutPrograms(t *testing.T) {
 	_, err := Open(t.Context(), Config{NodeID: 1, Dir: "/d", Addr: "127.0.0.1:5432", Bin: t.TempDir(),
 		Password: protocol.NewSecret("p")})
 	if !errors.Is(err, ErrNotInstalled) {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -22,11 +23,11 @@ func TestForeignDataIsKept(t *testing.T) {
 	c := workingCluster(t, "")
 	check(t, c.nodes[1].Close())
 	old, s := c.oldServer()
-	_, err := s.programs.Run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
+	_, err := s.Programs().Run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
 	check(t, err)
-	check(t, os.RemoveAll(c.nodes[1].server.cfg.Dir))
+	check(t, os.RemoveAll(c.nodes[1].server.Dir))
 	check(t, c.open(2, func(cfg *Config) { cfg.Adopt = old }).Close())
-	check(t, os.Remove(c.nodes[1].server.path(originFile))) // as an earlier release has left it
+	check(t, os.Remove(c.nodes[1].server.Path(data.OriginFile))) // as an earlier release has left it
 	c.reopen(2)
 	c.demote(2, 2, 1)
 	c.untilFault(2, "another database")
@@ -44,7 +45,7 @@ func TestForeignDataIsKept(t *testing.T) {
 		before := db.Contents()
 		check(t, db.Discard(c.within()))
 		c.untilRows(id, "1")
-		aside, _ := files.List(db.server.cfg.Dir, dataDir+".discarded", "")
+		aside, _ := files.List(db.server.Dir, process.DataDir+".discarded", "")
 		if len(aside) != 1 || before.Foreign == "" || db.Contents() != c.nodes[0].Contents() {
 			t.Fatalf("node %d had %+v, has %+v, and has set %q aside", id, before, db.Contents(), aside)
 		}
@@ -63,9 +64,9 @@ func TestLateReplica(t *testing.T) {
 	c.untilAnswer(1, "SELECT count(*)"+slot, "1")
 	check(t, c.nodes[2].Close())
 	disk := filepath.Join(c.makeDir("other disk"), "w=al")
-	check(t, errors.Join(os.Rename(s.dataPath(walLink), disk), os.Symlink(disk, s.dataPath(walLink))))
-	for _, path := range []string{s.dataPath("own.key"), s.dataPath("witness"), filepath.Join(disk, "notes")} {
-		check(t, s.account.WriteFile(path, []byte("mine")))
+	check(t, errors.Join(os.Rename(s.DataPath(data.WalLink), disk), os.Symlink(disk, s.DataPath(data.WalLink))))
+	for _, path := range []string{s.DataPath("own.key"), s.DataPath("witness"), filepath.Join(disk, "notes")} {
+		check(t, s.Account().WriteFile(path, []byte("mine")))
 	}
 	c.configure(3, "work_mem = 7MB")
 	for i, limit := range []string{"1GB", "1MB"} {
@@ -78,13 +79,13 @@ func TestLateReplica(t *testing.T) {
 		c.reopen(3)
 		c.demote(3, 2, 1)
 		c.untilRows(3, strconv.Itoa(2+i))
-		if copied := !files.Exists(s.dataPath("witness")); copied != (limit == "1MB") {
+		if copied := !files.Exists(s.DataPath("witness")); copied != (limit == "1MB") {
 			t.Errorf("with a limit of %s: copied is %t", limit, copied)
 		}
 		c.untilAnswer(3, "SHOW work_mem", "7MB")
 		check(t, c.nodes[2].Close())
 	}
-	if link, _ := os.Readlink(s.dataPath(walLink)); link != disk || contentOf(s.dataPath("own.key")) != "mine" ||
+	if link, _ := os.Readlink(s.DataPath(data.WalLink)); link != disk || contentOf(s.DataPath("own.key")) != "mine" ||
 		contentOf(filepath.Join(disk, "notes")) != "mine" {
 		t.Errorf("pg_wal leads to %q, or files of the machine are gone", link)
 	}
@@ -106,36 +107,36 @@ func TestTablespaceThroughCopy(t *testing.T) {
 	check(t, db.Discard(c.within()))
 	c.demote(2, 2, 1)
 	c.untilFault(2, "is in the way") // on one machine, that is the tablespace of the primary
-	check(t, db.server.save(belongingsFile, belongings{Links: map[string]string{link: mine}}))
+	check(t, db.server.Save(data.BelongingsFile, data.Belongings{Links: map[string]string{link: mine}}))
 	c.untilRows(2, "1")
 
 	for _, refusal := range []error{errors.New("fenced"), nil} {
-		check(t, db.server.account.WriteFile(db.server.dataPath(file+"_old"), nil))
-		check(t, db.lock(c.within()))
-		source, err := openSource(db.server, db.look().target)
+		check(t, db.server.Account().WriteFile(db.server.DataPath(file+"_old"), nil))
+		check(t, db.role.Lock(c.within()))
+		source, err := db.peers.OpenSource(db.role.Look().Target)
 		if err == nil {
-			err = db.store.copy(source, func() error {
-				db.server.postmaster.Stop(process.FastShutdown,
+			err = db.store.Copy(source, func() error {
+				db.server.Stop(process.FastShutdown,
 					stepTimeout)
 				return refusal
 			})
-			source.close()
+			source.Close()
 		}
-		db.unlock()
-		if err != refusal || files.Exists(db.server.dataPath(file+"_old")) != (refusal != nil) {
+		db.role.Unlock()
+		if err != refusal || files.Exists(db.server.DataPath(file+"_old")) != (refusal != nil) {
 			t.Fatalf("a copy with the refusal %v: %v", refusal, err)
 		}
 		c.untilRows(2, "1")
 	}
 	check(t, db.Discard(c.within()))
 	c.untilRows(2, "1")
-	if !db.server.sharesPlaces() || c.nodes[0].server.sharesPlaces() {
+	if !data.SharesPlaces(db.server.Home) || data.SharesPlaces(c.nodes[0].server.Home) {
 		t.Error("a rewind must be ruled out exactly where it would delete what was set aside")
 	}
-	aside, _ := files.List(db.server.cfg.Dir, dataDir+".discarded", "")
-	if got := links(db.server.path(dataDir))[link]; got != mine || links(aside[1])[link] == mine ||
+	aside, _ := files.List(db.server.Dir, process.DataDir+".discarded", "")
+	if got := data.Links(db.server.Data())[link]; got != mine || data.Links(aside[1])[link] == mine ||
 		!files.Exists(filepath.Join(aside[1], file)) {
-		t.Errorf("the tablespace is in %s, and that of the old data in %v", got, links(aside[1]))
+		t.Errorf("the tablespace is in %s, and that of the old data in %v", got, data.Links(aside[1]))
 	}
 }
 
@@ -144,9 +145,9 @@ func TestFormerPrimary(t *testing.T) {
 	t.Setenv("ARCHIVE", "../../archive")
 	c := workingCluster(t, "archive_mode = on\narchive_command = 'cp %p $ARCHIVE/%f'\naiondb_ha.slot_limit = '1MB'")
 	for i, db := range c.nodes {
-		check(t, db.server.account.WriteFile(db.server.dataPath("own.key"), []byte{'1' + byte(i)}))
+		check(t, db.server.Account().WriteFile(db.server.DataPath("own.key"), []byte{'1' + byte(i)}))
 	}
-	check(t, os.Chmod(c.nodes[0].server.dataPath("postgresql.conf"), 0o400))
+	check(t, os.Chmod(c.nodes[0].server.DataPath("postgresql.conf"), 0o400))
 	c.must(1, "CHECKPOINT")
 	unarchived := []string{c.switchWAL(1), c.switchWAL(1)}
 	c.must(1, "INSERT INTO t VALUES (2)")
@@ -155,10 +156,10 @@ func TestFormerPrimary(t *testing.T) {
 	c.demote(1, 3, next)
 	c.must(next, "INSERT INTO t VALUES (3)")
 	c.untilRows(1, "3")
-	if key := contentOf(c.nodes[0].server.dataPath("own.key")); key != "1" {
+	if key := contentOf(c.nodes[0].server.DataPath("own.key")); key != "1" {
 		t.Errorf("node 1 has the key %q", key)
 	}
-	if !files.Exists(c.nodes[0].server.path(originFile)) {
+	if !files.Exists(c.nodes[0].server.Path(data.OriginFile)) {
 		t.Error("node 1 has copied all data, which removes that file")
 	}
 	c.untilWarning(1, "the archive may lack")
@@ -177,7 +178,7 @@ func TestFormerPrimary(t *testing.T) {
 }
 
 func TestLogicalSlotSurvives(t *testing.T) {
-	if major, _, _ := process.Version(emptyCluster(t).bin); major < 17 {
+	if in, _ := process.Find(emptyCluster(t).bin); in.Major < 17 {
 		t.Skip("needs PostgreSQL 17 or later: make postgres-short")
 	}
 	c := workingCluster(t, "wal_level = logical\nhot_standby_feedback = on\nsync_replication_slots = on\nautovacuum = off")
@@ -232,15 +233,15 @@ func TestStopAndStart(t *testing.T) {
 	check(t, db.Demote(c.within(), failover.Demotion{Epoch: 3}))
 	c.untilRows(next, "1")
 	check(t, db.Close())
-	if control, err := wal.ReadControlHead(db.server.path(dataDir)); err != nil || control.State != wal.ShutDown {
+	if control, err := wal.ReadControlHead(db.server.Data()); err != nil || control.State != wal.ShutDown {
 		t.Errorf("the last primary has left %+v, %v", control, err)
 	}
 
-	other := c.nodes[0].server.postmaster.Current()
-	check(t, db.server.account.WriteFile(db.server.dataPath(process.PIDFile), fmt.Appendln(nil, other.Cmd.Process.Pid)))
+	other := c.nodes[0].server.Current()
+	check(t, db.server.Account().WriteFile(db.server.DataPath(process.PIDFile), fmt.Appendln(nil, other.Cmd.Process.Pid)))
 	c.reopen(next)
 	c.untilRows(next, "1")
-	if c.nodes[0].server.postmaster.Current() != other {
+	if c.nodes[0].server.Current() != other {
 		t.Error("the node has stopped a server that is not its own")
 	}
 }
@@ -249,14 +250,14 @@ func TestStopAndStart(t *testing.T) {
 func TestServerOfPgCtlIsReplaced(t *testing.T) {
 	c := workingCluster(t, "")
 	db := c.nodes[1]
-	check(t, db.lock(c.within())) // pg_ctl wins the race for the start
-	_, err := db.server.programs.Run(c.within(), "pg_ctl", "restart", "-D", db.server.path(dataDir),
-		"-l", db.server.path("other.log"))
-	theirs := process.LockOwner(db.server.dataPath(process.PIDFile))
-	db.unlock()
+	check(t, db.role.Lock(c.within())) // pg_ctl wins the race for the start
+	_, err := db.server.Programs().Run(c.within(), "pg_ctl", "restart", "-D", db.server.Data(),
+		"-l", db.server.Path("other.log"))
+	theirs := process.LockOwner(db.server.DataPath(process.PIDFile))
+	db.role.Unlock()
 	check(t, err)
 	c.until("the node's own server", func() error {
-		if !db.server.postmaster.Ready() || process.Serves(theirs, db.server.path(dataDir)) {
+		if !db.server.Ready() || process.Serves(theirs, db.server.Data()) {
 			return errors.New("it does not run alone")
 		}
 		return nil
@@ -273,14 +274,14 @@ func TestAdoptionChecksFirst(t *testing.T) {
 		"SELECT pg_create_physical_replication_slot('theirs')",
 		"ALTER SYSTEM SET recovery_target_time = '2001-01-01'", "ALTER SYSTEM SET recovery_target_action = promote",
 		"ALTER SYSTEM SET synchronous_standby_names = 'gone'", "ALTER SYSTEM SET primary_slot_name = 'gone'"} {
-		_, err := s.programs.Run(c.within(), "psql", "-h", filepath.Join(c.dir, "etc"), "-p", "1", "-U", AdminRole, "-c",
+		_, err := s.Programs().Run(c.within(), "psql", "-h", filepath.Join(c.dir, "etc"), "-p", "1", "-U", AdminRole, "-c",
 			statement)
 		check(t, err)
 	}
 	cfg := Config{NodeID: 1, Dir: filepath.Join(c.dir, "1"), Bin: c.bin, Addr: c.addrs[0], Adopt: old,
 		Password: protocol.NewSecret("x")}
 	changes, refusal := CheckAdoption(t.Context(), cfg)
-	_, err := s.programs.Run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
+	_, err := s.Programs().Run(c.within(), "pg_ctl", "-D", old, "-w", "stop")
 	check(t, err)
 	for _, want := range []string{"physical slot theirs is dropped", "sequences (1) are emptied", "shut it down"} {
 		if got := fmt.Sprint(changes, refusal); !strings.Contains(got, want) || files.Exists(cfg.Dir) {
@@ -288,7 +289,7 @@ func TestAdoptionChecksFirst(t *testing.T) {
 		}
 	}
 	before := contentOf(wal.ControlPath(old))
-	check(t, s.account.WriteFile(filepath.Join(old, "recovery.signal"), nil))
+	check(t, s.Account().WriteFile(filepath.Join(old, "recovery.signal"), nil))
 	if _, err := Open(t.Context(), cfg); err == nil || contentOf(wal.ControlPath(old)) != before ||
 		files.Exists(filepath.Join(old, "postgresql.conf")) {
 		t.Fatalf("an unfinished restore is adopted or changed: %v", err)
@@ -302,7 +303,7 @@ func TestAdoptionChecksFirst(t *testing.T) {
 // Orders reach other nodes, keep the roles, and leave a server with a faulty configuration running.
 func TestOrders(t *testing.T) {
 	c := workingCluster(t, "")
-	dir := c.nodes[1].server.cfg.Dir
+	dir := c.nodes[1].server.Dir
 	for _, id := range []protocol.NodeID{2, 1} {
 		c.must(id, "ALTER SYSTEM SET work_mem = '9MB'")
 		c.must(id, "ALTER SYSTEM SET max_connections = 40")
@@ -321,10 +322,10 @@ func TestOrders(t *testing.T) {
 	}
 	c.untilRows(3, "2")
 
-	if Recopy(c.within(), c.nodes[0].server.cfg.Dir) == nil {
+	if Recopy(c.within(), c.nodes[0].server.Dir) == nil {
 		t.Error("the primary accepts an order to replace its data")
 	}
-	check(t, errors.Join(c.nodes[1].Close(), os.RemoveAll(c.nodes[1].server.wal().Path)))
+	check(t, errors.Join(c.nodes[1].Close(), os.RemoveAll(c.nodes[1].server.WAL().Path)))
 	c.reopen(2)
 	c.demote(2, 2, 1)
 	c.untilFault(2, "postgres recopy")

@@ -5,24 +5,26 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math"
+	"net"
+	"path/filepath"
 	"sync"
 	"time"
-
-	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// closeTimeout limits a clean shutdown of the server.
-const closeTimeout = 5 * time.Second
 
 var (
 	_ failover.Database          = (*DB)(nil)
@@ -36,52 +38,29 @@ var (
 
 // DB is the PostgreSQL server of one node. It is safe for concurrent use.
 type DB struct {
-	log      hclog.Logger
-	server   *server
-	store    *store
-	relay    *stream.Relay
-	usher    *stream.Usher
-	orders   *files.Socket
-	follower *follower
-	monitor  *monitor
-	applier  *applier
-	mover    *mover
-	quick    *session // for queries that take no time
-	chores   *session // for checkpoints and slots
+	role       *role.State
+	server     *process.Server
+	peers      *session.Peers
+	quick      *session.Session // for queries that take no time
+	chores     *session.Session // for checkpoints and slots
+	relay      *stream.Relay
+	usher      *stream.Usher
+	orders     *files.Socket
+	configurer *conf.Configurer
+	applier    *conf.Applier
+	store      *data.Store
+	locator    *data.Locator
+	archive    *data.Archive
+	monitor    *health.Monitor
+	reviewer   *health.Reviewer
+	portWatch  *health.PortWatch
+	follower   *replica.Follower
+	mover      *replica.Mover
+	owner      *primary.Owner
+	handover   *primary.Handover
 
-	// op is held by whoever starts, stops or changes the server. Demote and Fence stop a
-	// primary without it.
-	op chan struct{}
-	// halting is held while the server of a primacy is started, promoted or stopped for good.
-	halting sync.Mutex
-
-	ctx     context.Context // ends with Close
-	cancel  context.CancelFunc
 	running sync.WaitGroup
 	closing sync.Once
-
-	mu sync.Mutex
-	standing
-}
-
-// standing is what the cluster has told this node, and what has come of it.
-type standing struct {
-	fence    protocol.Epoch
-	target   target               // the last one that Demote named
-	quorum   protocol.WriteQuorum // by which the server will count after its next start
-	outdated time.Time            // when quorum changed
-
-	primacy *primacy       // nil: this node is a replica
-	phase   phase          // of primacy
-	planned planned        // for the next StopWrites
-	led     protocol.Epoch // the epoch of the last primacy, until a successor is known
-
-	cutting protocol.Epoch // not 0: data is being changed to follow the primary of that epoch
-	cuts    int            // how often that has begun
-	recopy  protocol.Epoch // an operator has ordered a copy from the primary of that epoch
-	crash   error          // why the server last ended by itself, until it has recovered
-	foreign string         // why following target would destroy data that the cluster has not written
-	trouble error          // of the follower's last step
 }
 
 // Open prepares the server of a node and starts it as a replica, if there is data. The data
@@ -90,239 +69,172 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
-	s, err := newServer(cfg)
+	home, err := newHome(cfg)
 	if err != nil {
 		return nil, err
 	}
-	if s.host, s.port, err = splitAddr(cfg.Addr); err != nil {
-		return nil, err
-	}
-	db := &DB{log: s.cfg.Logger, server: s, op: make(chan struct{}, 1), standing: standing{quorum: cfg.Quorum}}
-	s.postmaster.Exited, s.postmaster.Socket = db.exited, pgwire.SocketPath(s.cfg.Dir, s.port)
-	if err := db.prepare(ctx); err != nil {
+	db := &DB{peers: &session.Peers{Home: home, DialNode: cfg.DialNode, Trusted: cfg.TrustListener}}
+	db.server = &process.Server{Home: home, Exited: db.exited}
+	db.server.Host, db.server.Port, _ = splitAddr(cfg.Addr) // it is valid
+	service := &stream.Service{Path: filepath.Join(home.Path(process.RelayDir), process.ServiceFile),
+		Owner: home.Account(), Relay: replica.RelayRoute(home)}
+	if err := db.prepare(ctx, cfg, service); err != nil {
 		return nil, fmt.Errorf("prepare PostgreSQL in %s: %w", cfg.Dir, err)
 	}
-	if db.orders, err = s.account.OpenSocket(pgwire.SocketPath(s.path(relayDir), orderPort)); err != nil {
+	if db.orders, err = home.Account().OpenSocket(pgwire.SocketPath(home.Path(process.RelayDir), orderPort)); err != nil {
 		db.relay.Close()
 		return nil, err
 	}
-	db.ctx, db.cancel = context.WithCancel(context.Background())
-	db.quick, db.chores = newSession(db.ctx, s), newSession(db.ctx, s)
-	db.follower, db.monitor = &follower{DB: db, wake: make(chan struct{}, 1)}, &monitor{db: db}
-	db.mover, db.applier = &mover{db: db}, &applier{db: db, wake: make(chan struct{}, 1)}
-	db.target = db.target.replace(db.ctx, failover.Demotion{})
-	host := stream.Host{Ready: s.postmaster.Ready, Login: s.login, Offer: db.offer, EndSenders: db.endSenders,
-		Serves: func(epoch protocol.Epoch) error { return db.look().serves(epoch) }, MayLeave: db.mayLeave, Logger: db.log}
-	host.Starting = func() bool { now := db.look(); return now.primacy != nil && now.phase != handingOver }
-	if cfg.TrustListener {
-		host.Obey = db.obey
-	}
-	db.usher = stream.OpenUsher(cfg.Listener, host)
+	db.furnish(cfg, service)
 	db.running.Go(db.serveOrders)
-	db.running.Go(db.follower.run)
-	db.running.Go(db.applier.run)
-	db.every(sampleEvery, db.monitor.sample)
-	db.every(moveEvery, db.mover.tend)
-	db.every(pingEvery, db.monitor.ping)
-	db.every(reviewEvery, db.monitor.review)
-	db.every(reviewEvery, db.monitor.checkRoom)
-	db.every(portEvery, db.monitor.watchPort)
-	db.every(archiveEvery, db.monitor.archive)
+	db.running.Go(db.follower.Run)
+	db.running.Go(db.applier.Run)
+	db.every(pace.Poll, db.monitor.Sample)
+	db.every(pace.Poll, db.mover.Tend)
+	db.every(health.PingEvery, db.monitor.Ping)
+	db.every(pace.PollSlow, db.reviewer.Review)
+	db.every(pace.PollSlow, db.monitor.CheckRoom)
+	db.every(pace.PollSlow, db.monitor.WatchReceiver)
+	db.every(2*pace.PollSlow, db.portWatch.Check)
+	db.every(2*pace.PollSlow, db.archive.Send)
 	return db, nil
 }
 
 // prepare makes the files and the relay, and finds out what state the data is in.
-func (db *DB) prepare(ctx context.Context) (err error) {
+func (db *DB) prepare(ctx context.Context, cfg Config, service *stream.Service) (err error) {
 	s := db.server
-	if err := s.makeHome(); err != nil {
+	if err := s.Make(cfg.Password); err != nil {
 		return err
 	}
-	if err := errors.Join(s.load(quorumFile, &db.quorum), s.postmaster.StopLeftover()); err != nil {
+	if err := errors.Join(s.Load(process.QuorumFile, &cfg.Quorum), s.StopLeftover()); err != nil {
 		return err
 	}
-	if db.store, err = openStore(ctx, s); err != nil {
+	if db.store, err = data.Open(ctx, s, cfg.Adopt, cfg.InitOptions); err != nil {
 		return err
 	}
-	if err := db.store.noteRestore(db.quorum); err != nil {
+	if err := cmp.Or(db.store.NoteRestore(cfg.Quorum), s.CheckAddr(ctx)); err != nil {
 		return err
 	}
-	if control, err := wal.ReadControlHead(s.path(dataDir)); err == nil && !control.Clean() {
-		db.crash = errors.New("PostgreSQL was not shut down")
+	db.role = role.New(cfg.Quorum)
+	if control, err := wal.ReadControlHead(s.Data()); err == nil && !control.Clean() {
+		db.role.Update(func(cur *role.Standing) { cur.Crash = errors.New("PostgreSQL was not shut down") })
 	}
-	s.withheld.Store(files.Exists(s.path(unconfirmedFile)))
-	s.hintAtWALSize()
-	if err := s.checkAddr(ctx); err != nil {
-		return err
-	}
-	db.relay, err = stream.OpenRelay(pgwire.SocketPath(s.path(relayDir), relayPort), s.service, s.dialPeer,
-		db.store.receivers)
+	data.HintAtWALSize(s.Home)
+	db.relay, err = stream.OpenRelay(pgwire.SocketPath(s.Path(process.RelayDir), process.RelayPort), service,
+		db.peers.Dial, db.store.Receivers)
 	return err
+}
+
+// furnish gives each room what it needs of those below it, and opens the server to other nodes.
+func (db *DB) furnish(cfg Config, service *stream.Service) {
+	r, s, store, relay, peers := db.role, db.server, db.store, db.relay, db.peers
+	access := &conf.Access{Server: s, Trusted: cfg.TrustListener}
+	quick, chores := session.New(r.Life, s, access.Refused), session.New(r.Life, s, access.Refused)
+	db.quick, db.chores, db.configurer = quick, chores, &conf.Configurer{Home: s.Home, Access: access}
+	db.applier = &conf.Applier{Role: r, Server: s, Configurer: db.configurer, Chores: chores, Wake: role.NewBell()}
+
+	tenure := &data.Tenure{Home: s.Home, WAL: store.WAL}
+	tenure.Withheld.Store(files.Exists(s.Path(conf.UnconfirmedFile)))
+	starter := &data.Starter{Server: s, Store: store, Tenure: tenure, Configurer: db.configurer, Service: service,
+		Ushered: cfg.Listener != nil}
+	db.locator = &data.Locator{Role: r, Server: s, Store: store, Relay: relay, Quick: quick}
+	db.archive = &data.Archive{Server: s}
+
+	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores}
+	db.reviewer = &health.Reviewer{Role: r, Server: s, WAL: store.WAL, RepairRelay: db.repairRelay,
+		Peers: peers, Quick: quick, Chores: chores, TendSlots: slots.Tend, TendCopies: slots.TendCopies}
+	db.monitor = &health.Monitor{Role: r, Server: s, Store: store, Tenure: tenure, Relay: relay, Quick: quick,
+		Delayed: &db.reviewer.Delayed}
+	db.portWatch = &health.PortWatch{Role: r, Monitor: db.monitor}
+
+	db.follower = &replica.Follower{Role: r, Server: s, Store: store, Starter: starter, Tenure: tenure,
+		Archive: db.archive, Relay: relay, RepairRelay: db.repairRelay, Peers: peers, Quick: quick, Chores: chores,
+		Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed}
+	db.mover = &replica.Mover{Role: r, Server: s, Store: store, Relay: relay, Peers: peers, Quick: quick,
+		Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed}
+
+	streams := &primary.Streams{Role: r, Server: s, Quick: quick, Vitals: &db.monitor.Vitals}
+	db.owner = &primary.Owner{Role: r, Server: s, Store: store, Starter: starter, Locator: db.locator, Tenure: tenure,
+		Archive: db.archive, Relay: relay, Quick: quick, Chores: chores, Vitals: &db.monitor.Vitals, Slots: slots,
+		Promoted: db.applier.Wake, Go: db.running.Go}
+	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
+		Slots: slots}
+
+	host := stream.Host{Ready: s.Ready, Login: db.login, Observe: streams.Observe, EndSenders: streams.EndSenders,
+		Remind:   streams.Remind,
+		Starting: func() bool { now := r.Look(); return now.Primacy != nil && now.Phase != role.HandingOver }, Logger: s.Log}
+	if cfg.TrustListener {
+		host.Obey = db.obey
+	}
+	db.usher = stream.OpenUsher(cfg.Listener, host)
+	db.handover.Usher, db.monitor.Usher = db.usher, db.usher // a replica uses neither
+}
+
+// login starts a session for another node.
+func (db *DB) login(ctx context.Context, hello pgwire.Startup) (net.Conn, []byte, error) {
+	if err := db.archive.RestorePartialFiles(); err != nil {
+		db.server.Log.Warn("cannot restore a partial WAL file, so a late replica may need a new copy", "error", err)
+	}
+	return db.configurer.Access.Login(ctx, hello)
 }
 
 // repairRelay makes the directory of the relay again, with what is in it, if somebody has removed or changed it.
 func (db *DB) repairRelay() error {
-	return cmp.Or(db.server.account.KeepPrivate(db.server.path(relayDir)), db.relay.Repair(), db.orders.Repair())
+	return cmp.Or(db.server.Account().KeepPrivate(db.server.Path(process.RelayDir)), db.relay.Repair(), db.orders.Repair())
 }
 
 // Close shuts the server down and waits for all goroutines.
 func (db *DB) Close() (err error) {
 	db.closing.Do(func() {
-		db.cancel()
-		db.op <- struct{}{} // for good: nobody starts the server again
-		now := db.look()
-		if now.primacy == nil && now.led != 0 {
-			db.settle(now.led)
-		} else if !db.server.postmaster.Stop(process.FastShutdown, closeTimeout) {
-			db.log.Warn("PostgreSQL did not shut down in time, and was stopped at once", "limit", closeTimeout)
+		db.role.Close()
+		now := db.role.Look()
+		if now.Primacy == nil && now.Led != 0 {
+			db.owner.Settle(now.Led)
+		} else if !db.server.Stop(process.FastShutdown, pace.Patience) {
+			db.server.Log.Warn("PostgreSQL did not shut down in time, and was stopped at once", "limit", pace.Patience)
 		}
 		db.usher.Close() // the server has sent all WAL
 		db.relay.Close()
 		db.running.Wait()
-		db.quick.close()
-		db.chores.close()
-		err = db.server.removeMemberSlots()
+		db.quick.Close()
+		db.chores.Close()
+		err = data.RemoveMemberSlots(db.server.Home)
 	})
 	return err
-}
-
-// SocketDir returns the directory of the server's Unix socket, for psql on this machine.
-func (db *DB) SocketDir() string { return db.server.cfg.Dir }
-
-// PrepareQuorum implements failover.QuorumPreparer.
-func (db *DB) PrepareQuorum(q protocol.WriteQuorum) {
-	db.update(func() { db.quorum, db.outdated = q, time.Now() })
-}
-
-// Fence implements failover.Database.
-func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
-	var cutting protocol.Epoch
-	db.update(func() {
-		db.fence, cutting = max(db.fence, epoch), db.cutting
-		if db.target.named() && db.target.epoch() < db.fence {
-			db.target.end()
-		}
-	})
-	db.endPrimacy(epoch)
-	err := db.relay.Raise(ctx, epoch)
-	if cutting != 0 && cutting < epoch && !db.store.look().spare() { // a spare node promises no position
-		return fmt.Errorf("the data is being changed to follow the primary of epoch %d", cutting)
-	}
-	return err
-}
-
-// Demote implements failover.Database. A primary is stopped before it returns. The follower
-// does the rest.
-func (db *DB) Demote(_ context.Context, d failover.Demotion) error {
-	if d.Primary == db.server.cfg.NodeID {
-		d.Primary = protocol.NoNode
-	}
-	db.endPrimacy(math.MaxUint64)
-	db.update(func() {
-		if db.target = db.target.replace(db.ctx, d); db.target.named() {
-			db.led = 0
-		}
-	})
-	db.follower.poke()
-	return db.store.updateRejoin(db.look().target)
-}
-
-// Contents implements failover.Identifier. The ID is PostgreSQL's system identifier.
-func (db *DB) Contents() failover.Contents {
-	data := db.store.look()
-	contents := failover.Contents{Foreign: cmp.Or(data.origin.Foreign, db.look().foreign)}
-	if !data.origin.Unused {
-		contents.ID = data.system
-	}
-	return contents
-}
-
-// Discard implements failover.Discarder. It deletes nothing.
-func (db *DB) Discard(ctx context.Context) error {
-	if err := db.lock(ctx); err != nil {
-		return err
-	}
-	defer db.unlock()
-	if db.look().primacy != nil {
-		return errors.New("this node is primary: hand over to another one first")
-	}
-	db.update(func() { db.cutting, db.cuts = math.MaxUint64, db.cuts+1 })
-	defer db.update(func() { db.cutting, db.foreign, db.led, db.crash = 0, "", 0, nil })
-	db.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
-	return db.store.setAside(time.Now())
 }
 
 // exited handles the end of the server. err is nil if this node has stopped it.
 func (db *DB) exited(err error) {
 	db.relay.Reset()
-	db.store.notePromotionByHand()
-	if err == nil || db.ctx.Err() != nil {
+	db.store.NotePromotionByHand()
+	if err == nil || db.role.Life.Err() != nil {
 		return
 	}
-	if p := db.server.postmaster.Current(); p != nil {
-		db.server.configurer.noteExit(p.Launch, err)
+	if p := db.server.Current(); p != nil {
+		db.configurer.NoteExit(p.Launch, err)
 	}
-	var before standing
-	db.update(func() {
-		before, db.crash, db.led = db.standing, err, 0
-		if db.phase != promoting { // Promote handles that itself
-			db.primacy = nil
+	var before role.Standing
+	db.role.Update(func(cur *role.Standing) {
+		before, cur.Crash, cur.Led = *cur, err, 0
+		if cur.Phase != role.Promoting { // Promote handles that itself
+			cur.Primacy = nil
 		}
 	})
-	if before.crash == nil { // the follower reports a server that does not start
-		db.log.Error(err.Error())
+	if before.Crash == nil { // the follower reports a server that does not start
+		db.server.Log.Error(err.Error())
 	}
-	if before.primacy != nil && before.phase != promoting {
-		before.primacy.end()
-		before.primacy.fail(err)
+	if before.Primacy != nil && before.Phase != role.Promoting {
+		before.Primacy.End()
+		before.Primacy.Fail(err)
 	}
-	db.follower.poke()
-}
-
-func (db *DB) lock(ctx context.Context) error {
-	select {
-	case db.op <- struct{}{}:
-		return nil
-	case <-db.ctx.Done():
-		return errors.New("the database is closed")
-	case <-ctx.Done():
-		return fmt.Errorf("the PostgreSQL server is being started or stopped: %w", context.Cause(ctx))
-	}
-}
-
-func (db *DB) unlock() { <-db.op }
-
-func (db *DB) look() standing {
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	return db.standing
-}
-
-// update runs change under mu.
-func (db *DB) update(change func()) {
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	change()
+	db.role.Wake.Ring()
 }
 
 // every starts a task that calls f at an interval until the database is closed.
 func (db *DB) every(interval time.Duration, f func(context.Context)) {
 	db.running.Go(func() {
-		for f(db.ctx); sleep(db.ctx, db.next(interval)) == nil; {
-			f(db.ctx)
+		for err := error(nil); err == nil; err = role.Sleep(db.role.Life, pace.Next(db.server.Node, interval)) {
+			f(db.role.Life)
 		}
 	})
-}
-
-// next returns the time until a periodic task is due.
-func (db *DB) next(interval time.Duration) time.Duration {
-	return pace.Next(db.server.cfg.NodeID, interval)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return context.Cause(ctx)
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
 }

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -17,7 +15,11 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -40,7 +42,7 @@ func (c *cluster) stall(id protocol.NodeID, query string) (resume func()) {
 	c.t.Helper()
 	var pids []int
 	for _, row := range c.must(id, query) {
-		pids = append(pids, number(row[0]))
+		pids = append(pids, process.Number(row[0]))
 	}
 	if len(pids) == 0 {
 		c.t.Fatalf("node %d has no process for %s", id, query)
@@ -60,7 +62,7 @@ const (
 func directCluster(t *testing.T, settings string) *cluster {
 	c := workingCluster(t, settings)
 	for _, id := range others(1) {
-		c.untilWay(id, directWay, "")
+		c.untilWay(id, decide.DirectWay, "")
 	}
 	c.untilAnswer(1, directSenders, "2")
 	return c
@@ -70,12 +72,12 @@ func directCluster(t *testing.T, settings string) *cluster {
 func TestDirectStreams(t *testing.T) {
 	c := directCluster(t, "")
 	c.must(1, "INSERT INTO t VALUES (2)")
-	c.configure(2, waySetting+" = relay")
-	c.untilWay(2, relayWay, waySetting)
+	c.configure(2, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilAnswer(1, directSenders, "1")
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "2")
-	c.configure(2, waySetting+" = direct")
-	c.untilWay(2, directWay, "")
+	c.configure(2, decide.WaySetting+" = direct")
+	c.untilWay(2, decide.DirectWay, "")
 
 	c.must(1, "INSERT INTO t VALUES (3)")
 	c.kill(1)
@@ -83,7 +85,7 @@ func TestDirectStreams(t *testing.T) {
 	other := 5 - second
 	c.must(second, "INSERT INTO t VALUES (4)")
 	c.demote(other, 3, second)
-	c.untilWay(other, directWay, "")
+	c.untilWay(other, decide.DirectWay, "")
 	c.must(second, "INSERT INTO t VALUES (5)")
 	c.untilRows(other, "5")
 }
@@ -130,15 +132,15 @@ func TestDirectSenderEndsBeforeTheNext(t *testing.T) {
 		c.nodes = append(c.nodes, c.open(id, nil))
 	}
 	c.work("")
-	c.untilWay(2, directWay, "")
+	c.untilWay(2, decide.DirectWay, "")
 	const senders = " FROM pg_stat_replication WHERE application_name LIKE '%node2'"
 	resume := c.stall(1, "SELECT pid"+senders)
 	c.nodes[1].relay.Leave("a test")
 	c.until("the node to end the sender", func() error {
-		if n := c.must(1, "SELECT count(*)"+senders)[0][0]; n != "1" {
+		if n := c.must(1, "SELECT count(*)"+senders)[0][0]; n > "1" {
 			t.Fatalf("node 2 has %s senders", n)
 		}
-		if len(c.must(1, "SELECT FROM pg_stat_activity WHERE query LIKE 'SELECT pg_terminate%walsender%'")) == 0 {
+		if len(c.must(1, "SELECT FROM pg_stat_activity WHERE query LIKE 'SELECT pid, pg_term%walsender%'")) == 0 {
 			return errors.New("it has not tried")
 		}
 		return nil
@@ -150,11 +152,12 @@ func TestDirectSenderEndsBeforeTheNext(t *testing.T) {
 
 // A receiver that arrives at a later start of the server, with the name that an earlier one has given, does not count.
 func TestLateDirectStreamDoesNotCount(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	db := c.nodes[0]
-	var name string
-	c.until("an offer", func() (err error) { name, err = db.offer(2, 2); return err })
-	if _, err := db.offer(2, 1); err == nil {
+	o, names := (&primary.Streams{Role: db.role, Server: db.server, Quick: db.quick, Vitals: &db.monitor.Vitals}).
+		Observe(c.within(), 1)
+	name := names.Direct(2)
+	if o.Serving {
 		t.Error("the primary offers a stream for another epoch")
 	}
 	counts := func() bool { return strings.Contains(c.must(1, "SHOW synchronous_standby_names")[0][0], name) }
@@ -170,21 +173,22 @@ func TestLateDirectStreamDoesNotCount(t *testing.T) {
 // Each cause that keeps a replica on the relay is named, and none ends the stream that works.
 func TestReasonsForTheRelay(t *testing.T) {
 	c := workingCluster(t, "ssl = off")
-	c.untilWay(2, relayWay, "ssl = off")
+	c.untilWay(2, decide.RelayWay, "ssl = off")
 	receiver := c.must(2, receiverPID)[0][0]
 	probe := func(address, want string) {
 		t.Helper()
-		target := c.nodes[1].look().target
+		target := c.nodes[1].role.Look().Target
 		target.Address = address
 		c.until("the reason "+want, func() error {
-			if _, err := c.nodes[1].server.probeDirect(target); err == nil || !strings.Contains(err.Error(), want) {
+			_, err := replica.ProbeDirect(c.nodes[1].server.Home, target)
+			if err == nil || !strings.Contains(err.Error(), want) {
 				return fmt.Errorf("it is %v", err)
 			}
 			return nil
 		})
 	}
 	rules := func(text string) {
-		c.edit(1, "pg_hba.conf", func(string) string { return text + "\n" + hostRules })
+		c.edit(1, "pg_hba.conf", func(string) string { return text + "\n" + conf.HostRules })
 	}
 	rules("host replication all all reject")
 	c.configure(1, "ssl = on")
@@ -193,11 +197,11 @@ func TestReasonsForTheRelay(t *testing.T) {
 	rules("host replication all all trust") // anybody could pose as the primary
 	c.untilAnswer(1, "SELECT pg_conf_load_time() > '"+loaded+"'", "t")
 	probe(c.addrs[0], "needs the rule")
-	c.must(1, "ALTER ROLE "+replicationRole+" PASSWORD 'other'")
+	c.must(1, "ALTER ROLE "+process.ReplicationRole+" PASSWORD 'other'")
 	rules("")
 	probe(c.addrs[0], "refuses the password")
 	c.configure(3, "ssl = on")
-	c.must(1, "ALTER ROLE "+replicationRole+" PASSWORD 'it''s a secret'")
+	c.must(1, "ALTER ROLE "+process.ReplicationRole+" PASSWORD 'it''s a secret'")
 	probe(c.addrs[2], "hot standby")
 	if now := c.must(2, receiverPID)[0][0]; now != receiver && !c.nodes[1].relay.Progress().Direct {
 		t.Errorf("the receiver %s has been replaced by %s", receiver, now)
@@ -243,7 +247,7 @@ func TestStandstillReturnsToTheRelay(t *testing.T) {
 			Lineage: c.lineage(2), Established: true}))
 	}
 	for _, id := range others(1) {
-		c.untilWay(id, directWay, "")
+		c.untilWay(id, decide.DirectWay, "")
 	}
 	shut.Store(true)
 	c.must(1, "INSERT INTO t VALUES (2)")
@@ -264,61 +268,5 @@ func TestServicesOfTheUserAreKept(t *testing.T) {
 	_, ours, _ := strings.Cut(contentOf(service.Path), "["+stream.ServiceName+"]\n")
 	if ours, theirs, _ := strings.Cut(ours, "["); ours != "host=/r\n" || !strings.Contains(theirs, "[other]\nhost=h\n") {
 		t.Errorf("the file has:\n%s", contentOf(service.Path))
-	}
-}
-
-func TestChooseWay(t *testing.T) {
-	var o wayState
-	for _, c := range []struct {
-		event  string
-		change func()
-		want   step
-		reason string
-	}{
-		{"a new stream", func() {}, rest, "begins there"},
-		{"it works, but the replay lags", func() { o.Working, o.counted, o.settled = true, true, true }, rest, "catch up"},
-		{"the replay is delayed", func() { o.keepsUp, o.delayed = true, true }, rest, "delayed"},
-		{"it keeps up", func() { o.delayed = false }, goDirect, ""},
-		{"the move has failed", func() { o.failure = "no TLS" }, rest, "no TLS"},
-		{"another system", func() { o.failure, o.impossible = "", io.EOF }, rest, "EOF"},
-		{"a misspelled setting", func() { o.impossible, o.setting = nil, "relai" }, rest, `"relai"`},
-		{"it is direct, and another replica leaves first", func() { o.Direct = true }, rest, ""},
-		{"its turn, but the replay lags", func() { o.turn, o.keepsUp = true, false }, rest, ""},
-		{"it keeps up again", func() { o.keepsUp = true }, goBack, waySetting},
-		{"its disk is slow", func() { o.setting, o.Behind, o.onDisk = directWay, math.MaxInt64, true }, rest, ""},
-		{"the network is", func() { o.onDisk = false }, fallBack, "stood still"},
-	} {
-		c.change()
-		if next, reason := chooseWay(o); next != c.want || !strings.Contains(reason, c.reason) {
-			t.Errorf("%s: %s because %q; want %s because %q", c.event, next, reason, c.want, c.reason)
-		}
-	}
-}
-
-// A replica that commits need moves only when its new stream has little to send again.
-func TestMayMove(t *testing.T) {
-	const file, late, early = 1 << 30, 5<<30 - 1, 4<<30 + 1
-	q := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3}, nil)
-	for name, c := range map[string]struct {
-		own, third protocol.LSN
-		idle, want bool
-	}{
-		"the other replica has all": {late, late, false, true}, "it is down": {late, 0, false, false},
-		"it lags": {late, early, false, false}, "nothing is written": {late, 0, true, true},
-		"the file is new": {early, 0, false, true},
-	} {
-		all := senders{{node: 1, flushed: c.own}, {node: 2, flushed: c.own}, {node: 3, flushed: c.third}}
-		if got := all.mayMove(2, q, file, c.idle); got != c.want {
-			t.Errorf("%s: %t", name, got)
-		}
-	}
-}
-
-func TestReplicasMoveOneAfterTheOther(t *testing.T) {
-	nodes := []protocol.NodeID{1, 4, 9, 12, 13}
-	for turn, id := range []protocol.NodeID{1, 9, 12, 13} {
-		if got := turnOf(id, 4, nodes); got != time.Duration(turn)*wayTurn {
-			t.Errorf("node %d waits for %v", id, got)
-		}
 	}
 }

@@ -10,17 +10,16 @@
 // sends the connection on to that primary. Fence closes the relay for older epochs, and waits until the replica's
 // receiver has ended. That takes milliseconds, and no setting of PostgreSQL has to change.
 //
-// A failover needs no SQL. Positions come from the WAL files, and a promotion is a file and a signal. Each owner
-// observes, lets a pure function decide, and takes one step:
+// A failover needs no SQL. Positions come from the WAL files, and a promotion is a file and a signal. This package has
+// the contract and the commands. The work is in the rooms below internal, which docs/adr/0001-layout.md lists in their
+// order; furnish connects them. Each owner in a room observes, lets a pure function decide, and takes one step:
 //
-//	follower    decide           how a replica comes to follow; only follower.replace destroys data
-//	promoter    decidePromotion  how it becomes primary
-//	mover       chooseWay        whether its WAL goes directly or through the relay
-//	configurer  sortOut          which of the cluster's settings it gets
-//	monitor     diagnose         whether it works; planSlots keeps its slots in order
-//
-// The inner packages know nothing of these owners: wal reads the WAL files, process runs the programs, stream has the
-// relay and its counterpart on the primary, conf reads and writes the configuration, and files is below them all.
+//	primary.Owner     decide.Promotion  how the server becomes primary; planSlots keeps its slots in order
+//	replica.Follower  decide.Replica    how a replica comes to follow; only Follower.replace destroys data
+//	replica.Mover     decide.Way        whether its WAL goes directly or through the relay
+//	stream.Usher      decide.Turn       which replica may be without a stream
+//	health.Monitor    diagnose          whether it works; decide.Hang ends a WAL receiver that hangs
+//	conf.Configurer   sortOut           which of the cluster's settings it gets
 //
 // A write is acknowledged when a quorum has flushed it, because synchronous_standby_names
 // has the write quorum of the cluster. docs/postgresql.md has the limits.

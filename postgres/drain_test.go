@@ -12,6 +12,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -21,7 +23,7 @@ import (
 func (c *cluster) client(settings ...string) *pgwire.Conn {
 	c.t.Helper()
 	s := c.nodes[0].server
-	conn, err := pgwire.Connect(c.within(), s.cfg.Dir, s.port, AdminRole, "postgres",
+	conn, err := pgwire.Connect(c.within(), s.Dir, s.Port, AdminRole, "postgres",
 		append([]string{"application_name", "client"}, settings...)...)
 	check(c.t, err)
 	c.t.Cleanup(func() { conn.Close() })
@@ -50,7 +52,7 @@ func (c *cluster) resume() {
 // suspend stops the one process of a node that matches a condition on pg_stat_activity.
 func (c *cluster) suspend(id protocol.NodeID, condition string) (resume func()) {
 	c.t.Helper()
-	pids := []int{number(c.must(id, "SELECT pid FROM pg_stat_activity WHERE "+condition)[0][0])}
+	pids := []int{process.Number(c.must(id, "SELECT pid FROM pg_stat_activity WHERE "+condition)[0][0])}
 	process.SignalAll(pids, syscall.SIGSTOP)
 	resume = sync.OnceFunc(func() { process.SignalAll(pids, syscall.SIGCONT) })
 	c.t.Cleanup(resume)
@@ -104,7 +106,7 @@ func commitsGetTheirAnswers(c *cluster) {
 	clients.Wait()
 	c.resume()
 	for i, row := range c.must(1, "SELECT count(*) FROM answers GROUP BY client ORDER BY client") {
-		if number(row[0]) != told[i] {
+		if process.Number(row[0]) != told[i] {
 			c.t.Errorf("client %d was told of %d commits, and %s have taken effect", i, told[i], row[0])
 		}
 	}
@@ -139,7 +141,7 @@ func forgottenTransactionIsRolledBack(c *cluster) {
 	_, err := c.client().Query(c.within(), "BEGIN; INSERT INTO t VALUES (4)")
 	check(c.t, err)
 	began := time.Now()
-	if stopping := c.handOver(lastGrace); time.Since(began)-stopping < lastGrace {
+	if stopping := c.handOver(primary.LastGrace); time.Since(began)-stopping < primary.LastGrace {
 		c.t.Error("the drain has not waited for it")
 	}
 	c.resume()
@@ -149,7 +151,7 @@ func forgottenTransactionIsRolledBack(c *cluster) {
 func slowCheckpointDisturbsNobody(c *cluster) {
 	session := c.client()
 	resume := c.suspend(1, "backend_type = 'checkpointer'")
-	ctx, cancel := context.WithTimeout(c.within(), lastGrace)
+	ctx, cancel := context.WithTimeout(c.within(), primary.LastGrace)
 	defer cancel()
 	h := failover.Handover{To: 2, Progress: func(string) {}}
 	if c.nodes[0].PrepareHandover(ctx, h) == nil {
@@ -165,9 +167,9 @@ func slowCheckpointDisturbsNobody(c *cluster) {
 func stalledReceiversAreNotAwaited(c *cluster) {
 	c.client("replication", "true", "application_name", "backup")
 	c.suspend(1, "application_name = 'backup'")
-	c.untilWay(3, directWay, "") // it has no receiver while it moves
+	c.untilWay(3, decide.DirectWay, "") // it has no receiver while it moves
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
-	if took := c.handOver(lastGrace); took >= stopWritesLimit {
+	if took := c.handOver(primary.LastGrace); took >= primary.StopWritesLimit {
 		c.t.Errorf("the shutdown took %v", took)
 	}
 	c.untilLevel(2)
@@ -175,34 +177,9 @@ func stalledReceiversAreNotAwaited(c *cluster) {
 	c.resume()
 	c.client("replication", "true", "application_name", "backup")
 	c.suspend(1, "application_name = 'backup'")
-	c.handOver(lastGrace)
-	if control, err := wal.ReadControlHead(c.nodes[0].server.path(dataDir)); err != nil || !control.Clean() {
+	c.handOver(primary.LastGrace)
+	if control, err := wal.ReadControlHead(c.nodes[0].server.Data()); err != nil || !control.Clean() {
 		c.t.Errorf("a backup has prevented a clean shutdown: %+v, %v", control, err)
-	}
-}
-
-func TestVerdicts(t *testing.T) {
-	for want, backends := range map[verdict][]backend{
-		certain: {
-			{state: "idle", query: "COMMIT"},
-			{state: "idle in transaction", wrote: true},
-			{state: "disabled", wrote: true, waitType: "Client", wait: "ClientRead"},
-			{state: "active", query: "SELECT CASE WHEN true THEN 1 END"},
-			{state: "active", wrote: true, waitType: "Lock", wait: "transactionid"},
-		},
-		afterQuorum: {{state: "active", wrote: true, waitType: "IPC", wait: "SyncRep", query: "INSERT INTO commits"}},
-		inDoubt: {
-			{state: "active", wrote: true},
-			{state: "active", wrote: true, waitType: "IO", wait: "WALSync"},
-			{state: "active", wrote: true, waitType: "IPC", wait: "SyncRep", query: "/* a\nb */ -- c\n commit"},
-			{state: "active", waitType: "Client", wait: "ClientRead", query: "END"},
-		},
-	} {
-		for _, b := range backends {
-			if got := b.judge(); got != want {
-				t.Errorf("%+v: verdict %d, want %d", b, got, want)
-			}
-		}
 	}
 }
 
@@ -216,7 +193,7 @@ func TestHandoverKeepsTheLastWAL(t *testing.T) {
 			return err
 		})
 		c.handOver(time.Second)
-		_, log, _ := strings.Cut(contentOf(c.nodes[0].server.path(logFile)), "received smart shutdown")
+		_, log, _ := strings.Cut(contentOf(c.nodes[0].server.Path(process.LogFile)), "received smart shutdown")
 		if strings.Contains(log, "has already been removed") {
 			t.Fatal("the shutdown has removed WAL that a replica needed")
 		}
@@ -226,11 +203,11 @@ func TestHandoverKeepsTheLastWAL(t *testing.T) {
 
 // The next primary has given up its stream for a move, and is slow to open the next one.
 func TestHandoverDuringAMove(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
-	c.untilWay(2, relayWay, waySetting)
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilRows(2, "1")
-	time.AfterFunc(500*time.Millisecond, c.stallMove(relayWay, directWay))
-	c.handOver(lastGrace)
+	time.AfterFunc(500*time.Millisecond, c.stallMove(decide.RelayWay, decide.DirectWay))
+	c.handOver(primary.LastGrace)
 	c.untilLevel(2)
 }
 

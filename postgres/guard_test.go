@@ -16,6 +16,8 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -48,7 +50,7 @@ func buildGuard(t *testing.T, bin, dir string) string {
 	if out, err := build.CombinedOutput(); err != nil {
 		t.Fatalf("build the guard: %v\n%s", err, out)
 	}
-	built, _ := filepath.Glob(filepath.Join(dir, guardName+"*.so")) // the pattern is valid
+	built, _ := filepath.Glob(filepath.Join(dir, process.GuardName+"*.so")) // the pattern is valid
 	if len(built) != 1 {
 		t.Fatalf("the Makefile has built %q", built)
 	}
@@ -73,10 +75,10 @@ func newGuarded(t *testing.T) guarded {
 	t.Cleanup(func() { _ = lease.Close() })
 	db := c.open(1, func(cfg *Config) { cfg.Guard, cfg.LeaseFile = guard, file })
 	c.nodes = append(c.nodes, db)
-	check(t, db.lock(c.within()))
-	check(t, db.store.create(c.within()))
+	check(t, db.role.Lock(c.within()))
+	check(t, db.store.Create(c.within()))
 	c.configure(1, "max_prepared_transactions = 5")
-	db.unlock()
+	db.role.Unlock()
 
 	g := guarded{c, lease, clock.Boot() + time.Hour}
 	lease.Publish(guardedEpoch, g.valid)
@@ -100,7 +102,7 @@ func (g guarded) loseQuorum() (resume func()) { return g.suspend(1, "backend_typ
 // ask runs a query in a new session of a client that does not want to wait for replicas.
 func (g guarded) ask(query string, settings ...string) error {
 	db := g.nodes[0]
-	conn, err := pgwire.Connect(g.within(), db.SocketDir(), db.server.port, AdminRole, "postgres",
+	conn, err := pgwire.Connect(g.within(), db.SocketDir(), db.server.Port, AdminRole, "postgres",
 		append(settings, "synchronous_commit", "local")...)
 	if err != nil {
 		return err
@@ -274,7 +276,7 @@ func keepExpired(t *testing.T, node *leasefile.Writer, epoch protocol.Epoch) (st
 	node.Publish(epoch, clock.Boot())
 	var running sync.WaitGroup
 	running.Go(func() {
-		for sleep(ctx, 10*time.Millisecond) == nil {
+		for role.Sleep(ctx, 10*time.Millisecond) == nil {
 			node.Publish(epoch, clock.Boot())
 		}
 	})

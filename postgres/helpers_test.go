@@ -28,12 +28,12 @@ func workingCluster(t *testing.T, settings string) *cluster {
 // work makes a workingCluster of three open nodes.
 func (c *cluster) work(settings string) *cluster {
 	t, db := c.t, c.nodes[0]
-	check(t, db.lock(c.within()))
-	err := db.store.create(c.within())
+	check(t, db.role.Lock(c.within()))
+	err := db.store.Create(c.within())
 	if err == nil {
 		c.configure(1, "shared_buffers = 16MB\n"+settings)
 	}
-	db.unlock()
+	db.role.Unlock()
 	check(t, err)
 	c.elect(2, 1, 2, 3)
 	c.must(1, "CREATE TABLE t AS SELECT 1 AS id")
@@ -53,9 +53,9 @@ func (c *cluster) configure(id protocol.NodeID, settings string) {
 
 func (c *cluster) edit(id protocol.NodeID, name string, edit func(string) string) {
 	c.t.Helper()
-	_, err := c.nodes[id-1].server.editFile(name, edit)
+	_, err := c.nodes[id-1].configurer.Access.Edit(name, edit)
 	check(c.t, err)
-	c.nodes[id-1].server.postmaster.Signal(syscall.SIGHUP)
+	c.nodes[id-1].server.Signal(syscall.SIGHUP)
 }
 
 func (c *cluster) reopen(id protocol.NodeID) *DB {
@@ -119,7 +119,7 @@ func (c *cluster) switchWAL(id protocol.NodeID) string {
 // makeDir makes a directory of the servers' user.
 func (c *cluster) makeDir(name string) string {
 	c.t.Helper()
-	check(c.t, c.nodes[0].server.account.MakeDir(filepath.Join(c.dir, name)))
+	check(c.t, c.nodes[0].server.Account().MakeDir(filepath.Join(c.dir, name)))
 	return filepath.Join(c.dir, name)
 }
 

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 )
 
 // A replica that has been away may have data of any age, so it does not serve before its stream works.
@@ -20,7 +22,7 @@ func TestReplicaServesOnlyOnceItStreams(t *testing.T) {
 		if got.Fault == "" {
 			t.Fatal("the replica serves without a stream")
 		}
-		if !strings.HasPrefix(got.Fault, faultNoWAL) || !got.Disconnected {
+		if !strings.HasPrefix(got.Fault, health.FaultNoWAL) || !got.Disconnected {
 			return errors.New(got.Fault)
 		}
 		return nil

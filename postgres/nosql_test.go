@@ -10,6 +10,10 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -31,7 +35,7 @@ func TestFailoverWithoutSQL(t *testing.T) {
 	check(t, err)
 	for i, id := range others(1) {
 		c.until("the replay to wait", func() error {
-			rows, err := readers[i].Query(c.within(), "SELECT pg_stat_clear_snapshot(); SELECT "+replayWaits)
+			rows, err := readers[i].Query(c.within(), "SELECT pg_stat_clear_snapshot(); SELECT "+health.ReplayWaits)
 			if err == nil && rows[1][0] != "t" {
 				err = errors.New("it does not")
 			}
@@ -55,7 +59,7 @@ func TestFailoverWithoutSQL(t *testing.T) {
 func TestLockedOutReplicasEndThePrimacy(t *testing.T) {
 	c := workingCluster(t, "")
 	c.until("the node's session", func() error {
-		_, err := c.nodes[0].quick.query(c.within(), forever, "SELECT 1")
+		_, err := c.nodes[0].quick.Query(c.within(), session.Forever, "SELECT 1")
 		return err
 	})
 	holder := c.hold(1, "BEGIN; LOCK pg_authid; INSERT INTO t VALUES (2); "+
@@ -89,7 +93,7 @@ func TestPromotionBeforeHotStandby(t *testing.T) {
 	c.kill(1)
 	for _, id := range others(1) {
 		c.reopen(id)
-		if c.position(id); c.nodes[id-1].server.postmaster.Ready() {
+		if c.position(id); c.nodes[id-1].server.Ready() {
 			t.Errorf("node %d accepts connections, so this test shows nothing", id)
 		}
 	}
@@ -103,8 +107,8 @@ func TestQuorumCountsMembersOnce(t *testing.T) {
 	c := workingCluster(t, "")
 	s := c.nodes[0].server
 	ctx, cancel := context.WithCancel(t.Context())
-	outsider := s.programs.Command(ctx, "pg_receivewal", "--synchronous", "-D", c.makeDir("outside"), "-d",
-		conninfo("host", s.cfg.Dir, "port", strconv.Itoa(s.port), "user", AdminRole, "application_name", "node2"))
+	outsider := s.Programs().Command(ctx, "pg_receivewal", "--synchronous", "-D", c.makeDir("outside"), "-d",
+		session.Conninfo("host", s.Dir, "port", strconv.Itoa(s.Port), "user", AdminRole, "application_name", "node2"))
 	check(t, outsider.Start())
 	defer outsider.Wait()
 	defer cancel()
@@ -113,19 +117,18 @@ func TestQuorumCountsMembersOnce(t *testing.T) {
 
 	const senders = " FROM pg_stat_replication WHERE application_name = 'aiondb_ha_node2'"
 	old := c.must(1, "SELECT pid"+senders)[0][0]
-	check(t, syscall.Kill(number(old), syscall.SIGSTOP))
-	defer syscall.Kill(number(old), syscall.SIGCONT)
-	conn, err := s.dialPeer(c.within(), stream.Peer{Node: 1})
+	check(t, syscall.Kill(process.Number(old), syscall.SIGSTOP))
+	defer syscall.Kill(process.Number(old), syscall.SIGCONT)
+	conn, err := c.nodes[0].peers.Dial(c.within(), stream.Peer{Node: 1})
 	check(t, err)
 	patience, stop := context.WithTimeout(t.Context(), time.Second)
 	defer stop()
-	if second, err := pgwire.Start(patience, conn, replicationRole, "postgres", "replication", "true",
+	if second, err := pgwire.Start(patience, conn, process.ReplicationRole, "postgres", "replication", "true",
 		"application_name", "node2"); err == nil {
 		second.Close()
 		t.Fatal("node 2 has got a second WAL sender beside its first")
 	}
-	check(t, syscall.Kill(number(old), syscall.SIGCONT))
-	c.untilAnswer(1, "SELECT pid <> "+old+" AND sync_state = 'quorum'"+senders, "t")
+	c.untilAnswer(1, "SELECT pid <> "+old+" AND sync_state = 'quorum'"+senders, "t") // the usher reminds that one
 }
 
 // Servers replicate with their password if the listener is not trusted, or if there is none.
@@ -139,18 +142,19 @@ func TestReplicationWithPassword(t *testing.T) {
 			c.nodes = append(c.nodes, c.open(1, change), c.open(2, change))
 			c.must(c.elect(2, 1, 2), "CREATE TABLE t AS SELECT 1")
 			c.untilRows(2, "1")
-			conn, err := c.nodes[1].server.dialPeer(c.within(), stream.Peer{Node: 1, Address: c.addrs[0]})
+			conn, err := c.nodes[1].peers.Dial(c.within(), stream.Peer{Node: 1, Address: c.addrs[0]})
 			check(t, err)
-			if _, err := pgwire.Start(c.within(), conn, replicationRole, "postgres"); !errors.Is(err, pgwire.ErrPassword) {
+			_, err = pgwire.Start(c.within(), conn, process.ReplicationRole, "postgres")
+			if !errors.Is(err, pgwire.ErrPassword) {
 				t.Errorf("a connection without the password: %v", err)
 			}
 
 			c.must(1, "ALTER DATABASE postgres SET search_path = public, pg_catalog; CREATE FUNCTION "+
 				"public.pg_control_checkpoint(OUT timeline_id int) LANGUAGE sql AS 'SELECT 1 / 0'")
-			source, err := openSource(c.nodes[1].server, c.nodes[1].look().target)
+			source, err := c.nodes[1].peers.OpenSource(c.nodes[1].role.Look().Target)
 			check(t, err)
-			defer source.close()
-			if err := source.checkpoint(); err != nil {
+			defer source.Close()
+			if err := source.Checkpoint(); err != nil {
 				t.Errorf("the node has called the function of a user: %v", err)
 			}
 		})
@@ -191,8 +195,8 @@ func TestCondition(t *testing.T) {
 	check(t, c.nodes[1].Close())
 	c.untilFault(1, "commits wait")
 
-	check(t, c.nodes[0].server.postmaster.Current().Cmd.Process.Signal(syscall.SIGSTOP))
-	defer c.nodes[0].server.postmaster.Signal(syscall.SIGCONT)
+	check(t, c.nodes[0].server.Current().Cmd.Process.Signal(syscall.SIGSTOP))
+	defer c.nodes[0].server.Signal(syscall.SIGCONT)
 	c.untilFault(1, "connection attempts")
 	select {
 	case <-c.failed:
@@ -220,7 +224,7 @@ func TestReplayLagDuringAPromotion(t *testing.T) {
 	lag := make(chan uint64, 1)
 	go func() {
 		defer resume()
-		for db.look().primacy == nil && sleep(t.Context(), time.Millisecond) == nil {
+		for db.role.Look().Primacy == nil && role.Sleep(t.Context(), time.Millisecond) == nil {
 		}
 		lag <- db.Condition().ReplayLag
 	}()

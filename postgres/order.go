@@ -6,12 +6,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"path/filepath"
 	"syscall"
-	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -22,7 +25,7 @@ const (
 	// orderPort is part of the name of that socket.
 	orderPort = 3
 	// orderTimeout limits an order, the checkpoint of a restart included.
-	orderTimeout = 10 * time.Minute
+	orderTimeout = 20 * pace.PatienceLong
 
 	nodeParameter             = "aiondb_ha.node"
 	reloadOrder, restartOrder = "reload", "restart"
@@ -46,34 +49,25 @@ func Recopy(ctx context.Context, dir string) error {
 	return sendOrder(ctx, dir, protocol.NoNode, recopyOrder)
 }
 
-// recopyCommand returns how an operator calls Recopy for this server.
-func (s *server) recopyCommand() string {
-	return "aiondb-ha postgres recopy " + filepath.Dir(s.cfg.Dir)
-}
-
-// damaged adds the remedy to an error that damaged data may have caused.
-func (s *server) damaged(err error) error {
-	return fmt.Errorf("%w. If the data is damaged, run: %s", err, s.recopyCommand())
-}
-
-func (db *DB) orderRecopy() error {
+func (db *DB) orderRecopy() (err error) {
 	if reason := db.Contents().Foreign; reason != "" {
-		return errors.New(db.server.keeps(reason))
+		return errors.New(db.server.Keeps(reason))
 	}
-	db.mu.Lock()
-	defer db.mu.Unlock()
-	if db.primacy != nil {
-		return errors.New("this node is primary: run aiondb-ha switchover first")
-	} else if !db.target.named() {
-		return errors.New("this node has no primary to copy from: see aiondb-ha status")
-	}
-	db.recopy = db.target.epoch()
-	db.follower.poke()
-	return nil
+	defer db.role.Wake.Ring()
+	db.role.Update(func(cur *role.Standing) {
+		if cur.Primacy != nil {
+			err = errors.New("this node is primary: run aiondb-ha switchover first")
+		} else if !cur.Target.Named() {
+			err = errors.New("this node has no primary to copy from: see aiondb-ha status")
+		} else {
+			cur.Recopy = cur.Target.Epoch()
+		}
+	})
+	return err
 }
 
 func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order string) error {
-	conn, err := pgwire.Connect(ctx, filepath.Join(dir, relayDir), orderPort, replicationRole, "postgres",
+	conn, err := pgwire.Connect(ctx, filepath.Join(dir, process.RelayDir), orderPort, process.ReplicationRole, "postgres",
 		stream.OrderParameter, order, nodeParameter, node.String())
 	if reported := (*pgwire.Error)(nil); errors.As(err, &reported) {
 		return errors.New(reported.Message)
@@ -86,21 +80,17 @@ func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order stri
 
 // serveOrders takes orders from this machine until the listener is closed.
 func (db *DB) serveOrders() {
-	defer context.AfterFunc(db.ctx, db.orders.Close)()
-	for {
-		conn, err := db.orders.Accept()
-		if err != nil {
-			return
-		}
+	defer context.AfterFunc(db.role.Life, db.orders.Close)()
+	db.orders.Serve(func(conn *net.UnixConn) {
 		db.running.Go(func() {
-			ctx, cancel := context.WithTimeout(db.ctx, orderTimeout)
+			ctx, cancel := context.WithTimeout(db.role.Life, orderTimeout)
 			defer cancel()
 			context.AfterFunc(ctx, func() { _ = conn.Close() })
 			if hello, err := pgwire.ReadStartup(conn); err == nil {
 				stream.AnswerOrder(conn, db.routeOrder(ctx, hello))
 			}
 		})
-	}
+	})
 }
 
 func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
@@ -111,12 +101,12 @@ func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 	if err != nil {
 		return err
 	}
-	if node == db.server.cfg.NodeID {
+	if node == db.server.Node {
 		return db.obey(hello.Get(stream.OrderParameter))
 	}
-	dialing, cancel := context.WithTimeout(ctx, stream.LoginTimeout)
+	dialing, cancel := context.WithTimeout(ctx, pace.Near.Work())
 	defer cancel()
-	conn, err := db.server.dialPeer(dialing, stream.Peer{Node: node})
+	conn, err := db.peers.Dial(dialing, stream.Peer{Node: node})
 	if err != nil {
 		return err
 	}
@@ -134,64 +124,55 @@ func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 
 // obey carries out an order for this node.
 func (db *DB) obey(order string) error {
-	ctx, cancel := context.WithTimeout(db.ctx, orderTimeout)
+	ctx, cancel := context.WithTimeout(db.role.Life, orderTimeout)
 	defer cancel()
 	if order != reloadOrder && order != restartOrder {
 		return fmt.Errorf("this node does not know the order %q: upgrade it", order)
 	}
-	if _, err := db.server.configured(ctx); err != nil {
+	if _, err := db.configurer.Configured(ctx); err != nil {
 		return err
 	}
-	rows, err := db.chores.query(ctx, forever, "SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL")
+	rows, err := db.chores.Query(ctx, session.Forever,
+		"SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL")
 	if err != nil {
 		return err
 	}
 	if len(rows) > 0 {
 		return fmt.Errorf("pg_hba.conf, line %s: %s", rows[0][0], rows[0][1])
 	}
-	if err := db.server.configurer.checkOwn(ctx, len(db.look().quorum.Nodes)); err != nil {
+	if err := db.configurer.CheckOwn(ctx, len(db.role.Look().Quorum.Nodes)); err != nil {
 		return fmt.Errorf("the server would not start with its configuration. %w", err)
 	}
-	db.log.Info("carrying out an operator's order", "order", order)
+	db.server.Log.Info("carrying out an operator's order", "order", order)
 	if order == reloadOrder {
-		db.server.postmaster.Signal(syscall.SIGHUP)
+		db.server.Signal(syscall.SIGHUP)
 		return nil
 	}
-	db.server.configurer.trustAgain()
+	if _, err := db.server.InstalledGuard(); err != nil {
+		return err
+	}
+	db.configurer.FellBack.Set(nil)
 	if err := db.restartServer(ctx); err != nil {
 		return err
 	}
 	for {
-		now := db.look()
-		if db.server.postmaster.Ready() && (now.primacy != nil || db.relay.Progress().Working) && db.Condition().Fault == "" {
-			db.applier.poke()
-			return db.server.configurer.fellBack()
+		now := db.role.Look()
+		if db.server.Ready() && (now.Primacy != nil || db.relay.Progress().Working) && db.Condition().Fault == "" {
+			db.applier.Wake.Ring()
+			return db.configurer.FellBack.Look()
 		}
-		if db.server.configurer.fellBack() != nil { // it gets another start
-			now.crash = nil
+		if db.configurer.FellBack.Look() != nil { // it gets another start
+			now.Crash = nil
 		}
-		if err := cmp.Or(now.crash, sleep(ctx, retryMin)); err != nil {
+		if err := cmp.Or(now.Crash, role.Sleep(ctx, pace.Retry.First)); err != nil {
 			return fmt.Errorf("PostgreSQL does not work after its restart: %w", err)
 		}
 	}
 }
 
 func (db *DB) restartServer(ctx context.Context) error {
-	if p := db.look().primacy; p != nil {
-		return db.restartPrimary(ctx, p)
+	if p := db.role.Look().Primacy; p != nil {
+		return db.handover.Restart(ctx, p)
 	}
-	_, _ = db.chores.query(ctx, forever, "CHECKPOINT") // so that the one of the shutdown is short
-	if err := db.awaitLeave(ctx); err != nil {
-		return err
-	}
-	if err := db.lock(ctx); err != nil {
-		return err
-	}
-	defer db.unlock()
-	if db.look().primacy != nil {
-		return errors.New("this node has become primary meanwhile: try again")
-	}
-	db.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
-	db.follower.poke()
-	return nil
+	return db.follower.Restart(ctx)
 }

@@ -6,7 +6,9 @@ import (
 	"os"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 )
 
@@ -22,7 +24,7 @@ func TestWALReaderAgreesWithServer(t *testing.T) {
 	for _, call := range []string{message(1), message(9000), "pg_switch_wal()", message(5 << 20)} {
 		c.must(1, "SET synchronous_commit = local; SELECT "+call)
 		c.until("the same end after "+call, func() error { // the server may write in between
-			end, err := End(t.Context(), db.server.cfg.Dir)
+			end, err := End(t.Context(), db.server.Dir)
 			if want := wal.LSNOrZero(c.must(1, flushed)[0][0]); err == nil && (end.LSN != want || c.position(1) != end) {
 				err = fmt.Errorf("%v instead of %d", end, want)
 			}
@@ -31,15 +33,15 @@ func TestWALReaderAgreesWithServer(t *testing.T) {
 	}
 	last := c.position(1)
 	c.kill(1)
-	data := db.server.path(dataDir)
-	w, err := wal.Open(data)
-	check(t, errors.Join(err, db.server.postmaster.StopLeftover(), os.Remove(w.File(2, last.LSN))))
-	tracker := wal.NewTracker(data)
+	dir := db.server.Data()
+	w, err := wal.Open(dir)
+	check(t, errors.Join(err, db.server.StopLeftover(), os.Remove(w.File(2, last.LSN))))
+	tracker := wal.NewTracker(dir)
 	cut, err := tracker.End()
-	check(t, errors.Join(err, files.Remove(db.server.dataPath(standbyFile))))
-	check(t, db.server.alone(c.within(), data, ""))
+	check(t, errors.Join(err, files.Remove(db.server.DataPath(process.StandbyFile))))
+	check(t, data.Alone(c.within(), db.server.Home, dir, ""))
 	// Up to this limit the tracker can only find the checkpoint by reading on from the last page before it.
-	control, _ := wal.ReadControlHead(data)
+	control, _ := wal.ReadControlHead(dir)
 	before, err := tracker.Flushed(2, control.Checkpoint)
 	if err != nil || before.Position != cut.Position && before.LSN != control.Checkpoint || cut.LSN >= last.LSN {
 		t.Errorf("the WAL was cut at %v, and ends before the checkpoint at %v, %v", cut, before, err)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -35,15 +36,15 @@ func (c *cluster) promoteNode2() <-chan error {
 }
 
 func setReplayPatience(t *testing.T, to time.Duration) {
-	patience := replayPatience
-	t.Cleanup(func() { replayPatience = patience }) // after the nodes have been closed
-	replayPatience = to
+	patience := health.ReplayPatience
+	t.Cleanup(func() { health.ReplayPatience = patience }) // after the nodes have been closed
+	health.ReplayPatience = to
 }
 
 // withDeafWorker returns a cluster in which node 2's worker that copies slots does not stop when PostgreSQL asks it to.
 // A worker that has just started misses that request. A suspended one stands in, because the gap lasts a millisecond.
 func withDeafWorker(t *testing.T) (c *cluster, pid string, resume func()) {
-	if major, _, _ := process.Version(emptyCluster(t).bin); major < 17 {
+	if in, _ := process.Find(emptyCluster(t).bin); in.Major < 17 {
 		t.Skip("needs PostgreSQL 17 or later: make postgres-short")
 	}
 	c = workingCluster(t, "wal_level = logical\nhot_standby_feedback = on\nsync_replication_slots = on\n"+
@@ -98,9 +99,9 @@ func TestPromotionWaitsForACommand(t *testing.T) {
 	setReplayPatience(t, 2*time.Second)
 	c := workingCluster(t, "recovery_end_command = 'if [ -e slow ]; then sleep 5; rm slow; fi'")
 	s := c.nodes[1].server
-	check(t, s.account.WriteFile(s.dataPath("slow"), []byte("x")))
+	check(t, s.Account().WriteFile(s.DataPath("slow"), []byte("x")))
 	check(t, <-c.promoteNode2())
-	if contentOf(s.dataPath("slow")) != "" {
+	if contentOf(s.DataPath("slow")) != "" {
 		t.Error("the command has not run to its end")
 	}
 }
@@ -111,13 +112,13 @@ func TestServerStartsWithTheLastQuorum(t *testing.T) {
 	prepared := protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil)
 	db := c.nodes[1]
 	db.PrepareQuorum(prepared)
-	check(t, db.lock(c.within()))
-	_, err := db.follower.takeStep()
-	db.unlock()
+	check(t, db.role.Lock(c.within()))
+	_, err := db.follower.TakeStep()
+	db.role.Unlock()
 	check(t, err)
 	db = c.reopen(2)
 	c.untilRows(2, "1")
-	if l := db.server.postmaster.Current().Launch; !l.counts(prepared) {
-		t.Errorf("the server counts by %v", l.quorum)
+	if l := db.server.Current().Launch; !l.Counts(prepared) {
+		t.Errorf("the server counts by %v", l.Quorum)
 	}
 }

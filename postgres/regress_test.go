@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/internal/clock"
 	"github.com/aiondb/aiondb-ha/internal/proxy"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -42,7 +43,7 @@ func TestRegressionSuite(t *testing.T) {
 	c.work(settings)
 	c.untilAnswer(1, "SELECT setting FROM pg_settings WHERE name = 'aiondb_guard.lease_file'", lease)
 	s, suite := c.nodes[0].server, c.buildSuite(source)
-	guarded := c.regress(suite, "guarded", s.cfg.Dir, s.port)
+	guarded := c.regress(suite, "guarded", s.Dir, s.Port)
 	c.must(1, "ALTER ROLE "+AdminRole+" PASSWORD '"+suitePassword+"'")
 	proxied := c.regress(suite, "proxied", "127.0.0.1", c.startProxy(1))
 	sameResults(t, guarded, proxied)
@@ -51,15 +52,15 @@ func TestRegressionSuite(t *testing.T) {
 		c.untilRows(id, "2")
 	}
 
-	data := filepath.Join(c.makeDir("lone"), "data")
-	check(t, s.initdb(c.within(), data))
-	check(t, s.account.WriteFile(filepath.Join(data, "postgresql.auto.conf"),
-		[]byte(settings+"listen_addresses = ''\nport = 1\nunix_socket_directories = '"+data+"'\n")))
-	check(t, s.account.WriteFile(filepath.Join(data, "pg_hba.conf"), []byte("local all all trust\n")))
-	_, err = s.programs.Run(c.within(), "pg_ctl", "start", "-D", data, "-l", data+".log")
+	dir := filepath.Join(c.makeDir("lone"), "data")
+	check(t, data.Initdb(c.within(), s.Home, dir, nil))
+	check(t, s.Account().WriteFile(filepath.Join(dir, "postgresql.auto.conf"),
+		[]byte(settings+"listen_addresses = ''\nport = 1\nunix_socket_directories = '"+dir+"'\n")))
+	check(t, s.Account().WriteFile(filepath.Join(dir, "pg_hba.conf"), []byte("local all all trust\n")))
+	_, err = s.Programs().Run(c.within(), "pg_ctl", "start", "-D", dir, "-l", dir+".log")
 	check(t, err)
-	defer s.programs.Run(t.Context(), "pg_ctl", "stop", "-D", data, "-m", "immediate")
-	sameResults(t, c.regress(suite, "plain", data, 1), guarded)
+	defer s.Programs().Run(t.Context(), "pg_ctl", "stop", "-D", dir, "-m", "immediate")
+	sameResults(t, c.regress(suite, "plain", dir, 1), guarded)
 }
 
 // suitePassword is that of the superuser, for logins over TCP.
@@ -79,7 +80,7 @@ func (p onePrimary) WatchPrimary(ctx context.Context, _ bool) iter.Seq2[api.Prim
 // startProxy runs a proxy for a primary until the test ends, and returns its port.
 func (c *cluster) startProxy(id protocol.NodeID) int {
 	c.t.Helper()
-	p, err := proxy.New(proxy.Config{Logger: c.nodes[id-1].server.cfg.Logger.Named("proxy"), Nodes: []proxy.Node{
+	p, err := proxy.New(proxy.Config{Logger: c.nodes[id-1].server.Log.Named("proxy"), Nodes: []proxy.Node{
 		onePrimary{Node: id, Primary: id, Epoch: 2, Address: c.addrs[id-1], Engine: "postgres", Phase: api.PhaseServing}}})
 	check(c.t, err)
 	l, err := proxy.Listen("127.0.0.1:0")
@@ -130,7 +131,7 @@ func (c *cluster) buildSuite(source string) (dir string) {
 func (c *cluster) regress(suite, name, host string, port int) []string {
 	c.t.Helper()
 	dir := c.makeDir(name)
-	run := c.nodes[0].server.programs.Command(c.t.Context(), "pg_regress", "--bindir", c.bin, "--inputdir", suite,
+	run := c.nodes[0].server.Programs().Command(c.t.Context(), "pg_regress", "--bindir", c.bin, "--inputdir", suite,
 		"--dlpath", suite, "--outputdir", dir, "--schedule", filepath.Join(suite, "parallel_schedule"), "--max-connections=4",
 		"--host", host, "--port", strconv.Itoa(port), "--user", AdminRole)
 	run.Path, run.Dir = filepath.Join(filepath.Dir(c.pgConfig("--pgxs")), "../test/regress/pg_regress"), suite

@@ -21,7 +21,7 @@ import (
 func (c *cluster) backUp(id protocol.NodeID, name string) string {
 	c.t.Helper()
 	s, dir := c.nodes[id-1].server, c.makeDir(name)+"/data"
-	_, err := s.programs.Run(c.within(), "pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole,
+	_, err := s.Programs().Run(c.within(), "pg_basebackup", "-h", s.Dir, "-p", strconv.Itoa(s.Port), "-U", AdminRole,
 		"-D", dir,
 		"-X", "none", "-c", "fast", "--no-sync")
 	check(c.t, err)
@@ -31,7 +31,7 @@ func (c *cluster) backUp(id protocol.NodeID, name string) string {
 // restore stops a node, lets a function fill its data directory, and opens the node again.
 func (c *cluster) restore(id protocol.NodeID, fill func(data string) error) {
 	c.t.Helper()
-	data := c.nodes[id-1].server.path(dataDir)
+	data := c.nodes[id-1].server.Data()
 	check(c.t, errors.Join(c.nodes[id-1].Close(), os.RemoveAll(data)))
 	check(c.t, fill(data))
 	c.nodes[id-1] = c.open(id, nil)
@@ -51,7 +51,7 @@ func (c *cluster) forgetWAL(primary protocol.NodeID) {
 	c.until("the removal of "+last, func() error {
 		c.switchWAL(primary)
 		c.must(primary, "CHECKPOINT")
-		if files.Exists(filepath.Join(c.nodes[primary-1].server.wal().Path, last)) {
+		if files.Exists(filepath.Join(c.nodes[primary-1].server.WAL().Path, last)) {
 			return errors.New("it exists")
 		}
 		return nil
@@ -85,8 +85,8 @@ func TestReplicaFromABackup(t *testing.T) {
 	c.forgetWAL(2)
 
 	c.restore(1, func(data string) error { return os.Rename(backup, data) })
-	marker := c.nodes[0].server.dataPath("restored")
-	check(t, c.nodes[0].server.account.WriteFile(marker, nil))
+	marker := c.nodes[0].server.DataPath("restored")
+	check(t, c.nodes[0].server.Account().WriteFile(marker, nil))
 	if _, err := c.nodes[0].Position(c.within()); !errors.Is(err, failover.ErrStarting) {
 		t.Fatalf("a node with an old backup has a position: %v", err)
 	}
@@ -127,19 +127,19 @@ func TestReplicaFromPgBackRest(t *testing.T) {
 	}
 	c := newCluster(t)
 	s, home := c.nodes[0].server, c.makeDir("pgbackrest")
-	check(t, s.account.WriteFile(home+"/conf", fmt.Appendf(nil, "[global]\nrepo1-path=%[1]s/repo\nlock-path=%[1]s\n"+
+	check(t, s.Account().WriteFile(home+"/conf", fmt.Appendf(nil, "[global]\nrepo1-path=%[1]s/repo\nlock-path=%[1]s\n"+
 		"spool-path=%[1]s\nlog-level-file=off\nstart-fast=y\ncompress-type=none\n[db]\npg1-path=%[2]s\n"+
-		"pg1-socket-path=%[3]s\npg1-port=%[4]d\npg1-user=postgres\n", home, s.path(dataDir), s.cfg.Dir, s.port)))
+		"pg1-socket-path=%[3]s\npg1-port=%[4]d\npg1-user=postgres\n", home, s.Data(), s.Dir, s.Port)))
 	common := []string{"--config=" + home + "/conf", "--stanza=db"}
 	run := func(args ...string) error {
-		cmd := s.programs.Command(c.within(), "pgbackrest", append(common, args...)...)
+		cmd := s.Programs().Command(c.within(), "pgbackrest", append(common, args...)...)
 		cmd.Path, cmd.Args[0] = program, program
 		if out, err := cmd.CombinedOutput(); err != nil {
 			return process.CommandError(out, err)
 		}
 		return nil
 	}
-	if out, _ := exec.Command(program, "version").Output(); s.programs.Major > 15 && string(out) < "pgBackRest 2.55" {
+	if out, _ := exec.Command(program, "version").Output(); s.Programs().Major > 15 && string(out) < "pgBackRest 2.55" {
 		t.Skip("pgBackRest is too old for this PostgreSQL")
 	}
 	c.work(forgetful + "archive_mode = on\narchive_command = 'pgbackrest " + strings.Join(common, " ") +
@@ -154,25 +154,8 @@ func TestReplicaFromPgBackRest(t *testing.T) {
 	c.untilRows(3, "2")
 	c.untilAnswer(3, "SHOW restore_command", "")
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
-	if label := contentOf(c.nodes[2].server.dataPath(labelFile + ".old")); !strings.Contains(label, "pgBackRest") {
+	if label := contentOf(c.nodes[2].server.DataPath(process.LabelFile + ".old")); !strings.Contains(label, "pgBackRest") {
 		t.Errorf("the replica has other data than the backup: %s", label)
-	}
-}
-
-func TestArchiveIsLimitedToTheLineage(t *testing.T) {
-	const file = 4 << 20
-	command := limitRestore("echo %f", wal.Dir{SegmentSize: file},
-		protocol.Lineage{{Epoch: 2, End: 5*file + 100}, {Epoch: 5, End: 9 * file}, {Epoch: 7, End: protocol.MaxLSN}})
-	name := func(timeline, n int) string { return fmt.Sprintf("%08X%08X%08X", timeline, n>>10, n&1023) }
-	for wanted, allowed := range map[string]bool{
-		name(2, 4): true, name(2, 5): false, name(2, 6): false, name(3, 5): false, name(5, 4): false, name(5, 5): true,
-		name(5, 8): true, name(5, 9): false, name(7, 9): true, name(7, 5000): true, name(8, 9): false,
-		"00000005.history": false, "00000007.history": false, "00000008.history": false,
-	} {
-		out, err := exec.Command("sh", "-c", strings.ReplaceAll(command, "%f", wanted)).CombinedOutput()
-		if (err == nil) != allowed || !allowed && len(out) > 0 {
-			t.Errorf("%s: %q, %v", wanted, out, err)
-		}
 	}
 }
 
@@ -180,7 +163,7 @@ func TestArchiveIsLimitedToTheLineage(t *testing.T) {
 func TestDamagedReplica(t *testing.T) {
 	c := workingCluster(t, "")
 	s := c.nodes[2].server
-	control := wal.ControlPath(s.path(dataDir))
+	control := wal.ControlPath(s.Data())
 	for name, damage := range map[string]func(wal string) error{
 		"an empty pg_control":   func(string) error { return os.Truncate(control, 0) },
 		"a pg_control of zeros": func(string) error { return os.WriteFile(control, make([]byte, wal.PageSize), 0o600) },
@@ -194,14 +177,14 @@ func TestDamagedReplica(t *testing.T) {
 		c.untilRows(3, last[1])
 		id := c.nodes[2].Contents().ID
 		c.kill(3)
-		check(t, damage(filepath.Join(s.wal().Path, last[0])))
+		check(t, damage(filepath.Join(s.WAL().Path, last[0])))
 		c.nodes[2] = c.open(3, nil)
 		c.demote(3, 2, 1)
 		c.untilFault(3, "aiondb-ha postgres recopy")
 		if c.lacksPosition(3); c.nodes[2].Contents().ID != id {
 			t.Errorf("%s: the database is %q, and was %q", name, c.nodes[2].Contents().ID, id)
 		}
-		check(t, Recopy(c.within(), s.cfg.Dir))
+		check(t, Recopy(c.within(), s.Dir))
 		c.untilRows(3, last[1])
 		c.position(3)
 	}

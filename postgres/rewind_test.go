@@ -6,18 +6,20 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 )
 
 // A primary is replaced, and its successor dies before the first one has followed. The third node needs the first one
 // for its quorum. That one rewinds without waiting for a quorum, and without a copy of the WAL that it has.
 func TestRewindAfterTwoFailovers(t *testing.T) {
-	patience := quorumPatience
-	t.Cleanup(func() { quorumPatience = patience }) // after the nodes have been closed
-	quorumPatience = time.Hour
+	patience := role.QuorumPatience
+	t.Cleanup(func() { role.QuorumPatience = patience }) // after the nodes have been closed
+	role.QuorumPatience = time.Hour
 	c := workingCluster(t, "autovacuum = off")
 	s := c.nodes[0].server
-	common := filepath.Join(s.wal().Path, c.switchWAL(1))
+	common := filepath.Join(s.WAL().Path, c.switchWAL(1))
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.must(1, "CHECKPOINT")
 	contents, long := contentOf(common), time.Unix(1, 0)
@@ -37,7 +39,7 @@ func TestRewindAfterTwoFailovers(t *testing.T) {
 	if info, err := os.Stat(common); err != nil || !info.ModTime().Equal(long) || contentOf(common) != contents {
 		t.Errorf("the rewind has copied or lost %s: %v", common, err)
 	}
-	if files.Exists(s.path(commonDir)) {
+	if files.Exists(s.Path(data.CommonDir)) {
 		t.Error("the links to the common WAL are left")
 	}
 }

@@ -1,7 +1,6 @@
 package postgres
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -51,10 +50,10 @@ func TestValuesAreTried(t *testing.T) {
 
 	// A server that works is not given up for one that would not start, and its fault is not blamed on a value.
 	primary := c.nodes[0].server
-	running := primary.postmaster.Current()
-	check(t, primary.account.WriteFile(primary.dataPath(certificateFile), []byte("broken")))
-	if err := c.nodes[0].obey(restartOrder); err == nil || !strings.Contains(err.Error(), certificateFile) ||
-		primary.postmaster.Current() != running {
+	running := primary.Current()
+	check(t, primary.Account().WriteFile(primary.DataPath(conf.CertificateFile), []byte("broken")))
+	if err := c.nodes[0].obey(restartOrder); err == nil || !strings.Contains(err.Error(), conf.CertificateFile) ||
+		primary.Current() != running {
 		t.Errorf("a restart with a broken certificate: %v", err)
 	}
 	if err := c.nodes[0].CheckSetting(c.within(), nil, "work_mem", new("1MB")); err == nil ||
@@ -69,7 +68,7 @@ func TestClusterSettings(t *testing.T) {
 	values := map[string]string{"work_mem": "7MB", "shared_buffers": "20MB", "app.note": text,
 		"pg_hba.all": "local all all reject", "pg_hba.copies": "local replication all reject"}
 	for id := protocol.NodeID(1); id <= 3; id++ {
-		c.untilUnused(id, values, map[string]string{"shared_buffers": awaitsRestart})
+		c.untilUnused(id, values, map[string]string{"shared_buffers": conf.AwaitsRestart})
 		c.untilAnswer(id, "SHOW app.note", text)
 		c.untilAnswer(id, "SELECT count(*) FROM pg_hba_file_rules WHERE auth_method = 'reject'", "2")
 	}
@@ -81,11 +80,11 @@ func TestClusterSettings(t *testing.T) {
 	check(t, c.nodes[2].Discard(c.within()))
 	c.untilAnswer(3, "SHOW shared_buffers", "20MB")
 	c.must(3, "ALTER SYSTEM SET work_mem = '9MB'")
-	c.untilUnused(3, values, map[string]string{"work_mem": overridden})
+	c.untilUnused(3, values, map[string]string{"work_mem": conf.Overridden})
 
 	// Values that nobody has checked, as from a snapshot, do not hold up the others.
 	unchecked := map[string]string{"work_mem": "8MB", "shared_buffers": "20MB", "fsync": "off", "wrok_mem": "1"}
-	c.untilUnused(2, unchecked, map[string]string{"fsync": refusedHere, "wrok_mem": refusedHere})
+	c.untilUnused(2, unchecked, map[string]string{"fsync": conf.RefusedHere, "wrok_mem": conf.RefusedHere})
 	c.untilAnswer(2, "SELECT current_setting('work_mem') || current_setting('fsync')", "8MBon")
 	c.untilAnswer(2, "SELECT count(*) FROM pg_hba_file_rules WHERE auth_method = 'reject'", "0")
 }
@@ -99,11 +98,11 @@ func TestServerStartsDespiteAValue(t *testing.T) {
 	check(t, c.nodes[1].obey(restartOrder))
 	c.untilUnused(2, good, nil)
 	bad := map[string]string{"work_mem": "8MB", "logging_collector": "on", "log_directory": "/dev/null/log"}
-	c.untilUnused(2, bad, map[string]string{"logging_collector": awaitsRestart})
+	c.untilUnused(2, bad, map[string]string{"logging_collector": conf.AwaitsRestart})
 	if err := c.nodes[1].obey(restartOrder); err == nil || !strings.Contains(err.Error(), "earlier ones") {
 		t.Errorf("the restart reports %v", err)
 	}
-	c.untilUnused(2, bad, map[string]string{"logging_collector": refusedHere})
+	c.untilUnused(2, bad, map[string]string{"logging_collector": conf.RefusedHere})
 	c.untilWarning(2, "/dev/null/log")
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.untilAnswer(2, "SELECT count(*) || current_setting('work_mem') FROM t", "28MB")
@@ -112,25 +111,11 @@ func TestServerStartsDespiteAValue(t *testing.T) {
 // A replica keeps a limit until its primary has started with the lower one.
 func TestLoweredLimitStaysPending(t *testing.T) {
 	c := workingCluster(t, "")
-	values, pending := map[string]string{"max_connections": "50"}, map[string]string{"max_connections": awaitsRestart}
+	values, pending := map[string]string{"max_connections": "50"}, map[string]string{"max_connections": conf.AwaitsRestart}
 	c.untilUnused(2, values, pending)
 	check(t, c.nodes[1].obey(restartOrder))
 	c.untilWarning(2, "once more")
 	c.untilUnused(2, map[string]string{"max_connections": "50", "work_mem": "5MB"}, pending)
-}
-
-func TestSortOut(t *testing.T) {
-	// a needs b, and c never works.
-	try := func(v conf.Values) error {
-		if v["c"] != "" || v["a"] != "" && v["b"] == "" {
-			return errors.New("no")
-		}
-		return nil
-	}
-	passed, refused := sortOut(conf.Values{"old": "1"}, conf.Values{"a": "1", "b": "1", "c": "1"}, try)
-	if !maps.Equal(passed, conf.Values{"a": "1", "b": "1"}) || !maps.Equal(refused, map[string]string{"c": "no"}) {
-		t.Errorf("passed %v, refused %v", passed, refused)
-	}
 }
 
 // The short timers of a replica would make subscriptions on a primary reconnect and restart all the time.
@@ -147,16 +132,16 @@ func TestPrimaryHasItsOwnTimers(t *testing.T) {
 // The process that replays WAL hangs while the stream works. The node says so, and restarts the server. A replay that
 // waits for a query is left alone.
 func TestReplayThatStandsStill(t *testing.T) {
-	setReplayPatience(t, 3*time.Second)
-	c := workingCluster(t, "max_standby_streaming_delay = -1")
+	setReplayPatience(t, 900*time.Millisecond)
+	c := workingCluster(t, "max_standby_streaming_delay = -1\naiondb_ha.stream = relay") // a move would end the stream
 	query := c.hold(3, "BEGIN; SELECT * FROM t")
 	s := c.nodes[1].server
-	check(t, s.account.WriteFile(s.dataPath("witness"), nil))
+	check(t, s.Account().WriteFile(s.DataPath("witness"), nil))
 	c.suspend(2, "backend_type = 'startup'")
 	c.must(1, "BEGIN; LOCK t; INSERT INTO t VALUES (2); COMMIT")
 	c.untilFault(2, "replay of WAL stands still")
 	c.untilRows(2, "2")
-	if _, err := query.Query(c.within(), "SELECT"); err != nil || !files.Exists(s.dataPath("witness")) {
+	if _, err := query.Query(c.within(), "SELECT"); err != nil || !files.Exists(s.DataPath("witness")) {
 		t.Errorf("the query on the other replica has ended, or the data was copied: %v", err)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
@@ -17,9 +18,9 @@ func TestPostgreSQLIsAskedOnlyAboutChangedSettings(t *testing.T) {
 	cancel()
 	want := func(ctx context.Context, connections string) {
 		t.Helper()
-		s, err := newServer(c.nodes[1].server.cfg) // as after a restart of the node
+		s, err := newHome(Config{Dir: c.nodes[1].server.Dir, Bin: c.bin}) // as after a restart of the node
 		check(t, err)
-		if values, err := s.configured(ctx); values["max_connections"] != connections {
+		if values, err := (&conf.Configurer{Home: s}).Configured(ctx); values["max_connections"] != connections {
 			t.Fatalf("got %v and %v, want %q", values, err, connections)
 		}
 	}
@@ -29,7 +30,7 @@ func TestPostgreSQLIsAskedOnlyAboutChangedSettings(t *testing.T) {
 		func() { c.configure(2, " MAX_connections 41") },
 		func() { c.must(2, "ALTER SYSTEM SET max_wal_senders = 11") },
 		func() { c.configure(2, "archive_mode = off") },
-		func() { check(t, os.WriteFile(c.nodes[1].server.path(shownFile), []byte("{"), 0o600)) },
+		func() { check(t, os.WriteFile(c.nodes[1].server.Path(conf.ShownFile), []byte("{"), 0o600)) },
 	} {
 		change()
 		want(noPrograms, "")
@@ -43,9 +44,9 @@ func TestMistakeInAnotherLineIsNoCrash(t *testing.T) {
 	c := workingCluster(t, "")
 	db := c.nodes[1]
 	c.configure(2, "work_mem = much")
-	db.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
+	db.server.Stop(process.FastShutdown, process.ShutdownLimit)
 	c.until("the complaint", func() error {
-		trouble := fmt.Sprint(db.look().trouble)
+		trouble := fmt.Sprint(db.role.Look().Trouble)
 		if !strings.Contains(trouble, "rejects its configuration") || !strings.Contains(trouble, "work_mem") {
 			return errors.New(trouble)
 		}

@@ -12,16 +12,16 @@ func TestNewPrimaryHasTheWALOfALateReplica(t *testing.T) {
 	c := workingCluster(t, "wal_keep_size = 0")
 	c.untilRows(3, "1")
 	c.untilAnswer(2, "SELECT count(*) FROM pg_replication_slots", "2")
-	witness := c.nodes[2].server.dataPath("witness")
+	witness := c.nodes[2].server.DataPath("witness")
 	check(t, c.nodes[2].Close())
-	check(t, c.nodes[2].server.account.WriteFile(witness, nil))
+	check(t, c.nodes[2].server.Account().WriteFile(witness, nil))
 	for range 2 {
 		c.switchWAL(1)
 	}
 	c.must(1, "CHECKPOINT; INSERT INTO t VALUES (2)")
 	c.untilRows(2, "2")
 	next := c.nodes[1]
-	_, err := next.monitor.tendSlots(c.within(), next.look(), next.server.postmaster.Current().Launch)
+	_, err := next.owner.Slots.Tend(c.within(), next.role.Look(), next.server.Current().Launch)
 	check(t, err)
 	c.must(2, "CHECKPOINT")
 

@@ -14,7 +14,9 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
@@ -24,18 +26,18 @@ func (c *cluster) leadAstray() (pid int) {
 	s := c.nodes[1].server
 	host, port, _ := net.SplitHostPort(c.addrs[0])
 	file := "[" + stream.ServiceName + "]\n"
-	for pair := range slices.Chunk(s.directRoute(host, port, c.nodes[0].server.names().Direct(2)), 2) {
+	for pair := range slices.Chunk(replica.DirectRoute(s.Home, host, port, c.nodes[0].server.Names().Direct(2)), 2) {
 		file += pair[0] + "=" + pair[1] + "\n"
 	}
 	c.until("a stray receiver", func() error {
 		rows := c.must(2, "SELECT pid, sender_port = "+port+" FROM pg_stat_wal_receiver WHERE status = 'streaming'")
 		if len(rows) == 1 && rows[0][1] == "t" {
-			pid = number(rows[0][0])
+			pid = process.Number(rows[0][0])
 			return nil
 		}
 		if len(rows) == 1 {
-			check(c.t, s.account.WriteUnsynced(s.service.Path, []byte(file)))
-			_ = syscall.Kill(number(rows[0][0]), syscall.SIGTERM)
+			check(c.t, s.Account().WriteUnsynced(c.nodes[1].follower.Starter.Service.Path, []byte(file)))
+			_ = syscall.Kill(process.Number(rows[0][0]), syscall.SIGTERM)
 		}
 		return fmt.Errorf("the receivers are %q", rows)
 	})
@@ -43,11 +45,11 @@ func (c *cluster) leadAstray() (pid int) {
 }
 
 func TestFenceOfAStrayReceiver(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
+	c := workingCluster(t, decide.WaySetting+" = relay")
 	db := c.nodes[1]
-	runs := func(pid int) bool { return process.Serves(pid, db.server.path(dataDir)) }
+	runs := func(pid int) bool { return process.Serves(pid, db.server.Data()) }
 	c.leadAstray()
-	c.untilWay(2, relayWay, waySetting) // without a fence
+	c.untilWay(2, decide.RelayWay, decide.WaySetting) // without a fence
 
 	check(t, c.nodes[2].Fence(c.within(), 3))
 	pid := c.leadAstray()
@@ -62,31 +64,33 @@ func TestFenceOfAStrayReceiver(t *testing.T) {
 	}
 
 	t.Log("a replica that somebody has started by hand")
-	check(t, db.lock(c.within()))
-	defer db.unlock()
-	db.server.postmaster.Stop(process.FastShutdown, shutdownLimit)
-	_, err := db.server.programs.Run(c.within(), "pg_ctl", "start", "-D", db.server.path(dataDir), "-l",
-		db.server.path("by-hand.log"), "-o", "-h '' -k "+db.server.cfg.Dir)
+	check(t, db.role.Lock(c.within()))
+	defer db.role.Unlock()
+	db.server.Stop(process.FastShutdown, process.ShutdownLimit)
+	_, err := db.server.Programs().Run(c.within(), "pg_ctl", "start", "-D", db.server.Data(), "-l",
+		db.server.Path("by-hand.log"), "-o", "-h '' -k "+db.server.Dir)
 	check(t, err)
 	if err := db.Fence(c.within(), 4); err == nil || !strings.Contains(err.Error(), "has not started") {
 		t.Errorf("the fence: %v", err)
 	}
-	check(t, errors.Join(db.server.postmaster.StopLeftover(), db.Fence(c.within(), 4)))
+	check(t, errors.Join(db.server.StopLeftover(), db.Fence(c.within(), 4)))
 }
 
 // Streams and orders go on whatever happens to the relay's directory.
 func TestRelayDirectoryIsRepaired(t *testing.T) {
-	c := workingCluster(t, waySetting+" = relay")
-	dir := c.nodes[1].server.path(relayDir)
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	dir := c.nodes[1].server.Path(process.RelayDir)
 	for name, damage := range map[string]func() error{
-		"no socket":    func() error { return os.Remove(pgwire.SocketPath(dir, relayPort)) },
+		"no socket":    func() error { return os.Remove(pgwire.SocketPath(dir, process.RelayPort)) },
 		"no directory": func() error { return os.Rename(dir, dir+".gone") },
 		"a file":       func() error { return errors.Join(os.Rename(dir, dir+".old"), os.WriteFile(dir, nil, 0o600)) },
-		"no access":    func() error { return errors.Join(os.Chmod(filepath.Join(dir, serviceFile), 0), os.Chmod(dir, 0)) },
+		"no access": func() error {
+			return errors.Join(os.Chmod(filepath.Join(dir, process.ServiceFile), 0), os.Chmod(dir, 0))
+		},
 	} {
 		t.Log(name)
 		last := c.must(2, receiverPID)[0][0]
-		check(t, errors.Join(damage(), syscall.Kill(number(last), syscall.SIGTERM)))
+		check(t, errors.Join(damage(), syscall.Kill(process.Number(last), syscall.SIGTERM)))
 		c.untilAnswer(2, "SELECT status FROM pg_stat_wal_receiver WHERE pid <> "+last, "streaming")
 		c.until("an order", func() error { return Reload(c.within(), c.nodes[1].SocketDir(), 2) })
 	}

@@ -9,6 +9,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 )
 
 const anyway = "aiondb_guard.read_anyway"
@@ -16,8 +18,8 @@ const anyway = "aiondb_guard.read_anyway"
 // dump runs pg_dump on node 1, and returns all that it has printed.
 func (g guarded) dump(options string) (string, error) {
 	s := g.nodes[0].server
-	cmd := s.programs.Command(g.within(), "pg_dump", "-d", conninfo("host", s.cfg.Dir, "port",
-		strconv.Itoa(s.port), "user", AdminRole, "dbname", "postgres"))
+	cmd := s.Programs().Command(g.within(), "pg_dump", "-d", session.Conninfo("host", s.Dir, "port",
+		strconv.Itoa(s.Port), "user", AdminRole, "dbname", "postgres"))
 	cmd.Env = append(cmd.Env, "PGOPTIONS="+options)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
@@ -92,7 +94,7 @@ func TestGuardOfAFormerPrimary(t *testing.T) {
 	}
 
 	t.Log("after a restart of its node")
-	cfg := c.nodes[0].server.cfg
+	cfg := c.nodes[0].server.Home
 	check(t, c.nodes[0].Close())
 	c.nodes[0] = c.open(1, func(next *Config) { next.Guard, next.LeaseFile = cfg.Guard, cfg.LeaseFile })
 	c.depose()
@@ -116,10 +118,10 @@ func (g guarded) untilConfirmed() {
 	g.t.Helper()
 	db := g.nodes[0]
 	g.until("the record of the confirmed commits", func() error {
-		var led tenure
-		end, err := db.store.wal.End()
-		err = errors.Join(err, db.server.load(ledFile, &led))
-		if err == nil && !db.store.wal.NoCommitAfter(led.Confirmed, end) {
+		var led data.Mark
+		end, err := db.store.WAL.End()
+		err = errors.Join(err, db.server.Load(data.LedFile, &led))
+		if err == nil && !db.store.WAL.NoCommitAfter(led.Confirmed, end) {
 			err = errors.New("a commit follows")
 		}
 		return err

@@ -16,9 +16,9 @@ import (
 func TestMajorUpgrade(t *testing.T) {
 	next := emptyCluster(t)
 	t.Setenv("AIONDB_TEST_PG_BIN", "")
-	from, _, _ := process.Version(emptyCluster(t).bin)
-	s, err := newServer(Config{Bin: next.bin})
-	if check(t, err); s.programs.Major <= from || from >= 17 {
+	from, _ := process.Find(emptyCluster(t).bin)
+	s, err := newHome(Config{Bin: next.bin})
+	if check(t, err); s.Programs().Major <= from.Major || from.Major >= 17 {
 		t.Skip("needs PostgreSQL 15 or 16, and a later version: make postgres-short")
 	}
 	c := workingCluster(t, "")
@@ -30,9 +30,9 @@ func TestMajorUpgrade(t *testing.T) {
 	for _, args := range [][]string{
 		{"initdb", "-D", data, "-U", AdminRole, "--encoding=UTF8", "--locale=C", "--lc-ctype=C.UTF-8", "--data-checksums",
 			"--wal-segsize=4", "--no-sync"},
-		{"pg_upgrade", "-b", c.bin, "-d", c.nodes[0].server.path(dataDir), "-D", data, "-U", AdminRole, "--no-sync"},
+		{"pg_upgrade", "-b", c.bin, "-d", c.nodes[0].server.Data(), "-D", data, "-U", AdminRole, "--no-sync"},
 	} {
-		cmd := s.programs.Command(t.Context(), args[0], args[1:]...)
+		cmd := s.Programs().Command(t.Context(), args[0], args[1:]...)
 		cmd.Dir = work
 		if out, err := cmd.CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v\n%s", args[0], err, out)
@@ -49,10 +49,10 @@ func TestPointInTimeRestore(t *testing.T) {
 	s, backup := c.nodes[0].server, c.makeDir("backup")
 	run := func(name string, args ...string) {
 		t.Helper()
-		_, err := s.programs.Run(c.within(), name, args...)
+		_, err := s.Programs().Run(c.within(), name, args...)
 		check(t, err)
 	}
-	run("pg_basebackup", "-h", s.cfg.Dir, "-p", strconv.Itoa(s.port), "-U", AdminRole, "-D", backup, "-c", "fast", "-N")
+	run("pg_basebackup", "-h", s.Dir, "-p", strconv.Itoa(s.Port), "-U", AdminRole, "-D", backup, "-c", "fast", "-N")
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.kill(1)
 	primary := c.elect(5, 2, 3)
@@ -62,16 +62,16 @@ func TestPointInTimeRestore(t *testing.T) {
 	c.switchWAL(primary)
 	primary = c.elect(6, 2, 3)
 	c.must(primary, "CREATE TABLE later ()")
-	archive := c.nodes[1].server.path("archive")
+	archive := c.nodes[1].server.Path("archive")
 	last := filepath.Join(archive, c.switchWAL(primary))
 	c.untilAnswer(primary, "SELECT last_archived_wal FROM pg_stat_archiver", filepath.Base(last))
 	check(t, errors.Join(c.nodes[1].Close(), c.nodes[2].Close()))
 
-	check(t, s.account.WriteFile(filepath.Join(backup, "recovery.signal"), nil))
-	check(t, s.account.WriteFile(filepath.Join(backup, "postgresql.auto.conf"), []byte("restore_command = 'cp "+archive+
+	check(t, s.Account().WriteFile(filepath.Join(backup, "recovery.signal"), nil))
+	check(t, s.Account().WriteFile(filepath.Join(backup, "postgresql.auto.conf"), []byte("restore_command = 'cp "+archive+
 		"/%f %p'\nrecovery_target_name = before\nrecovery_target_action = promote\narchive_mode = off\n")))
 	run("pg_ctl", "start", "-D", backup, "-l", backup+"/log", "-o", "-c listen_addresses= -k "+backup)
-	defer s.programs.Run(context.Background(), "pg_ctl", "stop", "-D", backup, "-m", "immediate")
+	defer s.Programs().Run(context.Background(), "pg_ctl", "stop", "-D", backup, "-m", "immediate")
 	c.until("the end of the restore", func() error {
 		if control, err := wal.ReadControlHead(backup); err != nil || control.State != wal.InProduction {
 			return errors.New(process.LastComplaint(backup + "/log"))

@@ -10,33 +10,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-func TestFlushWatch(t *testing.T) {
-	const limit = samplesPerLook * maxHungLooks
-	for name, c := range map[string]struct {
-		flushed func(sample int) protocol.LSN
-		writing func(sample int) bool
-		hangs   bool
-	}{
-		"idle":                    {func(int) protocol.LSN { return 7 }, func(int) bool { return false }, false},
-		"a write that never ends": {func(int) protocol.LSN { return 7 }, func(int) bool { return true }, true},
-		"a slow disk": {func(i int) protocol.LSN { return protocol.LSN(1 + i/limit) }, func(int) bool { return true },
-			false},
-		"writes that need no sync": {func(int) protocol.LSN { return 7 }, func(i int) bool { return i%limit != 0 }, false},
-	} {
-		var w flushWatch
-		hung := false
-		for i := range 10 * limit {
-			w.observe(c.flushed(i), func() bool { return c.writing(i) })
-			hung = hung || w.hangs()
-		}
-		if hung != c.hangs {
-			t.Errorf("%s: it hangs: %v", name, hung)
-		}
-	}
-}
 
 // A backend is stopped while it holds the lock for writing WAL, as it would be by a disk that hangs.
 func TestPrimaryWhoseWALHangsCannotCommit(t *testing.T) {
@@ -74,30 +48,12 @@ func TestPrimaryWhoseWALHangsCannotCommit(t *testing.T) {
 	<-done
 }
 
-func TestPortWatch(t *testing.T) {
-	var w portWatch
-	lost := errors.New("no answer")
-	for i, step := range []struct {
-		address string
-		err     error
-		closed  bool
-	}{
-		{"a", lost, false}, {"a", lost, false}, {"a", lost, false}, // it was never open
-		{"a", nil, false}, {"a", lost, false}, {"a", nil, false}, {"a", lost, false}, {"a", lost, true},
-		{"b", lost, false}, {"b", lost, false}, {"a", lost, false}, {"a", lost, true}, {"a", nil, false},
-	} {
-		if got := w.observe(step.address, step.err); got != step.closed {
-			t.Errorf("step %d: closed is %v", i, got)
-		}
-	}
-}
-
 func TestReplicaWarnsOfAClosedPort(t *testing.T) {
 	c := workingCluster(t, "")
 	port, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	defer port.Close()
-	primary := c.nodes[1].look().target.Demotion
+	primary := c.nodes[1].role.Look().Target.Demotion
 	primary.Address = port.Addr().String() // WAL takes another way
 	check(t, c.nodes[1].Demote(c.within(), primary))
 	defer context.AfterFunc(c.within(), func() { port.Close() })()

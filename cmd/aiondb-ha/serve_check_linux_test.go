@@ -101,7 +101,8 @@ func (b checkBench) run(t *testing.T, common string, cases []checkCase) {
 			cmd.Dir, cmd.SysProcAttr = b.dir, &syscall.SysProcAttr{Unshareflags: syscall.CLONE_NEWNS}
 			cmd.Env = []string{checkUserEnv + "=" + strconv.Itoa(c.uid), "TMPDIR=" + b.dir + "/tmp",
 				"RUNTIME_DIRECTORY=" + b.dir + "/tmp", "PATH=" + os.Getenv("PATH"), "AIONDB_ALLOW_UNENCRYPTED_STORAGE=true",
-				"AIONDB_HA_AUTH_TOKEN=0123456789abcdef0123456789abcdef", "AIONDB_HA_API_REQUIRE_TOKEN=true"}
+				"AIONDB_HA_AUTH_TOKEN=0123456789abcdef0123456789abcdef", "AIONDB_HA_API_REQUIRE_TOKEN=true",
+				"GORACE=atexit_sleep_ms=0"} // or each child would wait for a second when it ends
 			var stdout, stderr strings.Builder
 			cmd.Stdout, cmd.Stderr = &stdout, &stderr
 			before, got := b.files(), accepted

@@ -3,14 +3,13 @@ package consensus
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
-)
 
-// absenceCheck is how often a replication that waits for a node checks whether it is still
-// wanted.
-const absenceCheck = 25 * time.Millisecond
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 // absences lets failed replications wait until the node answers again.
 //
@@ -19,48 +18,42 @@ const absenceCheck = 25 * time.Millisecond
 // node does not count for a commit. So Transport returns a failure only when the node
 // answers again. Then there are few failures, and Raft waits a few milliseconds.
 type absences struct {
-	mu      sync.Mutex
-	waiting map[raft.ServerID]chan struct{} // closed by the next answer
-	failed  map[raft.ServerID]time.Time     // the last request without an answer
+	lastMiss atomic.Pointer[time.Time] // of any node; nil: none
+
+	mu    sync.Mutex
+	nodes map[raft.ServerID]contact
 }
 
-// missed records that a node has not answered.
-func (a *absences) missed(id raft.ServerID) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.failed == nil {
-		a.failed = map[raft.ServerID]time.Time{}
-	}
-	a.failed[id] = time.Now()
+// contact is what has become of the requests to a node outside its pipeline.
+type contact struct {
+	missed, asked time.Time     // when the last one has failed, and when the last answered one was sent
+	back          chan struct{} // closed by the next answer
 }
 
-func (a *absences) missedSince(id raft.ServerID, since time.Time) bool {
+func (a *absences) of(id raft.ServerID) contact {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.failed[id].After(since)
+	c := a.nodes[id]
+	if c.back == nil {
+		c.back = make(chan struct{})
+		a.nodes[id] = c
+	}
+	return c
 }
 
-// next returns a channel that is closed when a node answers.
-func (a *absences) next(id raft.ServerID) <-chan struct{} {
+// noteEnd records the end of a request that was sent at asked.
+func (a *absences) noteEnd(id raft.ServerID, asked time.Time, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.waiting == nil {
-		a.waiting = map[raft.ServerID]chan struct{}{}
+	c := a.nodes[id]
+	if err != nil {
+		c.missed = time.Now()
+		a.lastMiss.Store(new(c.missed))
+	} else if c.asked = asked; c.back != nil {
+		close(c.back)
+		c.back = nil
 	}
-	if a.waiting[id] == nil {
-		a.waiting[id] = make(chan struct{})
-	}
-	return a.waiting[id]
-}
-
-// answered records that a node has answered.
-func (a *absences) answered(id raft.ServerID) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if back := a.waiting[id]; back != nil {
-		close(back)
-		delete(a.waiting, id)
-	}
+	a.nodes[id] = c
 }
 
 // awaitReturn waits until a node answers a heartbeat. It returns earlier when this node no
@@ -71,8 +64,8 @@ func (r *replication) awaitReturn(id raft.ServerID, term uint64) {
 	case <-r.done:
 		return
 	}
-	back := r.absences.next(id)
-	check := time.NewTicker(absenceCheck)
+	back := r.absences.of(id).back
+	check := time.NewTicker(pace.Tick / 2)
 	defer check.Stop()
 	for r.replicatesTo(id, term) {
 		select {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -72,9 +73,6 @@ type question struct {
 	answered chan struct{} // closed then
 }
 
-// questionHolds is how long an unanswered request counts.
-const questionHolds = 100 * time.Millisecond
-
 // ask records a request and returns a function to call with its answer.
 func (c *campaigns) ask(peer raft.ServerID, q *raft.RequestPreVoteRequest) (answered func(granted bool)) {
 	id := ParseServerID(peer)
@@ -113,7 +111,7 @@ func (c *campaigns) goesFirst(local protocol.NodeID, q *raft.RequestPreVoteReque
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own, there := c.asked[peer]
-	if !there || own.Term != q.Term || time.Since(own.at) > questionHolds {
+	if !there || own.Term != q.Term || time.Since(own.at) > pace.Near.Echo()/2 {
 		return false
 	}
 	return rankOf(local, &own.RequestPreVoteRequest).before(rankOf(peer, q))

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // If two nodes ask each other at the same time, exactly one is refused.
@@ -47,7 +49,7 @@ func TestOneOfTwoCampaignsGoesFirst(t *testing.T) {
 				t.Error("a refused request still takes precedence")
 			}
 			one.ask("2", c.one)
-			time.Sleep(2 * questionHolds)
+			time.Sleep(2 * pace.Near.Echo() / 2)
 			if one.goesFirst(1, c.two) {
 				t.Error("an unanswered request still takes precedence")
 			}
@@ -121,7 +123,7 @@ func TestCrossingPreVotes(t *testing.T) {
 		ask(peer, "2", addr, &theirs)
 		inRaft = <-trans.Consumer()
 		inRaft.Respond(&raft.RequestPreVoteResponse{Term: 6, Granted: true}, nil)
-		if waited := time.Since(began); waited > 2*questionHolds {
+		if waited := time.Since(began); waited > 2*pace.Near.Echo()/2 {
 			t.Errorf("waited %v", waited)
 		}
 		own.Respond(&raft.RequestPreVoteResponse{Term: 6}, nil)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // skipsSnapshot writes, and reports whether Raft then leaves out a snapshot of its own.
@@ -43,7 +45,7 @@ func TestCatchUpDoesNotKeepTheLogForGood(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, leader, follower *member){
 		"the snapshot has failed": func(_ *testing.T, leader, follower *member) {
 			leader.valve.cut.Store(ServerID(follower.trans.local))
-			time.Sleep(2 * receptionStall)
+			time.Sleep(2 * pace.Near.Work())
 		},
 		"no entry follows it": func(t *testing.T, leader, follower *member) {
 			id := ServerID(follower.trans.local)
@@ -52,7 +54,7 @@ func TestCatchUpDoesNotKeepTheLogForGood(t *testing.T) {
 			if !leader.skipsSnapshot(t) {
 				t.Error("the node has had no time for its first entries")
 			}
-			time.Sleep(receptionStall)
+			time.Sleep(pace.Near.Work())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -101,6 +102,6 @@ func (c *Consensus) spread(ctx context.Context) {
 	deadline, bounded := ctx.Deadline()
 	noop, err := command.Encode(command.Noop{})
 	if err == nil && bounded {
-		c.Raft().Apply(noop, max(time.Until(deadline), time.Millisecond))
+		c.Raft().Apply(noop, max(time.Until(deadline), pace.PollUrgent))
 	}
 }

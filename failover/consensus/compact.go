@@ -13,15 +13,11 @@ func (c *Consensus) Compact(keep uint64) error {
 	c.compacting.Store(true)
 	defer c.compacting.Store(false)
 	r := c.Raft()
-	usual := r.ReloadableConfig()
-	short := usual
-	short.TrailingLogs = min(keep, usual.TrailingLogs)
-	if err := r.ReloadConfig(short); err != nil {
+	usual := r.ReloadableConfig().TrailingLogs
+	c.transport.retune(r, func(is *raft.ReloadableConfig) { is.TrailingLogs = min(keep, usual) })
+	defer c.transport.retune(r, func(is *raft.ReloadableConfig) { is.TrailingLogs = usual })
+	if err := r.Snapshot().Error(); !errors.Is(err, raft.ErrNothingNewToSnapshot) { // the next entry changes that
 		return err
 	}
-	err := r.Snapshot().Error()
-	if errors.Is(err, raft.ErrNothingNewToSnapshot) {
-		err = nil // the next entry changes that
-	}
-	return errors.Join(err, r.ReloadConfig(usual))
+	return nil
 }

@@ -12,17 +12,18 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
 
 // defaultTimeout bounds how long an entry without a deadline waits for Raft to take it.
-const defaultTimeout = 10 * time.Second
+const defaultTimeout = 2 * pace.Patience
 
 // quiesceTimeout bounds how long Close waits for pending answers of Raft. Only a Raft whose
 // disk hangs needs that long.
-const quiesceTimeout = 2 * time.Second
+const quiesceTimeout = pace.PatienceShort
 
 // Consensus is the interface to Raft for the rest of the project. It implements
 // failover.Consensus. Its methods are safe for concurrent use once Start has returned;
@@ -110,7 +111,7 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 	c.transport.apart.Store(apart)
 	c.transport.serve(r)
 	c.tasks.Go(func() { c.relay(c.change) })
-	c.tasks.Go(c.detectSilence)
+	c.tasks.Go(c.keepTime)
 	c.tasks.Go(c.stopAtFailure)
 	return nil
 }
@@ -119,6 +120,7 @@ func (c *Consensus) Start(conf *raft.Config, first raft.Configuration, state Sta
 func (c *Consensus) newRaft(conf *raft.Config) (*raft.Raft, error) {
 	conf.NotifyCh = c.notify
 	c.transport.replaced.forget()
+	c.transport.heartbeat.Store(int64(conf.HeartbeatTimeout))
 	c.transport.elections.timeout.Store(int64(conf.ElectionTimeout))
 	r, err := failstop.NewRaft(c.transport.failure, conf, watchedFSM{c.state, c}, c.stores.Log, c.stores.Stable,
 		c.transport.snapshots, openTransport{c.transport})

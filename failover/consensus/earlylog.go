@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // earlyLog lets a leader send entries to the others while it stores them itself. Raft would store them
@@ -31,9 +33,6 @@ type earlyLog struct {
 	closed  bool
 	tasks   sync.WaitGroup
 }
-
-// storeRetry is the time between two attempts to store entries that Raft relies on already.
-const storeRetry = 50 * time.Millisecond
 
 // IsMonotonic implements raft.MonotonicLogStore.
 func (e *earlyLog) IsMonotonic() bool {
@@ -98,7 +97,7 @@ func (e *earlyLog) store() {
 		e.mu.Unlock()
 		err := e.LogStore.StoreLogs(batch)
 		if err != nil {
-			time.Sleep(storeRetry)
+			time.Sleep(pace.Tick)
 		}
 		e.mu.Lock()
 		if err == nil {

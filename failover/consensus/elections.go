@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // elections decides which requests for votes leave this node, and which reach its Raft.
@@ -104,7 +105,7 @@ func (e *elections) passPreVote(rpc raft.RPC, command *raft.RequestPreVoteReques
 // is answered, up to a limit.
 func (e *elections) preVote(rpc raft.RPC, command *raft.RequestPreVoteRequest, crossing bool) {
 	if crossing {
-		limit := time.NewTimer(questionHolds)
+		limit := time.NewTimer(pace.Near.Echo() / 2)
 		defer limit.Stop()
 		select {
 		case <-e.campaigns.settled(command):

@@ -13,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -25,6 +26,7 @@ type host struct {
 	run     atomic.Pointer[failstop.Raft] // the same, for its end
 	failure *failstop.Latch
 	outbox  atomic.Pointer[outbox] // of that Raft
+	tuning  sync.Mutex             // see retune
 	running chan struct{}          // closed by Transport.serve
 	apart   atomic.Bool            // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
 
@@ -32,6 +34,7 @@ type host struct {
 	replaced      replacedLog // between log and the store
 	writeInFlight func() time.Time
 	stallLimit    atomic.Int64 // ns
+	heartbeat     atomic.Int64 // the configured heartbeat timeout, in ns; see beat
 
 	consumer chan raft.RPC // Raft takes its messages from here
 	done     chan struct{}
@@ -64,7 +67,7 @@ func StallLimit(heartbeatTimeout time.Duration) time.Duration {
 }
 
 // MinStallLimit is longer than a sync takes on a busy disk.
-const MinStallLimit = 500 * time.Millisecond
+const MinStallLimit = pace.PatienceBrief
 
 // Stalled returns an error that wraps failover.ErrStalled while a write takes longer than
 // the limit, or while Raft waits for room on the disk.

@@ -5,21 +5,18 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
-const (
-	// lullBeats is for how many heartbeats a request without news is held back: about a second.
-	lullBeats = 25
-	// beatParts is the share of the heartbeat timeout after which a heartbeat counts as late. Raft sends one after a
-	// tenth to a fifth.
-	beatParts = 4
-)
+// lullBeats is for how many heartbeats a request without news is held back: a second by default.
+const lullBeats = 20
 
 // lull keeps an idle pipeline quiet. Beside its heartbeats, Raft repeats the commit index about 25 times a second,
 // which doubles the messages of an idle cluster.
 //
-// A request is only delayed, never answered in the node's place. It goes at once when a heartbeat is late, so a
-// connection that has lost a packet does not cost the lease.
+// A request is only delayed, never answered in the node's place. It goes when a heartbeat has no answer by the next,
+// so a connection that has lost a packet does not cost the lease.
 type lull struct {
 	settled atomic.Uint64 // the follower has said that it has applied the log up to this index
 }
@@ -54,16 +51,16 @@ func (l *lull) await(r *replication, id raft.ServerID, args *raft.AppendEntriesR
 	if last, err := r.log.LastIndex(); err != nil || last != settled {
 		return
 	}
-	patience := r.current().ReloadableConfig().HeartbeatTimeout / beatParts
-	late := time.NewTimer(patience)
-	defer late.Stop()
+	beat := time.Duration(r.heartbeat.Load()) / beatsPerTimeout
 	for range lullBeats {
+		if time.Since(r.absences.of(id).asked) > beat+beat/4 { // from the sending, as the lease counts
+			return
+		}
 		select {
-		case <-r.absences.next(id):
-			late.Reset(patience)
+		case <-time.After(pace.Next(r.local, beat)):
 			continue
 		case <-grown:
-		case <-late.C:
+		case <-r.outbox.Load().wanted.Done():
 		case <-r.done:
 		}
 		return

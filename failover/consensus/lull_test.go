@@ -6,6 +6,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // countingPipeline counts the requests that it sends.
@@ -65,4 +68,37 @@ func TestLimitedRequestIsNotSettled(t *testing.T) {
 			t.Errorf("after a commit index of %d, the follower counts as settled at %d", passed, got)
 		}
 	}
+}
+
+// When a heartbeat is lost, the held request renews the lease in time, up to a round trip of a quarter of the timeout.
+func TestLullEndsBeforeTheLeaseOnASlowLink(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, all []*member) {
+		leader, far := all[0], ServerID(all[1].trans.local)
+		lead(t, leader)
+		r, timeout := leader.trans.replication, time.Duration(leader.trans.heartbeat.Load())
+		for trip := time.Duration(0); trip <= timeout/4; trip += timeout / 100 {
+			<-time.After(time.Second + trip)
+			<-r.absences.of(far).back
+			answer := make(chan struct{})
+			leader.valve.held.Store(&answer)
+			<-time.After(pace.Next(r.local, timeout/beatsPerTimeout))
+			sent := time.Now()
+			<-time.After(trip + time.Microsecond)
+			lost := make(chan struct{})
+			leader.valve.held.Store(&lost)
+			back := r.absences.of(far).back
+			close(answer)
+			<-back
+
+			var l lull
+			last := leader.raft.LastIndex()
+			l.settled.Store(last)
+			l.await(r, far, &raft.AppendEntriesRequest{PrevLogEntry: last, LeaderCommitIndex: last})
+			if renewed := time.Since(sent) + trip; renewed > fencing.HeldFor(leaseLength) {
+				t.Errorf("at a round trip of %v the lease is renewed after %v", trip, renewed)
+			}
+			leader.valve.held.Store(nil)
+			close(lost)
+		}
+	})
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // blackHole keeps chosen calls of a valve waiting until the test ends.
@@ -161,7 +163,7 @@ func TestSnapshotThatStandsStill(t *testing.T) {
 				time.Sleep(100 * time.Millisecond)
 				leader.valve.cut.Store(raft.ServerID(""))
 			}
-			time.Sleep(receptionStall)
+			time.Sleep(pace.Near.Work())
 			if again := follower.fsm.Applied() == leader.fsm.Applied(); again != away {
 				t.Errorf("the node was away: %v; the snapshot was sent again: %v", away, again)
 			}

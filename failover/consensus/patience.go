@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -12,27 +14,24 @@ const (
 	// another node, and a write that each of the two was busy with.
 	writesPerVote = 5
 	// maxPatience bounds that wait. If a vote was lost, the next election begins only then.
-	maxPatience = 5 * time.Second
+	maxPatience = pace.Patience
 )
 
 // patience returns how long a candidate waits for votes at least. On a slow disk a vote takes longer than the
 // configured election timeout. All candidates would then begin the next term before they get the votes of the last
 // one, again and again.
-func patience(configured, write time.Duration) time.Duration {
-	return max(configured, min(writesPerVote*write, maxPatience))
+func (e *elections) patience() time.Duration {
+	return max(time.Duration(e.timeout.Load()), min(writesPerVote*e.writeTime(), maxPatience))
 }
 
 // minExclusive is the shortest time for which a pre-vote is exclusive. On an ordinary disk a vote
 // takes less, and crossing campaigns are settled by campaigns.goesFirst.
-const minExclusive = 50 * time.Millisecond
+const minExclusive = pace.Tick
 
 // exclusive returns for how long a node that has granted a pre-vote refuses those of candidates with a lower rank.
 // On a slow disk all followers would otherwise stand before the first candidate has stored its vote,
 // and nobody would win. A pre-vote binds nobody, so a wrong refusal costs only that time.
 func (e *elections) exclusive() time.Duration {
-	if e.writeTime == nil {
-		return 0
-	}
 	if hold := min(writesPerVote*e.writeTime(), maxPatience); hold >= minExclusive {
 		return hold
 	}
@@ -42,17 +41,14 @@ func (e *elections) exclusive() time.Duration {
 // adjustPatience makes Raft wait for votes as long as patience says, from its next campaign on.
 // A campaign that is lost ends after the configured timeout.
 func (e *elections) adjustPatience(r *raft.Raft) {
-	if e.writeTime == nil {
-		return
+	want, configured := e.patience(), time.Duration(e.timeout.Load())
+	lost := r.ReloadableConfig().ElectionTimeout > configured && e.prospects.newlyLost(r)
+	if lost {
+		want = configured // the next call sets it back, before the next campaign
 	}
-	is, configured := r.ReloadableConfig(), time.Duration(e.timeout.Load())
-	if is.ElectionTimeout > configured && e.prospects.newlyLost(r) {
-		is.ElectionTimeout = configured // the next call sets it back, before the next campaign
-		_ = r.ReloadConfig(is)
-		look(r) // a candidate sets its timer again
-	} else if want := patience(configured, e.writeTime()); want != is.ElectionTimeout {
-		is.ElectionTimeout = want
-		_ = r.ReloadConfig(is) // not shorter than the configured timeout, which Raft has accepted
+	e.retune(r, func(is *raft.ReloadableConfig) { is.ElectionTimeout = want })
+	if lost {
+		e.look(r) // a candidate sets its timer again
 	}
 }
 

@@ -4,10 +4,9 @@ import (
 	"context"
 	"sync"
 	"time"
-)
 
-// maxRoundWait limits how long a round waits for the previous one, which may have no quorum.
-const maxRoundWait = 5 * time.Millisecond
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 // readRounds lets concurrent reads share one confirmation of the leadership. The reads that arrive during a round
 // form the next one. A read joins only a round that has not begun, so it gets an index that its own call could
@@ -55,7 +54,7 @@ func (s *readRounds) together(ctx context.Context, confirm func(context.Context)
 	return r.index, r.err
 }
 
-// awaitEnd waits for the end of the round, for at most maxRoundWait.
+// awaitEnd waits for the end of the round, but only briefly, because it may have no quorum.
 func (r *readRound) awaitEnd(ctx context.Context) {
 	select {
 	case <-r.done: // a lone reader needs no timer
@@ -63,7 +62,7 @@ func (r *readRound) awaitEnd(ctx context.Context) {
 		select {
 		case <-r.done:
 		case <-ctx.Done():
-		case <-time.After(maxRoundWait):
+		case <-time.After(pace.PollBusy / 4):
 		}
 	}
 }

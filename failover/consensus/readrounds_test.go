@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // slowLeader numbers its confirmations, and ends them when quorum is closed.
@@ -42,7 +44,7 @@ func TestReadsShareOnlyALaterConfirmation(t *testing.T) {
 		for _, want := range []uint64{1, 2, 2, 2} {
 			l.read(t.Context(), t, want)
 		}
-		time.Sleep(2 * maxRoundWait) // the second round begins although the first is stuck
+		time.Sleep(pace.PollBusy / 2) // the second round begins although the first is stuck
 		l.read(t.Context(), t, 3)
 		close(l.quorum)
 		l.reads.Wait()

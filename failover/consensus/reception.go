@@ -8,14 +8,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
-// receptionStall is how long a snapshot may arrive without progress. Then its file is
-// removed. The leader sends it again, or another leader does.
-const receptionStall = 5 * time.Second
-
 var (
-	errReceptionStalled  = fmt.Errorf("no data of the snapshot for %v", receptionStall)
+	// The file of such a snapshot is removed. The leader sends it again, or another leader does.
+	errReceptionStalled  = fmt.Errorf("no data of the snapshot for %v", pace.Near.Work())
 	errReceptionReplaced = errors.New("replaced by a newer snapshot")
 )
 
@@ -45,7 +44,7 @@ func (r *reception) Write(data []byte) (int, error) {
 	if r.sink == nil {
 		return 0, r.failed
 	}
-	r.stall.Reset(receptionStall)
+	r.stall.Reset(pace.Near.Work())
 	return r.sink.Write(data)
 }
 

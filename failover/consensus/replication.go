@@ -36,15 +36,14 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	if err := r.withhold(id, args); err != nil {
 		return err
 	}
-	sent := r.clock()
-	if err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp); err != nil {
-		r.absences.missed(id)
+	sent, asked := r.clock(), time.Now()
+	err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp)
+	if r.absences.noteEnd(id, asked, err); err != nil {
 		return err
 	}
 	if heartbeat {
 		r.fresh.arrived(id, resp.Addr, r.clock())
 	}
-	r.absences.answered(id)
 	r.answered(id, args, resp, sent)
 	return r.confirmed(args, resp, r.done)
 }

@@ -7,10 +7,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-)
 
-// sendingCheck is the time between two checks of a snapshot that is being sent.
-const sendingCheck = 250 * time.Millisecond
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 // sendSnapshot sends a snapshot, and waits for the answer.
 //
@@ -28,9 +27,9 @@ func (r *replication) sendSnapshot(id raft.ServerID, target raft.ServerAddress,
 			select {
 			case <-out.wanted.Done():
 				return
-			case <-time.After(sendingCheck):
+			case <-time.After(pace.Poll):
 			}
-			if moved := s.lastMoved(); time.Since(moved) >= receptionStall && r.absences.missedSince(id, moved) {
+			if moved := s.lastMoved(); time.Since(moved) >= pace.Near.Work() && r.absences.of(id).missed.After(moved) {
 				out.abandon(errReceptionStalled)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // A snapshot that arrives after later entries does not remove them.
@@ -121,7 +122,7 @@ func TestLeaderStopsDuringSnapshot(t *testing.T) {
 		if found := follower.snapshots(t); len(found) != 1 {
 			t.Errorf("the follower has %v, want a part of one", found)
 		}
-		time.Sleep(receptionStall)
+		time.Sleep(pace.Near.Work())
 		if found := follower.snapshots(t); len(found) > 0 {
 			t.Errorf("the follower keeps %v", found)
 		}

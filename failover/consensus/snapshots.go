@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -76,7 +77,7 @@ func (s *snapshots) openSink(r, previous *reception, wanted bool) (err error) {
 		r.sink = nil
 		return err
 	}
-	r.stall = time.AfterFunc(receptionStall, func() { r.discard(errReceptionStalled) })
+	r.stall = time.AfterFunc(pace.Near.Work(), func() { r.discard(errReceptionStalled) })
 	return nil
 }
 

@@ -7,12 +7,10 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
-
-// transferPoll is the time between two checks of a leader that hands over.
-const transferPoll = 2 * time.Millisecond
 
 // errLag is returned if the target does not have the whole log in time.
 var errLag = errors.New("the target did not catch up in time")
@@ -54,7 +52,7 @@ func (c *Consensus) Transfer(ctx context.Context, to protocol.NodeID) error {
 		return fmt.Errorf("transfer leadership: node %d is not another voter", to)
 	}
 	leads := func() bool { return r.State() == raft.Leader && r.CurrentTerm() == term }
-	patience := r.ReloadableConfig().ElectionTimeout
+	patience := c.transport.elections.patience() // not Raft's, which a leader has raised; see beat
 	// After one more entry, the others would refuse their votes to a target that lacks it.
 	limited, cancel := context.WithTimeout(ctx, patience)
 	release, err := c.proposals.hold(limited, c.done)
@@ -77,7 +75,7 @@ func (c *Consensus) Transfer(ctx context.Context, to protocol.NodeID) error {
 	})
 	ctx, cancel = context.WithTimeout(ctx, patience)
 	defer cancel()
-	look := time.NewTicker(transferPoll)
+	look := time.NewTicker(pace.PollUrgent)
 	defer look.Stop()
 	for leads() {
 		select {
@@ -102,7 +100,7 @@ func (c *Consensus) awaitReach(ctx context.Context, patience time.Duration, epoc
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	r := c.Raft()
-	look := time.NewTicker(transferPoll)
+	look := time.NewTicker(pace.PollUrgent)
 	defer look.Stop()
 	for {
 		if c.transport.reached(epoch, voter) >= r.LastIndex() || !leads() {

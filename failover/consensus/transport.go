@@ -79,8 +79,12 @@ func NewTransport(inner Inner, opts Options) *Transport {
 	t := &Transport{Inner: inner}
 	h := newHost(&t.Inner, opts)
 	t.lease = newLease(h, opts.Guard)
+	if opts.WriteTime == nil {
+		opts.WriteTime = func() time.Duration { return 0 }
+	}
 	t.elections = &elections{host: h, knownCommit: opts.Committed, writeTime: opts.WriteTime}
-	t.replication = &replication{host: h, lease: t.lease, fresh: newFreshness(), applied: opts.Applied}
+	t.replication = &replication{host: h, lease: t.lease, fresh: newFreshness(), applied: opts.Applied,
+		absences: absences{nodes: map[raft.ServerID]contact{}}}
 	t.snapshots = &snapshots{host: h, lease: t.lease, received: make(chan *reception)}
 	t.inbox = &inbox{host: h, lease: t.lease, elections: t.elections, replication: t.replication,
 		snapshots: t.snapshots, removed: opts.Removed, holds: make(chan chan struct{})}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -38,7 +39,7 @@ func (c *Consensus) ChangeVoters(ctx context.Context, confirmed func() []protoco
 	}
 	timeout := defaultTimeout
 	if deadline, bounded := ctx.Deadline(); bounded {
-		timeout = max(time.Until(deadline), time.Millisecond)
+		timeout = max(time.Until(deadline), pace.PollUrgent)
 	}
 	return c.await(ctx, change(c.Raft(), at, timeout))
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -30,7 +31,7 @@ func (r *replication) withhold(id raft.ServerID, args *raft.AppendEntriesRequest
 	if last == nil || slices.Contains(r.votersFor(last, args.Term), ParseServerID(id)) {
 		return nil
 	}
-	check := time.NewTicker(absenceCheck)
+	check := time.NewTicker(pace.Tick / 2)
 	defer check.Stop()
 	for r.current().CommitIndex() < last.Index {
 		if err := r.mayLead(args.Term); err != nil {

@@ -21,16 +21,15 @@ func (o *Orchestrator) openBallot(in Prepared) {
 	if in.Previous == o.local {
 		o.released = true // its own guard is closed, otherwise this epoch would not be here
 	}
-	passedOver := append(o.recentlyPassedOver(), o.rules.NeverPrimary()...)
+	passedOver := append(o.rules.NeverPrimary(), in.Unelectable...)
 	for _, id := range in.Voters {
-		if o.rules.WriteSet.Lacks(id) {
+		if o.rules.WriteSet.Lacks(id) || o.offeredWithin(id, o.timing.PassOver) {
 			passedOver = append(passedOver, id)
 		}
 	}
 	passedOver = sorted(passedOver)
 	if in.Sooner != protocol.NoNode && !slices.Contains(passedOver, in.Sooner) && !o.rules.Paused &&
 		!o.rules.Permit.Permits(o.local, o.previous.Epoch) {
-		o.passedOver[in.Sooner] = o.now
 		o.standAside(in.Sooner, fmt.Sprintf("node %d can serve sooner than this one: %s", in.Sooner, in.Obstacle))
 		return
 	}
@@ -152,7 +151,6 @@ func (o *Orchestrator) ballotLost(outcome election.Outcome) {
 		return
 	}
 	better := outcome.Best
-	o.passedOver[better] = o.now
 	o.emit(Event{Name: EventElectionLost, Epoch: o.epoch, Node: better,
 		Detail: fmt.Sprintf("not promoted: node %d is ahead at %v; this node is at %v",
 			better, outcome.BestPosition, o.prepared.Position)})
@@ -175,6 +173,9 @@ func (o *Orchestrator) noQuorum(outcome election.Outcome) {
 		o.rest(o.backoff(o.failedBallots),
 			fmt.Sprintf("there is no quorum without node %d, which is ahead and is in maintenance; end its maintenance", needed),
 			plan{do: resumeCommitNoop})
+	case slices.Contains(o.prepared.Unelectable, needed):
+		o.rest(o.backoff(o.failedBallots), fmt.Sprintf("there is no quorum without node %d, which is ahead and hears "+
+			"too few voters to be elected; check its links", needed), plan{do: resumePrepare})
 	default:
 		o.offerAgain(needed, fmt.Sprintf("there is no quorum without node %d, which is ahead", needed))
 	}

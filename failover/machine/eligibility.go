@@ -87,7 +87,6 @@ func (o *Orchestrator) tooFarBehind(in Prepared, passedOver []protocol.NodeID) {
 		in.Successor = permitted
 	}
 	if in.Successor != protocol.NoNode && !slices.Contains(passedOver, in.Successor) {
-		o.passedOver[in.Successor] = o.now
 		o.emitStep(EventTooFarBehind, in.Successor, "not promoted: "+why)
 		o.offer(in.Successor, why)
 		return

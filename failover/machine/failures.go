@@ -66,9 +66,9 @@ func (o *Orchestrator) awaitDatabase(in Failed) {
 	}
 	const why = "the database of this node is starting"
 	if o.failures >= maxFailures && in.Successor != protocol.NoNode && !o.rules.Paused &&
-		o.now.Sub(o.passedOver[in.Successor]) >= o.timing.PassOver/offersPerPassOver {
+		!o.offeredWithin(in.Successor, o.timing.PassOver/offersPerPassOver) {
 		o.failures = 0
-		o.insist(in.Successor, why)
+		o.offer(in.Successor, why)
 		return
 	}
 	o.failures = min(o.failures, maxFailures)
@@ -119,7 +119,7 @@ func (o *Orchestrator) countBriefPrimacy(before int) {
 	if o.now.Sub(o.notBefore) > longest {
 		before = 0
 	}
-	o.briefPrimacies = min(before+1, maxCount)
+	o.briefPrimacies = min(before+1, maxBriefBackoffs)
 	o.notBefore = o.now.Add(min(time.Duration(before*briefBackoffs)*o.timing.BackoffMax, longest))
 	if o.coolDownUntil.Before(o.notBefore) {
 		o.coolDownUntil = o.notBefore

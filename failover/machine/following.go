@@ -34,7 +34,8 @@ func (o *Orchestrator) primaryKnown(p Primary) {
 	if p.Node != o.followed.Node || p.Epoch != o.followed.Epoch {
 		o.emit(Event{Name: EventNewPrimaryDetected, Epoch: p.Epoch, Node: p.Node,
 			Detail: fmt.Sprintf("node %d is primary of epoch %d", p.Node, p.Epoch)})
-		o.forgetFailures()
+		o.timesIneligible = 0 // failed promotions still count: every one of them commits a fork, too
+		o.memory.Replaced()
 		o.followedAlive, o.followedLost = false, false
 		if o.phase == following {
 			o.account = account{}
@@ -73,11 +74,4 @@ func (o *Orchestrator) primaryHealth(in PrimaryHealth) {
 		o.emit(Event{Name: EventPrimaryLost, Epoch: o.followed.Epoch, Node: in.Node,
 			Detail: fmt.Sprintf("node %d, the primary, is unreachable", in.Node)})
 	}
-}
-
-// forgetFailures clears the records of earlier failures, because there is a primary now. Failed
-// promotions still count: every one of them commits a fork, too.
-func (o *Orchestrator) forgetFailures() {
-	clear(o.passedOver)
-	o.repeatedOffers, o.timesIneligible = 0, 0
 }

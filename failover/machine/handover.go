@@ -2,7 +2,9 @@ package machine
 
 import (
 	"fmt"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -12,6 +14,9 @@ import (
 func (o *Orchestrator) offer(to protocol.NodeID, why string) {
 	if o.epoch != 0 {
 		o.closeGuard(o.epoch+1, why)
+	}
+	if to != protocol.NoNode {
+		o.memory.Note(o.now, to, succession.Offer)
 	}
 	o.phase, o.blocked = offering, why
 	o.act(OfferLeadership{Attempt: o.start(), To: to})
@@ -51,34 +56,17 @@ func (o *Orchestrator) offerFailed(reason string) {
 // over before. Without its grant there is no quorum, and it will not grant, so only that
 // node can win (I6).
 func (o *Orchestrator) offerAgain(to protocol.NodeID, why string) {
-	if o.repeatedOffers++; o.repeatedOffers == 1 {
-		o.insist(to, why)
+	if offers, _ := o.memory.Offers(o.now, to); offers > 1 {
+		o.rest(o.backoff(offers-1), why, plan{resumeOffer, to, why})
 		return
 	}
-	o.repeatedOffers = min(o.repeatedOffers, maxCount)
-	o.rest(o.backoff(o.repeatedOffers-1), why, plan{resumeInsist, to, why})
-}
-
-// maxCount limits counters that only choose a wait. backoff reaches its maximum earlier.
-const maxCount = 16
-
-func (o *Orchestrator) insist(to protocol.NodeID, why string) {
-	o.passedOver[to] = o.now
 	o.offer(to, why)
 }
 
-// recentlyPassedOver returns the nodes that were offered leadership lately, and forgets
-// the others.
-func (o *Orchestrator) recentlyPassedOver() []protocol.NodeID {
-	var ids []protocol.NodeID
-	for id, at := range o.passedOver {
-		if o.now.Sub(at) < o.timing.PassOver {
-			ids = append(ids, id)
-		} else {
-			delete(o.passedOver, id)
-		}
-	}
-	return sorted(ids)
+// offeredWithin reports whether a node was offered leadership less than d ago, and has not become primary.
+func (o *Orchestrator) offeredWithin(id protocol.NodeID, d time.Duration) bool {
+	_, last := o.memory.Offers(o.now, id)
+	return o.now.Sub(last) < d
 }
 
 // newTerm makes this node stand again, in a term above this spent one.

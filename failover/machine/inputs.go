@@ -67,6 +67,8 @@ type (
 		// Unready holds the voters that could not serve soon. One that is ahead gets leadership
 		// only if there is no quorum without it.
 		Unready []protocol.NodeID
+		// Unelectable holds the voters that Raft could not elect. No epoch is spent on an offer to them.
+		Unelectable []protocol.NodeID
 	}
 	// BallotAnswered reports a voter's answer to SendBallots.
 	BallotAnswered struct {

@@ -98,6 +98,7 @@ func (o *Orchestrator) epochSeen(in EpochSeen) {
 		return
 	}
 	o.floor = max(o.floor, in.Epoch)
+	o.memory.Stood(o.now, in.Node)
 	if o.phase != following {
 		// If the epoch of this leadership is not known yet, epochBegun compares it with the
 		// floor.

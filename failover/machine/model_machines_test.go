@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -225,7 +226,17 @@ func fingerprint(o *Orchestrator, now time.Time) string {
 	c.lastAttempt, c.round, c.failedBallots = 0, 0, 0
 	c.blocked, c.lastFailure, c.next.why = "", "", ""
 	c.account, c.promotion = account{}, account{}
-	c.primarySince = time.Time{} // read only for DatabaseFailed, which is no stimulus
+	c.primarySince = time.Time{}      // read only for DatabaseFailed, which is no stimulus
+	c.memory = new(succession.Memory) // the machine reads the time of the last offer for a while, and a small count
+	for id := range protocol.NodeID(nodes + 1) {
+		offers, last := o.memory.Offers(now, id)
+		if now.Sub(last) >= o.timing.PassOver {
+			last = now.Add(-time.Second)
+		}
+		for n := 0; n < offers && (n < 2 || o.backoff(n) > o.backoff(n-1)); n++ {
+			c.memory.Note(last, id, succession.Offer)
+		}
+	}
 	c.awaited = min(c.awaited, 1)
 	c.failures = min(c.failures, maxFailures)
 	if c.phase == following { // overwritten before they are read

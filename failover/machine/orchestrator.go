@@ -6,6 +6,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/election"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -42,15 +43,15 @@ type Orchestrator struct {
 	shuttingDown bool
 	rules        Rules // as last reported
 
+	memory *succession.Memory // which other nodes have failed
+
 	// Records of failures. All of them except the cool-down are cleared when there is a
 	// primary.
 	coolDownUntil    time.Time // other nodes are preferred until then
 	returns          int       // how often leadership came back during the cool-down
 	failedPromotions int       // in a row, until one has certainly succeeded on any node
 	lastFailure      string
-	passedOver       map[protocol.NodeID]time.Time // nodes that were offered leadership, and when
-	repeatedOffers   int                           // offers to nodes that had been passed over
-	timesIneligible  int                           // how often a rule has kept this node from becoming primary
+	timesIneligible  int // how often a rule has kept this node from becoming primary
 
 	// Primacies of this node whose database has failed within a cool-down's time of the promotion.
 	primarySince   time.Time // the last promotion
@@ -92,8 +93,12 @@ type Orchestrator struct {
 // disk: the node is no longer primary of any epoch up to floor, including its own.
 func New(local protocol.NodeID, floor protocol.Epoch, timing Timing) *Orchestrator {
 	return &Orchestrator{local: local, floor: floor, spent: floor, timing: timing.WithDefaults(),
-		passedOver: map[protocol.NodeID]time.Time{}, blocked: "no primary is known yet"}
+		memory: new(succession.Memory), blocked: "no primary is known yet"}
 }
+
+// RememberIn makes the machine share the memory of the driver's planner, in place of one of its own. Other callers
+// have no use for it.
+func (o *Orchestrator) RememberIn(memory *succession.Memory) { o.memory = memory }
 
 // Step processes one input and returns the resulting actions. now must never decrease.
 func (o *Orchestrator) Step(now time.Time, in Input) Output {

@@ -6,7 +6,7 @@ import "github.com/aiondb/aiondb-ha/protocol"
 // two machines can be compared.
 type plan struct {
 	do  resumption
-	to  protocol.NodeID // resumeStandAside, resumeInsist: the node that is offered leadership
+	to  protocol.NodeID // resumeStandAside, resumeOffer: the node that is offered leadership
 	why string          // of an offer
 }
 
@@ -19,7 +19,6 @@ const (
 	resumeCommitFork
 	resumeNewTerm
 	resumeStandAside
-	resumeInsist
 	resumeOffer
 	resumeOfferFailed
 )
@@ -36,10 +35,8 @@ func (o *Orchestrator) resume(p plan) {
 		o.newTerm()
 	case resumeStandAside:
 		o.standAside(p.to, p.why)
-	case resumeInsist:
-		o.insist(p.to, p.why)
 	case resumeOffer:
-		o.offer(protocol.NoNode, p.why)
+		o.offer(p.to, p.why)
 	case resumeOfferFailed:
 		o.offerFailed("no other node took over leadership")
 	}

@@ -115,8 +115,7 @@ func (o *Orchestrator) votersCommitted(voters []protocol.NodeID) {
 func (o *Orchestrator) promoted() {
 	o.phase, o.blocked, o.primarySince = primary, "", o.now
 	o.followed, o.followedLost, o.followedAlive = Primary{}, false, false
-	o.forgetFailures()
-	o.coolDownUntil = time.Time{}
+	o.timesIneligible, o.coolDownUntil = 0, time.Time{}
 	o.emit(Event{Name: EventPromotionComplete, Epoch: o.epoch,
 		Detail: fmt.Sprintf("promoted: node %d is primary of epoch %d", o.local, o.epoch)})
 	o.promotion, o.account = o.account, account{}

@@ -5,17 +5,19 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // The default times.
 const (
-	DefaultBallotTimeout   = 500 * time.Millisecond
-	DefaultGrace           = 25 * time.Millisecond
-	DefaultStepDownTimeout = 2 * time.Second
-	DefaultBackoffMin      = 50 * time.Millisecond
-	DefaultBackoffMax      = 2 * time.Second
-	DefaultCoolDown        = 10 * time.Second
-	DefaultPassOver        = 10 * time.Second
+	DefaultBallotTimeout   = pace.PatienceBrief
+	DefaultGrace           = pace.Tick / 2
+	DefaultStepDownTimeout = pace.PatienceShort
+	DefaultBackoffMin      = pace.Tick
+	DefaultBackoffMax      = pace.PatienceShort
+	DefaultCoolDown        = pace.MemoryShort
+	DefaultPassOver        = pace.MemoryShort
 )
 
 // Timing holds the times of a failover. Zero values mean the defaults.
@@ -27,7 +29,7 @@ type Timing struct {
 	BackoffMin      time.Duration // before the first retry; doubled each time
 	BackoffMax      time.Duration
 	CoolDown        time.Duration // not eligible after a failed promotion
-	PassOver        time.Duration // how long a node that did not take an offered leadership is passed over
+	PassOver        time.Duration // how long a node that did not take an offer is passed over; at most 10 minutes
 	Lease           time.Duration // length of this node's lease as primary; 0: there is no lease
 }
 

@@ -21,6 +21,7 @@ import (
 // publishes a deadline one grant ahead and renews it, so that the database stops
 // some time after the node has died.
 type Writer struct {
+	tick  *time.Ticker // of renew; reset under mu
 	path  string
 	grant time.Duration
 	file  *mapped
@@ -44,6 +45,9 @@ var _ fencing.Mirror = (*Writer)(nil)
 
 // renewals is how often the Writer renews a deadline within one grant.
 const renewals = 4
+
+// checkInterval is how often a Writer with nothing to renew looks at its file.
+const checkInterval = time.Second
 
 // Create creates the lease file at path, or takes over the one of an earlier start,
 // and publishes that the node is primary of no epoch. Processes that have the file
@@ -77,6 +81,7 @@ func Create(path string, grant time.Duration) (w *Writer, fresh bool, err error)
 	if err := errors.Join(err, w.Err()); err != nil {
 		return nil, false, errors.Join(err, w.file.Close())
 	}
+	w.tick = time.NewTicker(checkInterval)
 	go w.renew()
 	return w, fresh, nil
 }
@@ -137,6 +142,7 @@ func (w *Writer) Publish(epoch protocol.Epoch, deadline time.Duration) {
 	w.lease.epoch, w.ends = epoch, deadline != fencing.NoDeadline
 	if w.lease.deadline = deadline; !w.ends {
 		w.lease.deadline = clock.Boot() + w.grant
+		w.tick.Reset(w.grant / renewals)
 	}
 	w.access(w.write)
 	if w.shown.epoch != 0 && (w.shown.epoch != epoch || w.shown.deadline > w.lease.deadline) {
@@ -147,11 +153,10 @@ func (w *Writer) Publish(epoch protocol.Epoch, deadline time.Duration) {
 // renew extends the published deadline of a primary without a lease.
 func (w *Writer) renew() {
 	defer close(w.ended)
-	tick := time.NewTicker(w.grant / renewals)
-	defer tick.Stop()
+	defer w.tick.Stop()
 	for {
 		select {
-		case <-tick.C:
+		case <-w.tick.C:
 		case <-w.stop:
 			return
 		}
@@ -161,6 +166,7 @@ func (w *Writer) renew() {
 			w.access(w.write)
 		} else {
 			w.access(func() { w.file.load(wordMagic) }) // finds a truncated file before the next promotion does
+			w.tick.Reset(checkInterval)
 		}
 		w.mu.Unlock()
 	}

@@ -2,6 +2,7 @@ package clock
 
 import (
 	"time"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
@@ -10,7 +11,10 @@ import (
 // was suspended.
 func Boot() time.Duration {
 	var ts unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_BOOTTIME, &ts); err != nil {
+	// unix.ClockGettime would tell Go's scheduler of the call, which wakes its monitor thread.
+	//nolint:gosec // G103: the kernel fills ts
+	_, _, errno := unix.RawSyscall(unix.SYS_CLOCK_GETTIME, unix.CLOCK_BOOTTIME, uintptr(unsafe.Pointer(&ts)), 0)
+	if errno != 0 {
 		return monotonic()
 	}
 	return time.Duration(ts.Nano())

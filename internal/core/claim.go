@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // watchClaims ends the part that this node takes in a cluster that it has founded by mistake.
@@ -11,7 +13,7 @@ import (
 // The first node of a cluster that has grown may lose its disk, and start with its first settings while the others
 // are down. It then founds a second cluster, and acknowledges writes that its real cluster never gets.
 func (t *membership) watchClaims() {
-	for len(t.dir.own().Founders) == 1 && pause(t.life, joinInterval) {
+	for len(t.dir.own().Founders) == 1 && pause(t.life, pace.Retry.First) {
 		if err := t.checkClaim(); err != nil && t.dir.waits() == "" {
 			t.leave(err)
 			return
@@ -39,7 +41,7 @@ func (t *membership) alone(ctx context.Context) (bool, error) {
 		if time.Now().After(end) {
 			return true, nil
 		}
-		if !pause(ctx, joinInterval) {
+		if !pause(ctx, pace.Retry.First) {
 			return false, context.Cause(ctx)
 		}
 	}

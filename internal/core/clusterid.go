@@ -7,6 +7,7 @@ import (
 	"fmt"
 
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -15,7 +16,7 @@ var ErrOtherCluster = errors.New("the state directory belongs to another cluster
 
 // foundingWait is how long a node listens before it begins a cluster alone. It is as long as a round of
 // introductions in which another node does not answer.
-const foundingWait = dismissalInterval + joinTimeout
+var foundingWait = dismissalInterval + pace.Near.Answer()
 
 // Port is the HA port, as far as it is concerned with identities.
 type Port interface {

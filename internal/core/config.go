@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -103,8 +104,6 @@ const (
 	// answers votes. Package consensus limits their bytes.
 	maxAppendEntries = 64
 
-	commitTimeout    = 25 * time.Millisecond
-	snapshotInterval = 2 * time.Minute
 	// stepDownRounds is how many election timeouts a transferred leadership may take to end.
 	stepDownRounds = 4
 	// probesMissed is how many rounds of gossip may pass without hearing of a node.
@@ -123,8 +122,8 @@ func TimingFor(s Settings) Timing {
 		// Raft waits for one to two of these. With half of the setting, no attempt takes
 		// longer than the setting.
 		Election:          max(s.ElectionTimeout/2, s.CheckTimeout),
-		Commit:            commitTimeout,
-		SnapshotInterval:  snapshotInterval,
+		Commit:            pace.Tick / 2,
+		SnapshotInterval:  2 * pace.Memory,
 		SnapshotThreshold: defaults.SnapshotThreshold,
 		TrailingLogs:      defaults.TrailingLogs,
 

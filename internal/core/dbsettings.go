@@ -3,15 +3,12 @@ package core
 import (
 	"context"
 	"strings"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
-
-// settingsRetry is the pause between two attempts to read the settings of the database without a quorum.
-const settingsRetry = 250 * time.Millisecond
 
 // DatabaseSettings connects a failover.Configurable database to its part of the replicated settings.
 type DatabaseSettings struct {
@@ -76,10 +73,7 @@ func (d DatabaseSettings) Run(ctx context.Context) {
 			_, err = watcher.Next(ctx)
 		}
 		if err != nil {
-			select {
-			case <-time.After(settingsRetry):
-			case <-ctx.Done():
-			}
+			pause(ctx, pace.RetryUrgent.Most)
 		}
 	}
 }

@@ -26,12 +26,6 @@ const (
 	diskSamples = 512
 	// firstProbes is how many writes are measured when the node starts.
 	firstProbes = 24
-	// firstProbesLimit ends that measurement early on a very slow disk.
-	firstProbesLimit = 2 * time.Second
-	// slownessHolds is how long a slow write counts as recent.
-	slownessHolds = 5 * time.Second
-	// roomInterval is how often the node checks whether the disk is full.
-	roomInterval = 2 * time.Second
 	// probesPerStall is how often a leader's disk is probed within Timing.Stall.
 	probesPerStall = 2
 
@@ -70,7 +64,7 @@ func (d *Disk) note(at time.Time) {
 	took := time.Since(at)
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if now := time.Now(); took >= d.slowest || now.Sub(d.at) > slownessHolds {
+	if now := time.Now(); took >= d.slowest || now.Sub(d.at) > pace.Patience {
 		d.slowest, d.at = took, now
 	}
 	if len(d.samples) < diskSamples {
@@ -86,7 +80,7 @@ func (d *Disk) note(at time.Time) {
 func (d *Disk) writeTime() time.Duration {
 	d.mu.Lock()
 	slowest := d.slowest
-	if time.Since(d.at) > slownessHolds {
+	if time.Since(d.at) > pace.Patience {
 		slowest = 0
 	}
 	d.mu.Unlock()
@@ -179,7 +173,7 @@ func (d *Disk) watch(ctx context.Context) {
 		failing = err != nil
 	}
 	began := time.Now()
-	for i := 0; i < firstProbes && !failing && ctx.Err() == nil && time.Since(began) < firstProbesLimit; i++ {
+	for i := 0; i < firstProbes && !failing && ctx.Err() == nil && time.Since(began) < pace.PatienceShort; i++ {
 		probe()
 	}
 	for {
@@ -205,7 +199,7 @@ func (d *Disk) watch(ctx context.Context) {
 // may hang with the disk, which watch has to notice.
 func (d *Disk) watchRoom(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
-	for ok := true; ok; ok = pause(ctx, roomInterval) {
+	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, 2*pace.PollSlow)) {
 		err, before := d.raft.CheckWrite(writeFiles, d.cfg.CheckRoom()), d.full.load()
 		if d.full.store(err); err == nil && before != nil {
 			log.Info("the disk of the state directory has room again")

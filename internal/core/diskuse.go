@@ -5,9 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
-	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // Raft takes a snapshot when some time has passed and the log has many new entries. Under load
@@ -26,8 +27,6 @@ const (
 	// what clients write while a snapshot is being taken.
 	MaxDiskBytes     = 512 << 20
 	MaxDiskSnapshots = 5
-	// sizeInterval is how often the node measures the directory.
-	sizeInterval = 2 * time.Second
 )
 
 // DiskUse is the size of the state directory and its parts, in bytes.
@@ -54,7 +53,7 @@ func (u DiskUse) kept(entries uint64) uint64 {
 func (d *Disk) boundSize(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
 	failing, first := false, true
-	for ok := true; ok; ok = pause(ctx, sizeInterval) {
+	for ok := true; ok; ok = pause(ctx, pace.Next(d.cfg.Local, 2*pace.PollSlow)) {
 		use, err := d.cfg.DiskUse()
 		if err == nil {
 			d.use.store(use)

@@ -4,9 +4,9 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -17,13 +17,14 @@ var (
 )
 
 // dismissalInterval is how often a node asks the others whether it is still a member, and how far they are.
-const dismissalInterval = 500 * time.Millisecond
+const dismissalInterval = pace.PollSlow / 2
 
 // checkDirectory returns an error if this directory must not be used any more: its node was
 // removed (ErrRemoved), another one has taken its place (ErrReplaced), or it is an old copy
 // (ErrOldCopy). Other running nodes know that, and the first two are also stored in the identity.
 func (t *membership) checkDirectory(stores consensus.Stores) error {
-	others := t.roster.introduce(t.life, replacedTimeout)
+	// This delays the start only if another node accepts connections and does not answer yet.
+	others := t.roster.introduce(t.life, pace.Near.Echo()*3/2)
 	dismissed := t.dismissed(others)
 	if dismissed != nil {
 		t.rememberDismissal()
@@ -72,7 +73,7 @@ func (t *membership) watchDismissal() {
 		if t.dir.waits() != "" {
 			continue
 		}
-		others := t.roster.introduce(t.life, joinTimeout)
+		others := t.roster.introduce(t.life, pace.Near.Answer())
 		if err := t.dismissed(others); err != nil {
 			t.leave(err)
 			t.rememberDismissal()

@@ -28,7 +28,7 @@
 //	Members     who is listed, and who votes                     plan.Members
 //	writeSets   which nodes a write needs                        plan.Copies
 //	Timekeeper  which timeouts a node uses                       plan.TimingChange, plan.Rollout
-//	Handovers   when this primary hands over                     plan.Preference
+//	Handovers   which handovers the node asks of its driver
 //	Custodian   which disks and databases count                  package custody
 //	inspector   whose answer counts in a ballot                  package custody
 //	Orders      whether a permit or a discard is safe            package custody

@@ -4,23 +4,19 @@ import (
 	"context"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// maxFailovers bounds the failovers that a node returns, the latest ones.
-	maxFailovers = 20
-	// failoversTimeout is how long another node may take to return its failovers.
-	failoversTimeout = time.Second
-)
+// maxFailovers bounds the failovers that a node returns, the latest ones.
+const maxFailovers = 20
 
 // Failovers returns the latest failovers in the journals of all members, oldest first. silent has the reasons why
 // members did not return theirs.
 func (n *Node) Failovers(ctx context.Context) (all []failover.Failover, silent map[protocol.NodeID]error) {
-	ctx, cancel := context.WithTimeout(ctx, failoversTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
 	defer cancel()
 	others, silent := askAll(n.env.cfg.Local, n.env.listed(), func(id protocol.NodeID) ([]failover.Failover, error) {
 		return ask[[]failover.Failover](ctx, n.env.cfg.Peers, id, protocol.ForwardFailovers)

@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -233,7 +234,7 @@ func TestIdleNodeNoticesItsDisk(t *testing.T) {
 					h.config.CheckRoom = check
 				}
 				r.must(h.start())
-				time.Sleep(2 * roomInterval)
+				time.Sleep(2 * 2 * pace.PollSlow)
 				if failstop.Broken(cause) {
 					h.hasFailed(cause)
 					return

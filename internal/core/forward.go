@@ -11,18 +11,18 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Bounds of a request to the Raft leader.
 const (
 	// DefaultRequestTimeout bounds a request whose context has no deadline.
-	DefaultRequestTimeout = 5 * time.Second
+	DefaultRequestTimeout = pace.Patience
 	// MaxRequestTimeout bounds what a forwarded request may ask for.
-	MaxRequestTimeout = 60 * time.Second
+	MaxRequestTimeout = 2 * pace.PatienceLong
 
-	leaderPollInterval = 10 * time.Millisecond  // between two checks for a leader
-	quorumProbeTimeout = 200 * time.Millisecond // for a voter to prove that it is reachable
+	leaderPollInterval = pace.PollBusy / 2 // between two checks for a leader
 )
 
 // router takes requests to the Raft leader, and decides whether one that has failed may be repeated.
@@ -48,7 +48,7 @@ type budget struct {
 func newBudget(ctx context.Context) budget {
 	all, cancelAll := bounded(ctx)
 	deadline, _ := all.Deadline()
-	try, cancel := context.WithDeadline(all, deadline.Add(-min(quorumProbeTimeout, time.Until(deadline)/4)))
+	try, cancel := context.WithDeadline(all, deadline.Add(-min(pace.Near.Echo(), time.Until(deadline)/4)))
 	return budget{all, try, func() { cancel(); cancelAll() }}
 }
 

@@ -11,6 +11,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -91,9 +93,8 @@ func (i *inspector) otherCopies() map[protocol.NodeID]custody.Copy {
 	return copies
 }
 
-// successor returns the best of the nodes that may be promoted, NoNode if there is none. Ready nodes come first,
-// because a node with a full disk never takes the leadership that it is offered.
-func (i *inspector) successor(epoch protocol.Epoch, copies map[protocol.NodeID]custody.Copy) (best protocol.NodeID) {
+// successor returns the best of the nodes that may be promoted, NoNode if there is none.
+func (i *inspector) successor(epoch protocol.Epoch, copies map[protocol.NodeID]custody.Copy) protocol.NodeID {
 	f, _, _ := i.ledger.facts(epoch)
 	rules := i.rules()
 	candidates := slices.DeleteFunc(slices.Sorted(maps.Keys(copies)), func(id protocol.NodeID) bool {
@@ -101,16 +102,11 @@ func (i *inspector) successor(epoch protocol.Epoch, copies map[protocol.NodeID]c
 		barred := slices.Contains(rules.Maintenance, id) && !slices.Contains(rules.Leaving, id)
 		return !eligible || barred || !i.roster.last(id).Joined || f.Candidate(id, copies[id]) != nil
 	})
-	unready := func(id protocol.NodeID) bool { return i.reports.Obstacle(id) != "" }
-	if ready := slices.DeleteFunc(slices.Clone(candidates), unready); len(ready) > 0 {
-		candidates = ready
+	t := succession.Table{Nodes: map[protocol.NodeID]succession.Node{}, Voters: i.raft.Voters()}
+	for id, c := range copies {
+		t.Nodes[id] = succession.Node{Answered: true, Position: c.Position, Obstacle: i.reports.Obstacle(id)}
 	}
-	for _, id := range candidates {
-		if best == protocol.NoNode || copies[id].Position.Compare(copies[best].Position) > 0 {
-			best = id
-		}
-	}
-	return best
+	return new(succession.Planner).Best(t, candidates) // the driver's planner adds who has failed
 }
 
 // Call implements failover.Inspector. The answer to a ballot has no room for more, so the voter is asked for its
@@ -235,7 +231,7 @@ func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
 
 // meet learns what a primary remembers of this node, reads this node's position, and returns the primary's copy.
 func (i *inspector) meet(ctx context.Context, primary protocol.NodeID) (custody.Copy, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(i.times.Load().Ballot, joinTimeout))
+	ctx, cancel := context.WithTimeout(ctx, max(i.times.Load().Ballot, pace.Near.Answer()))
 	defer cancel()
 	other, err := i.roster.introduceTo(ctx, primary)
 	if err != nil {

@@ -4,25 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // ErrNotJoined is returned while a node does not take part in a cluster.
 var ErrNotJoined = errors.New("this node does not take part in the cluster yet")
-
-const (
-	joinInterval = 100 * time.Millisecond // between two rounds of introductions
-	joinTimeout  = time.Second            // for the answer to one
-	// replacedTimeout is the same for a node that has state. It delays the start only if
-	// another node accepts connections and does not answer yet.
-	replacedTimeout = 300 * time.Millisecond
-)
 
 // membership decides when this node begins to take part in the cluster, and when that ends.
 type membership struct {
@@ -120,7 +112,7 @@ func (t *membership) join() {
 		return
 	}
 	for t.dir.waits() != "" {
-		own, others := t.roster.introduction(), t.roster.introduce(t.life, joinTimeout)
+		own, others := t.roster.introduction(), t.roster.introduce(t.life, pace.Near.Answer())
 		founders, why := admission(t.cfg.Local, own, others)
 		accepted := seat{}
 		for _, other := range others {
@@ -146,7 +138,7 @@ func (t *membership) join() {
 		if t.dir.waiting.store(why); why != before && why != "" {
 			t.cfg.Logger.Warn("this node does not take part in the cluster yet", "reason", why)
 		}
-		if !pause(t.life, joinInterval) {
+		if !pause(t.life, pace.Retry.First) {
 			return
 		}
 	}
@@ -178,7 +170,7 @@ func (t *membership) takeSeat(identity Identity) error {
 		return err
 	}
 	for t.raft.Raft().LastIndex() == 0 {
-		if !pause(t.life, joinInterval) {
+		if !pause(t.life, pace.Retry.First) {
 			return ErrNotJoined
 		}
 	}

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -14,24 +15,21 @@ import (
 const (
 	// A node opens a new connection to each other voter every dialInterval, and every redialInterval to one that
 	// has not accepted the last.
-	dialInterval   = 2 * time.Second
-	redialInterval = 250 * time.Millisecond
-	// An attempt may take minDialTimeout, which covers one lost packet, or dialRoundTrips on a slow link.
-	minDialTimeout = 1500 * time.Millisecond
-	dialRoundTrips = 8
+	dialInterval   = 2 * pace.PollSlow
+	redialInterval = pace.Poll
 )
 
 // watchLinks finds the voters that live but accept no new connection from this node.
 func (r *Reports) watchLinks() {
 	dials := map[protocol.NodeID]plan.Dials{}
 	var round time.Time // when all were last dialed
-	for wait := dialInterval; r.cfg.Dial != nil && pause(r.life, wait); {
+	for wait := dialInterval; r.cfg.Dial != nil && r.tick(wait); {
 		living := slices.DeleteFunc(slices.Clone(r.raft.Voters()), func(id protocol.NodeID) bool {
 			return id == r.cfg.Local || time.Since(r.lastSignOfLife(id)) > maxReadinessAge
 		})
 		maps.DeleteFunc(dials, func(id protocol.NodeID, _ plan.Dials) bool { return !slices.Contains(living, id) })
 		due := slices.Clone(living)
-		if time.Since(round) >= dialInterval {
+		if time.Since(round) > dialInterval-redialInterval/2 { // ticks come a little late
 			round = time.Now()
 		} else {
 			due = slices.DeleteFunc(due, func(id protocol.NodeID) bool { d := dials[id]; return !d.Failing() })
@@ -59,13 +57,15 @@ func (r *Reports) watchLinks() {
 	}
 }
 
+// dialTimeout returns how long an attempt may take, with time for one lost packet.
 func (r *Reports) dialTimeout(id protocol.NodeID) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	distance := pace.Near
 	if other := r.others[id]; other != nil {
-		return max(minDialTimeout, dialRoundTrips*other.roundTrip)
+		distance = pace.Distance(other.roundTrip)
 	}
-	return minDialTimeout
+	return distance.Answer() + pace.PatienceBrief
 }
 
 // lastSignOfLife returns when the last report or heartbeat of another node has arrived.

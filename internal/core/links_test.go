@@ -46,11 +46,24 @@ func TestShutdownAvoidsANodeBehindAFirewall(t *testing.T) {
 				}
 			}
 		}
-		if _, offered := r.primary.Reports.ready()[walled.id]; offered {
-			t.Error("the primary could resign for the node behind the firewall")
-		}
 		r.primary.Handovers.resign()
 		r.expectPrimary(open)
+	})
+}
+
+func TestNoPrimaryResignsForANodeBehindAFirewall(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.watchLinks()
+		r.third.reports.store(failover.Condition{Fault: "broken"})
+		r.replica.walled.Store(true)
+		time.Sleep(6 * time.Second)
+		r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
+		if time.Sleep(10 * time.Second); !r.primary.Driver.Status().Resigned.IsZero() {
+			t.Error("the primary has resigned for the node behind the firewall")
+		}
+		r.replica.walled.Store(false)
+		time.Sleep(10 * time.Second)
+		r.expectPrimary(r.replica)
 	})
 }
 

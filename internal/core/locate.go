@@ -3,6 +3,7 @@ package core
 import (
 	"maps"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -12,7 +13,7 @@ import (
 // vote that was down when the new node joined, and that voter would not know the new node either.
 func (e *env) locateMembers() {
 	var told map[protocol.NodeID]string
-	for ok := e.cfg.Locate != nil; ok; ok = e.tick(memberInterval) {
+	for ok := e.cfg.Locate != nil; ok; ok = e.tick(pace.Poll) {
 		if members := e.raft.Addresses(); !maps.Equal(members, told) {
 			told = members
 			e.cfg.Locate(members)

@@ -14,15 +14,13 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // MaxVoters bounds the voters.
 const MaxVoters = plan.MaxVoters
-
-// memberInterval is how often a primary continues with the changes of members.
-const memberInterval = 200 * time.Millisecond
 
 // MemberOptions are the options of a change of members.
 type MemberOptions struct {
@@ -173,7 +171,7 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 		switch step, wait := p.Next(c, e); step {
 		case plan.AskVoters:
 			others := slices.DeleteFunc(slices.Clone(p.Voters), func(id protocol.NodeID) bool { return id == c.NodeID })
-			e.Answers = m.positions(ctx, quorumProbeTimeout, others...)
+			e.Answers = m.positions(ctx, pace.Near.Echo(), others...)
 		case plan.AskNewcomer:
 			e.Answers = m.positions(ctx, DefaultRequestTimeout, c.NodeID)
 		case plan.Unlist:

@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -86,7 +87,7 @@ func Construct(cfg Config) *Parts {
 	n.Settings = DatabaseSettings{env: e}
 	n.Settings.db, _ = cfg.Database.(failover.Configurable)
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer}
-	n.Handovers = &Handovers{env: e, roster: n.Roster, reports: n.Reports}
+	n.Handovers = &Handovers{e}
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, changes: make(chan func(context.Context))}
 
 	now := cfg.timesFor(cfg.Identity.Timing)
@@ -119,7 +120,7 @@ func Construct(cfg Config) *Parts {
 		Database:       cfg.Database,
 		Floor:          cfg.Floor,
 		Guard:          n.Guard,
-		Health:         answering{n.Health, n.Reports},
+		Health:         n.Health,
 		Logger:         cfg.Logger.Named("failover"),
 		Timing:         now.driver(),
 		Timeouts:       failover.Timeouts{Stall: now.Stall, Drain: cfg.DrainTimeout, Resign: resignTimeout},
@@ -187,11 +188,11 @@ func (n *Node) startUpkeep(context.Context) error {
 	e, registry, sets := n.env, &registrar{n.env, n.proposer}, &writeSets{env: n.env, proposer: n.proposer}
 	for _, task := range []func(){
 		n.membership.join, n.membership.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
-		n.Timing.takeTurns, n.Timing.spread, n.Handovers.followPriorities, n.Handovers.watchCommits, registry.register,
+		n.Timing.takeTurns, n.Timing.spread, registry.register,
 		n.Reports.standInForGossip, n.Reports.watchLinks, n.membership.watchClaims, e.locateMembers,
-		e.every(progressInterval, "the commit of the primary's position", registry.commitProgress),
-		e.every(memberInterval, "the change of a member", n.Members.advance),
-		e.every(writeSetInterval, "the change of the write quorum", sets.adjust),
+		e.every(pace.PollSlow, "the commit of the primary's position", registry.commitProgress),
+		e.every(pace.Poll, "the change of a member", n.Members.advance),
+		e.every(pace.Poll, "the change of the write quorum", sets.adjust),
 	} {
 		n.tasks.Go(task)
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -73,7 +74,7 @@ func askIdentity(ctx context.Context, peers failover.Peers, id protocol.NodeID) 
 
 // silent returns the other nodes that do not answer a message.
 func (e *env) silent(ctx context.Context, nodes []protocol.NodeID, m protocol.Message) []protocol.NodeID {
-	ctx, cancel := context.WithTimeout(ctx, quorumProbeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Echo())
 	defer cancel()
 	_, failures := askAll(e.cfg.Local, nodes, func(id protocol.NodeID) (any, error) {
 		return e.cfg.Peers.Call(ctx, id, m)

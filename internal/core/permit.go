@@ -7,11 +7,12 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // PermitLifetime is how long a permit waits for its promotion.
-const PermitLifetime = 5 * time.Minute
+const PermitLifetime = pace.MemoryLong / 2
 
 // Orders checks and commits what an operator orders about disks: permits, and the discarding of data. It is safe for
 // concurrent use.
@@ -70,7 +71,7 @@ func (o *Orders) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) 
 
 // ask returns the current report of any node. Its Copy is never nil. The error is a refusal.
 func (o *Orders) ask(ctx context.Context, id protocol.NodeID) (report, error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
 	defer cancel()
 	held := report{Copy: &custody.Copy{}}
 	other, err := o.roster.introduction(), error(nil)
@@ -83,7 +84,7 @@ func (o *Orders) ask(ctx context.Context, id protocol.NodeID) (report, error) {
 	case !other.Joined:
 		return held, refuse("node %s takes no part in the cluster: `aiondb-ha status` there says why", id)
 	case other.Custody == nil: // an older version
-		held.Copy.Position = o.positions(o.life, writeSetInterval, id)[id]
+		held.Copy.Position = o.positions(o.life, pace.Near.Echo(), id)[id]
 		return held, nil
 	case other.Custody.Copy == nil:
 		held.Discards, held.Unread = other.Custody.Discards, other.Custody.Unread

@@ -5,22 +5,17 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// quorumInterval is the time between two checks of the quorum. It must be missing twice in a
-	// row, because a process that was stopped has not heard the others either.
-	quorumInterval = time.Second
-	// The node repeats that there is no quorum after quorumReminder, and then after twice as
-	// long each time, up to quorumReminderMax.
-	quorumReminder    = 5 * time.Minute
-	quorumReminderMax = 6 * time.Hour
-)
+// quorumReminders has the pauses after which the node repeats that there is no quorum.
+var quorumReminders = pace.Backoff{First: pace.MemoryLong / 2, Most: 36 * pace.MemoryLong}
 
-// watchQuorum logs when too few voters are there to decide anything, and when enough do again.
+// watchQuorum logs when too few voters are there to decide anything, and when enough do again. The quorum must be
+// missing twice in a row, because a process that was stopped has not heard the others either.
 func (r *Roster) watchQuorum() {
-	for w := new(quorumWatch); r.tick(quorumInterval); {
+	for w := new(quorumWatch); r.tick(pace.PollSlow); {
 		if text := w.observe(time.Now(), r.raft.Voters(), r.health.Reachable(), r.LostVoters()); text != "" {
 			r.cfg.Logger.Warn(text)
 		}
@@ -53,11 +48,11 @@ func (w *quorumWatch) observe(now time.Time, voters, reachable, lost []protocol.
 	}
 	switch {
 	case w.missed == 2:
-		w.pause = quorumReminder
+		w.pause = quorumReminders.First
 		w.next = now.Add(w.pause)
 		return "no quorum: " + doNotVote(silent)
 	case w.missed > 2 && !now.Before(w.next):
-		w.pause = min(2*w.pause, quorumReminderMax)
+		w.pause = quorumReminders.After(w.pause)
 		w.next = now.Add(w.pause)
 		return fmt.Sprintf("no quorum for %v: %s", now.Sub(w.since).Round(time.Second), doNotVote(silent))
 	}

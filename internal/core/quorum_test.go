@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -17,7 +18,7 @@ func TestQuorumWatch(t *testing.T) {
 	var lost []protocol.NodeID
 	check := func(voters []protocol.NodeID, times int, reachable ...protocol.NodeID) {
 		for range times {
-			now = now.Add(quorumInterval)
+			now = now.Add(pace.PollSlow)
 			if text := w.observe(now, voters, reachable, lost); text != "" {
 				lines = append(lines, text)
 			}

@@ -3,35 +3,35 @@ package core
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/health"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// maxReadinessAge is how long the readiness that another node has reported counts.
-	maxReadinessAge = 5 * time.Second
+	maxReadinessAge = pace.Patience
 	// A replica is not ready while it has more than maxReplayLag LSNs to replay, of which some have waited for
 	// maxReplayWait. A short tail may wait for good, for a commit or for the rest of its record.
 	maxReplayLag  = 1 << 20
-	maxReplayWait = time.Second
+	maxReplayWait = 2 * pace.PatienceBrief
 	// maxRaftWait is how long a node may lack an entry of Raft's log that this node has applied.
-	maxRaftWait = 3 * time.Second
+	maxRaftWait = 3 * successorWait
 	// successorWait is that time for a node for which this one resigns. Raft hands over only to a complete log.
-	successorWait = time.Second
-	// roundTripsPerTimeout is how many round trips to a node must fit into the health check timeout.
-	roundTripsPerTimeout = 4
+	successorWait = 2 * pace.PatienceBrief
 	// maxLogStill is how long the log of a replica's database may stand still behind that of this node.
-	maxLogStill = time.Second
+	maxLogStill = 2 * pace.PatienceBrief
 	// standInsPerAlive is how often a node looks for missing heartbeats within Timing.Alive.
-	standInsPerAlive = 12
+	standInsPerAlive = 6
 )
 
 // Readiness is what a node publishes about its ability to serve. It is part of the introduction, so it needs no UDP.
@@ -47,7 +47,7 @@ type Readiness struct {
 	AwaitsLeader bool `json:"awaits_leader,omitempty"`
 	Fitness
 	Applied uint64 `json:"applied"` // the index in Raft's log of its last command
-	// Resigned has how long ago the node gave up a primacy that could not commit, within plan.ResignWindow.
+	// Resigned has how long ago the node last gave up a primacy that could not commit, within succession.Window.
 	Resigned []time.Duration `json:"resigned,omitempty"`
 	// Peers has the other nodes that have just reported to it.
 	Peers []protocol.NodeID `json:"peers,omitempty"`
@@ -82,11 +82,10 @@ type Reports struct {
 	custodian *Custodian
 	disk      *Disk
 
-	mu       sync.Mutex // never held during a call of another part
-	replay   plan.Backlog
-	resigned []time.Time
-	closed   []protocol.NodeID // replaced, never changed
-	others   map[protocol.NodeID]*reported
+	mu     sync.Mutex // never held during a call of another part
+	replay plan.Backlog
+	closed []protocol.NodeID // replaced, never changed
+	others map[protocol.NodeID]*reported
 }
 
 // reported is the last readiness of another node.
@@ -138,13 +137,19 @@ func (r *Reports) own() Readiness {
 		own.Fitness = r.cfg.Fitness()
 	}
 	own.Storage = cmp.Or(r.disk.Full(), own.Storage)
-	leaving := slices.Contains(r.rules().Leaving, r.cfg.Local)
-	var db failover.Condition
-	if own.Database != nil {
-		db = *own.Database
+	var fault, starting, leaving string
+	if _, _, unread := r.custodian.ledger.facts(allEpochs); errors.Is(unread, failover.ErrStarting) {
+		starting = "its database is starting"
 	}
-	backlog, shutOut, coolDownUntil := r.backlog(own.Database), r.shutOut(r.cfg.Local), r.driver.Status().CoolDownUntil
-	own.AwaitsLeader = r.custodian.awaitsLeader() && own.Storage+shutOut+backlog == "" && !leaving && r.databaseWorks()
+	if own.Database != nil && !own.Database.Disconnected {
+		fault = own.Database.Fault
+	}
+	if slices.Contains(r.rules().Leaving, r.cfg.Local) {
+		leaving = "it is being removed"
+	}
+	backlog, shutOut, status := r.backlog(own.Database), r.shutOut(r.cfg.Local), r.driver.Status()
+	own.AwaitsLeader = r.custodian.awaitsLeader() && own.Storage+starting+leaving+shutOut+backlog == "" &&
+		r.databaseWorks()
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -158,24 +163,12 @@ func (r *Reports) own() Readiness {
 			own.Slow = append(own.Slow, id)
 		}
 	}
-	r.resigned = slices.DeleteFunc(r.resigned, func(at time.Time) bool { return now.Sub(at) >= plan.ResignWindow })
-	for _, at := range r.resigned {
-		own.Resigned = append(own.Resigned, now.Sub(at))
+	if ago := now.Sub(status.Resigned); ago < succession.Window {
+		own.Resigned = []time.Duration{ago}
 	}
-	switch {
-	case own.Storage != "":
-		own.Obstacle = own.Storage
-	case db.Fault != "" && !db.Disconnected:
-		own.Obstacle = db.Fault
-	case leaving:
-		own.Obstacle = "it is being removed"
-	case shutOut != "":
-		own.Obstacle = shutOut
-	case backlog != "":
-		own.Obstacle = backlog
-	case now.Before(coolDownUntil):
-		own.Obstacle = fmt.Sprintf("it has failed lately, and cools down for %v", coolDownUntil.Sub(now).Round(time.Second))
-		own.CoolsDown = true
+	own.Obstacle = cmp.Or(own.Storage, fault, starting, leaving, shutOut, backlog)
+	if own.CoolsDown = own.Obstacle == "" && now.Before(status.CoolDownUntil); own.CoolsDown {
+		own.Obstacle = "it has failed lately, and cools down for " + status.CoolDownUntil.Sub(now).Round(time.Second).String()
 	}
 	return own
 }
@@ -254,7 +247,7 @@ func (r *Reports) Of(id protocol.NodeID) (Readiness, bool) {
 // dead behind a slow link. A node that has died drops out before a resignation is due. The caller holds mu.
 func (r *Reports) heard() (nodes []protocol.NodeID) {
 	for id, other := range r.others {
-		if time.Since(other.At) < plan.ResignAfter {
+		if time.Since(other.At) < succession.ResignAfter {
 			nodes = append(nodes, id)
 		}
 	}
@@ -262,101 +255,54 @@ func (r *Reports) heard() (nodes []protocol.NodeID) {
 	return nodes
 }
 
-// ready returns the nodes for which this one could resign. A node that cools down is better than one that cannot
-// commit, unless it has resigned itself.
-func (r *Reports) ready() plan.Ready {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	nodes, heard := plan.Ready{}, r.heard()
-	for _, id := range heard {
-		if other := r.others[id]; !other.catchesUp &&
-			(other.Obstacle == "" || other.CoolsDown && len(other.Resigned) == 0) {
-			nodes[id] = slices.DeleteFunc(slices.Clone(other.Peers), func(peer protocol.NodeID) bool {
-				return slices.Contains(heard, peer)
-			})
-		}
+// Describe adds what the nodes have reported to the table of the driver's planner.
+func (r *Reports) Describe(t *succession.Table) {
+	t.CheckTimeout = r.times.Load().Heartbeat
+	if t.Promoting {
+		t.Backlog = r.backlog(r.Condition())
 	}
-	return nodes
-}
-
-// withCandidates adds the nodes that a ready witness hears and finds ready, and this node does not hear.
-func (r *Reports) withCandidates(ready plan.Ready) plan.Ready {
+	for id, n := range t.Nodes {
+		n.Priority = r.roster.Priority(id)
+		t.Nodes[id] = n
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	all := maps.Clone(ready)
-	for id, unheard := range ready {
-		other := r.others[id]
-		if other == nil || other.Database != nil {
-			continue
+	own, heard := t.Nodes[t.Local], r.heard()
+	own.Hears = map[protocol.NodeID]succession.Link{}
+	for id, other := range r.others {
+		n := t.Nodes[id]
+		if len(other.Resigned) > 0 { // it counts even if the node is silent by now
+			n.Resigned = other.At.Add(-slices.Min(other.Resigned))
 		}
-		for _, candidate := range unheard {
-			if candidate != r.cfg.Local && slices.Contains(other.Candidates, candidate) {
-				all[candidate] = nil
+		if slices.Contains(heard, id) {
+			own.Hears[id] = succession.Link{RoundTrip: other.roundTrip}
+			n.Alive = n.Alive || other.deadToGossip                 // behind a slow link or a firewall
+			if other.AwaitsLeader && t.Primary == protocol.NoNode { // the node that asks is that leader
+				n.Obstacle = ""
 			}
+			n.Hears, n.CoolsDown, n.CatchesUp = other.links(t.CheckTimeout), other.CoolsDown, other.catchesUp
+			n.Still = other.Database != nil && !other.stillSince.IsZero() && other.At.Sub(other.stillSince) >= maxLogStill
 		}
+		t.Nodes[id] = n
 	}
-	return all
+	t.Nodes[t.Local] = own
 }
 
-// Intermediary returns a node that finds another one ready although this node does not hear that one, or NoNode.
-func (r *Reports) Intermediary(to protocol.NodeID) protocol.NodeID {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	heard := r.heard()
-	for _, between := range heard {
-		if !slices.Contains(heard, to) && slices.Contains(r.others[between].Candidates, to) {
-			return between
+// links returns the nodes that another one hears, nil if it may not have asked any yet. A report only tells slow links
+// from the others, so their round trip is slow, and that of the others 0.
+func (r *reported) links(slow time.Duration) map[protocol.NodeID]succession.Link {
+	if len(r.Peers) == 0 && r.At.Sub(r.Since) < succession.ResignAfter {
+		return nil
+	}
+	links := map[protocol.NodeID]succession.Link{}
+	for _, id := range r.Peers {
+		link := succession.Link{Ready: slices.Contains(r.Candidates, id)}
+		if slices.Contains(r.Slow, id) {
+			link.RoundTrip = slow
 		}
+		links[id] = link
 	}
-	return protocol.NoNode
-}
-
-// lacksLease reports whether another node would need slow links to renew a lease.
-func (r *Reports) lacksLease(id protocol.NodeID, voters []protocol.NodeID) bool {
-	other, _ := r.Of(id)
-	quick := slices.DeleteFunc(slices.Clone(voters), func(voter protocol.NodeID) bool {
-		return voter != id && (!slices.Contains(other.Peers, voter) || slices.Contains(other.Slow, voter))
-	})
-	return len(other.Slow) > 0 && 2*len(quick) <= len(voters)
-}
-
-// followers sorts the nodes that have just reported by how they follow this primary.
-func (r *Reports) followers() (f plan.Followers) {
-	limit := r.times.Load().Heartbeat / roundTripsPerTimeout
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, id := range r.heard() {
-		switch other := r.others[id]; {
-		case other.roundTrip > limit:
-			f.Late = append(f.Late, id)
-		case other.Database != nil && !other.stillSince.IsZero() && other.At.Sub(other.stillSince) >= maxLogStill:
-			f.Still = append(f.Still, id)
-		default:
-			f.Prompt = append(f.Prompt, id)
-		}
-	}
-	return f
-}
-
-// answering is Health as the driver sees it.
-type answering struct {
-	*Health
-	reports *Reports
-}
-
-// Reachable implements failover.Health. It adds the nodes that answer although gossip finds them dead, behind a slow
-// link or a firewall. A leader that must not be primary would otherwise keep leadership from them.
-func (a answering) Reachable() []protocol.NodeID {
-	nodes, r := a.Health.Reachable(), a.reports
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, id := range r.heard() {
-		if other := r.others[id]; other.deadToGossip {
-			nodes = append(nodes, id)
-		}
-	}
-	slices.Sort(nodes)
-	return slices.Compact(nodes)
+	return links
 }
 
 // Obstacle implements failover.Readiness.
@@ -413,30 +359,4 @@ func (r *Reports) AdvisedTimeout() time.Duration {
 		}
 	}
 	return advised
-}
-
-// noteResignation records that this node has given up a primacy that could not commit.
-func (r *Reports) noteResignation() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.resigned = append(r.resigned, time.Now())
-}
-
-// resignations returns how many nodes have resigned within plan.ResignWindow, and how often this one has. Nodes that
-// are silent by now count too.
-func (r *Reports) resignations() (nodes, own int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	recent := func(at time.Time) bool { return time.Since(at) < plan.ResignWindow }
-	for _, at := range r.resigned {
-		if recent(at) {
-			nodes, own = 1, own+1
-		}
-	}
-	for _, other := range r.others {
-		if slices.ContainsFunc(other.Resigned, func(ago time.Duration) bool { return recent(other.At.Add(-ago)) }) {
-			nodes++
-		}
-	}
-	return nodes, own
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
+	"reflect"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,14 +12,16 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 func (r *rig) founders() []*host { return []*host{r.primary, r.replica, r.third} }
 
-// exchange starts the loops that spread readiness and act on it, and waits for some rounds.
+// exchange starts the loops that spread readiness, and waits for some rounds.
 func (r *rig) exchange() {
 	for _, h := range r.founders() {
 		now := *h.env.times.Load()
@@ -28,7 +30,6 @@ func (r *rig) exchange() {
 		h.Health.setTimeout(now.Alive)
 		h.tasks.Go(h.membership.watchDismissal)
 		h.tasks.Go(h.Reports.standInForGossip)
-		h.tasks.Go(h.Handovers.watchCommits)
 	}
 	time.Sleep(2 * time.Second)
 }
@@ -87,6 +88,7 @@ func TestSwitchoverIsRefusedWithoutAReadyNode(t *testing.T) {
 
 func TestSwitchoverWaitsForItsTarget(t *testing.T) {
 	inRig(t, func(r *rig) {
+		r.exchange()
 		r.replica.reports.store(failover.Condition{Fault: "it is loading"})
 		loaded := time.AfterFunc(12*time.Second, func() {
 			r.expectPrimary(r.primary)
@@ -235,7 +237,7 @@ func TestPrimaryStaysWithoutABetterNode(t *testing.T) {
 			r.third.stop()
 			r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
 			time.Sleep(10 * time.Second)
-			if nodes, _ := r.primary.Reports.resignations(); nodes > 0 {
+			if !r.primary.Driver.Status().Resigned.IsZero() {
 				t.Errorf("%s: the primary has resigned", name)
 			}
 		})
@@ -347,16 +349,29 @@ func TestAllNodesAdviseOneTimeout(t *testing.T) {
 	})
 }
 
-func TestResignationsCountForTenMinutes(t *testing.T) {
+// described returns what the reports of a node add to a table of the founders.
+func (h *host) described() succession.Table {
+	t := succession.Table{Now: time.Now(), Local: h.id, Voters: []protocol.NodeID{1, 2, 3},
+		Nodes: map[protocol.NodeID]succession.Node{1: {}, 2: {}, 3: {}}}
+	h.Reports.Describe(&t)
+	return t
+}
+
+func TestReportsFillTheTable(t *testing.T) {
 	inRig(t, func(r *rig) {
-		reports := r.primary.Reports
-		reports.noteResignation()
-		reports.noteResignation()
-		reports.learn(r.replica.id, &Readiness{Resigned: []time.Duration{plan.ResignWindow - time.Second}}, time.Now())
-		before, _ := reports.resignations()
-		time.Sleep(time.Second)
-		if nodes, own := reports.resignations(); before != 2 || nodes != 1 || own != 2 {
-			t.Errorf("%d nodes have resigned, and a second later %d, this one %d times", before, nodes, own)
+		own, other, third := r.primary.id, r.replica.id, r.third.id
+		r.primary.Reports.learn(other, &Readiness{Applied: r.primary.FSM.Applied(), CoolsDown: true,
+			Peers: []protocol.NodeID{own, third}, Slow: []protocol.NodeID{own}, Candidates: []protocol.NodeID{third},
+			Resigned: []time.Duration{time.Hour, time.Minute}}, time.Now().Add(-time.Millisecond))
+		table := r.primary.described()
+		want := succession.Node{CoolsDown: true, Resigned: time.Now().Add(-time.Minute),
+			Hears: map[protocol.NodeID]succession.Link{own: {RoundTrip: table.CheckTimeout}, third: {Ready: true}}}
+		if !reflect.DeepEqual(table.Nodes[other], want) || table.Nodes[own].Hears[other].RoundTrip != time.Millisecond {
+			t.Errorf("got %+v, want node %s as %+v", table, other, want)
+		}
+		time.Sleep(succession.ResignAfter) // it may have died
+		if table = r.primary.described(); len(table.Nodes[own].Hears) > 0 || table.Nodes[other].Resigned != want.Resigned {
+			t.Errorf("of a silent node, only the resignation counts: %+v", table)
 		}
 	})
 }
@@ -387,24 +402,27 @@ func TestNodeThatAnswersIsReachableForTheDriver(t *testing.T) {
 			r.primary.Health.ObserveAlive(time.Now(), h.id, false)
 		}
 		time.Sleep(time.Second)
-		got := answering{r.primary.Health, r.primary.Reports}.Reachable()
+		got := r.primary.described().Alive()
 		if !slices.Contains(got, r.replica.id) || slices.Contains(got, r.third.id) {
 			t.Errorf("node %s answers and node %s does not, and reachable are %v", r.replica.id, r.third.id, got)
 		}
 	})
 }
 
-func TestNodesForWhichAPrimaryCouldResign(t *testing.T) {
-	now, cooling := time.Now(), "it has failed lately"
-	r := &Reports{others: map[protocol.NodeID]*reported{
-		2: {Readiness: Readiness{At: now.Add(time.Hour)}},
-		3: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: cooling, CoolsDown: true}},
-		4: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: cooling, CoolsDown: true, Resigned: []time.Duration{1}}},
-		5: {Readiness: Readiness{At: now.Add(time.Hour), Obstacle: "its disk is full"}},
-		6: {Readiness: Readiness{At: now.Add(-plan.ResignAfter)}}, // it may have died
-		7: {Readiness: Readiness{At: now.Add(time.Hour)}, catchesUp: true},
-	}}
-	if got := slices.Sorted(maps.Keys(r.ready())); !slices.Equal(got, []protocol.NodeID{2, 3}) {
-		t.Errorf("it could resign for the nodes %v", got)
+func TestDurationsOfReadiness(t *testing.T) {
+	for _, c := range []struct {
+		why         string
+		short, long time.Duration
+	}{
+		{"a node stays heard while another one hangs", dismissalInterval + pace.Near.Answer(), succession.ResignAfter},
+		{"a report outlasts the time in which its node counts as heard", succession.ResignAfter, maxReadinessAge},
+		{"a node is no successor before it is called unready", successorWait, maxRaftWait},
+		{"a resignation waits for several rounds of the planner", 4 * pace.Poll, succession.ResignAfter},
+		{"the memory keeps an offer for as long as a ballot passes it over", machine.DefaultPassOver, succession.Window},
+		{"a node that has resigned cools down before it is forgotten", machine.DefaultCoolDown, succession.Window},
+	} {
+		if c.short >= c.long {
+			t.Errorf("%s: %v is not shorter than %v", c.why, c.short, c.long)
+		}
 	}
 }

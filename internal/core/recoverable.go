@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -30,7 +31,7 @@ func (s Survey) Everywhere(configured []string) []string {
 // the members that this node knows.
 func (s Survey) Ask(ctx context.Context, peers failover.Peers, id protocol.NodeID,
 	views map[protocol.NodeID]custody.View) (addresses []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
 	defer cancel()
 	other, err := askIdentity(ctx, peers, id)
 	switch {

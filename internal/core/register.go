@@ -14,13 +14,6 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// How often register checks the replicated state, and how soon it tries again after a
-// failure.
-const (
-	registerInterval = time.Second
-	registerRetry    = 200 * time.Millisecond
-)
-
 // registrar keeps what the replicated state says about this node's database up to date.
 type registrar struct {
 	*env
@@ -32,11 +25,11 @@ type registrar struct {
 // quorum.
 func (r *registrar) register() {
 	for wait := time.Duration(0); pause(r.life, wait); {
-		wait = pace.Next(r.cfg.Local, registerInterval)
+		wait = pace.Next(r.cfg.Local, pace.PollSlow)
 		address, listed, witness := r.entries(r.state())
 		right := listed == witness && (address == "") == witness && (witness || address == r.cfg.DatabaseAddr)
 		if !right && r.delayed("the registration of this node's database", r.registerOnce(r.life)) {
-			wait = registerRetry
+			wait = pace.Poll
 		}
 	}
 }
@@ -79,13 +72,9 @@ func (r *registrar) registerOnce(ctx context.Context) error {
 	return err
 }
 
-const (
-	// progressInterval is the shortest time between two commits of a primary's position.
-	progressInterval = time.Second
-	// progressParts: the position is committed again after a quarter of MaxFailoverLag.
-	// The limit is accurate to that quarter.
-	progressParts = 4
-)
+// progressParts: the position is committed again after a quarter of MaxFailoverLag.
+// The limit is accurate to that quarter.
+const progressParts = 4
 
 // commitProgress commits how far this node has written while it is primary. So
 // MaxFailoverLag is also enforced after a restart of all nodes. Without that limit it

@@ -12,12 +12,13 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // removedInterval is how long a removed node is not asked again after it has not answered. It is asked at all because
 // an operator may have recovered the cluster from its directory.
-const removedInterval = 30 * time.Second
+const removedInterval = pace.PatienceLong
 
 // seat is which state directory is a node, by the latest change of that node.
 type seat struct {
@@ -231,7 +232,7 @@ func (r *Roster) census(ctx context.Context) (nodes []protocol.NodeID, copies ma
 		}
 		nodes = append(nodes, id)
 	}
-	for id, position := range r.positions(r.life, writeSetInterval, older...) {
+	for id, position := range r.positions(r.life, pace.Near.Echo(), older...) {
 		copies[id] = custody.Copy{Position: position}
 	}
 	return nodes, copies

@@ -11,7 +11,10 @@ import (
 	"testing"
 )
 
-const maxNodeMethods = 50
+const (
+	maxNodeMethods   = 50
+	maxDriverMethods = 80
+)
 
 // sources returns the code of a package without its tests and comments, by file.
 func sources(t *testing.T, dir string) map[string]string {
@@ -70,9 +73,21 @@ func TestEachActionHasOneOwner(t *testing.T) {
 func TestPlannersHaveNoClockAndNoIO(t *testing.T) {
 	impure := regexp.MustCompile(
 		`time\.(Now|Since|Until|After|Sleep|New|Tick)|"(context|io|log|net|os|sync|\w+/rand)["/]|\tgo `)
-	for file, code := range sources(t, "../plan") {
-		if found := impure.FindString(code); found != "" {
-			t.Errorf("%s has %q", file, found)
+	for _, dir := range []string{"../plan", "../plan/succession"} {
+		for file, code := range sources(t, dir) {
+			if found := impure.FindString(code); found != "" {
+				t.Errorf("%s has %q", file, found)
+			}
 		}
+	}
+}
+
+func TestDriverOnlyObservesAndActs(t *testing.T) {
+	methods := 0
+	for _, code := range sources(t, "../../failover") {
+		methods += strings.Count(code, " *Driver) ")
+	}
+	if t.Logf("Driver has %d methods", methods); methods == 0 || methods > maxDriverMethods {
+		t.Errorf("want 1 to %d: give a decision to package succession", maxDriverMethods)
 	}
 }

@@ -15,19 +15,6 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// timingInterval is how often a primary compares the timing of the nodes with the
-	// committed one.
-	timingInterval = 200 * time.Millisecond
-	// timingRetry is how long it waits after a failure. Most nodes that do not adopt a timing
-	// are down.
-	timingRetry = time.Second
-	// adoptTimeout bounds how long a node may take to adopt a timing.
-	adoptTimeout = 5 * time.Second
-	// orderTimeout bounds how long a primary waits for that. It asks again later.
-	orderTimeout = 2 * time.Second
-)
-
 // AdoptedTiming is the timing of the cluster that a node has adopted.
 type AdoptedTiming struct {
 	fsm.Timing
@@ -142,7 +129,7 @@ func (k *Timekeeper) takeTurns() {
 	for {
 		select {
 		case change := <-k.changes:
-			ctx, cancel := context.WithTimeout(k.life, adoptTimeout)
+			ctx, cancel := context.WithTimeout(k.life, pace.Patience)
 			change(ctx)
 			cancel()
 		case <-k.life.Done():
@@ -199,7 +186,7 @@ func (k *Timekeeper) useTiming(t *AdoptedTiming) (restarted bool, err error) {
 			break
 		}
 		k.cfg.Logger.Warn("cannot restart Raft with other timeouts yet", "error", err)
-		if !pause(k.life, timingInterval) { // without Raft this node is useless, so only the end of the node ends this
+		if !pause(k.life, pace.Poll) { // without Raft this node is useless, so only the end of the node ends this
 			return false, err
 		}
 	}
@@ -214,19 +201,19 @@ func (k *Timekeeper) useTiming(t *AdoptedTiming) (restarted bool, err error) {
 // spread takes the steps that plan.Rollout decides.
 func (k *Timekeeper) spread() {
 	var rollout plan.Rollout
-	for wait := timingInterval; pause(k.life, wait); {
+	for wait := pace.Poll; pause(k.life, wait); {
 		v, own := k.view(), k.times.Load()
 		committed, revision := k.state().Timing()
 		leader, _ := k.raft.Leader()
 		rollout.Begin(v, plan.Timings{Own: own.basis(), Revision: revision, HasLeader: leader != protocol.NoNode,
 			Same:    k.uses(own),
 			Shorter: committed.CheckTimeout < own.settings.CheckTimeout})
-		wait = pace.Next(k.cfg.Local, timingInterval)
+		wait = pace.Next(k.cfg.Local, pace.Poll)
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
 			if !k.delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
 				rollout.Done(step)
 			} else if step.Do != plan.CommitReset {
-				wait = timingRetry
+				wait = pace.RetrySlow.First // most nodes that do not adopt a timing are down
 			}
 		}
 	}
@@ -256,7 +243,7 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 	case step.Node == k.cfg.Local:
 		return k.adopt(k.life, revision)
 	}
-	ctx, cancel := context.WithTimeout(k.life, orderTimeout)
+	ctx, cancel := context.WithTimeout(k.life, 2*pace.Near.Answer()) // the primary asks again later
 	defer cancel()
 	_, err := tell(ctx, k.cfg.Peers, step.Node, protocol.ForwardRequest{Kind: protocol.ForwardAdoptTiming,
 		Payload: binary.LittleEndian.AppendUint64(nil, revision)})

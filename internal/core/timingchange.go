@@ -11,17 +11,14 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// roundTripSamples is how many round trips to a node are measured. The shortest counts: the first may
-	// include a handshake, and a busy moment is no property of the network.
-	roundTripSamples = 4
-	// measureTimeout bounds that measurement. A node that is slower counts as missing.
-	measureTimeout = time.Second
-)
+// roundTripSamples is how many round trips to a node are measured. The shortest counts: the first may
+// include a handshake, and a busy moment is no property of the network.
+const roundTripSamples = 4
 
 // timingSurvey is the answer to protocol.ForwardSurveyTiming.
 type timingSurvey struct {
@@ -32,7 +29,8 @@ type timingSurvey struct {
 // survey measures for at most half of the time that ctx has left.
 func (k *Timekeeper) survey(ctx context.Context) timingSurvey {
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, min(measureTimeout, time.Until(deadline)/2))
+	// A node that is slower counts as missing.
+	ctx, cancel := context.WithTimeout(ctx, min(pace.Near.Answer(), time.Until(deadline)/2))
 	defer cancel()
 	trips, _ := askAll(k.cfg.Local, k.raft.Voters(), func(id protocol.NodeID) (_ time.Duration, err error) {
 		var took []time.Duration
@@ -68,7 +66,7 @@ func (k *Timekeeper) measureFor(ctx context.Context, t fsm.Timing) (c plan.Timin
 // of them knows. A node of an older version does not measure, but is measured.
 func (k *Timekeeper) measureOnce(ctx context.Context, t fsm.Timing) (c plan.TimingChange, revision uint64) {
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, min(2*measureTimeout, time.Until(deadline)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(2*pace.Near.Answer(), time.Until(deadline)/2))
 	defer cancel()
 	voters, own := k.raft.Voters(), make(chan timingSurvey, 1)
 	go func() { own <- k.survey(ctx) }()
@@ -143,7 +141,7 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	own := make(chan error, 1)
 	go func() { own <- k.serveReset(ctx, payload) }()
 	// All nodes restart Raft at once, so each may first wait until its requests to the others have timed out.
-	limited, cancel := context.WithTimeout(ctx, 3*orderTimeout)
+	limited, cancel := context.WithTimeout(ctx, 6*pace.Near.Answer())
 	defer cancel()
 	_, failed := askAll(k.cfg.Local, k.listed(), func(id protocol.NodeID) ([]byte, error) {
 		return tell(limited, k.cfg.Peers, id, protocol.ForwardRequest{Kind: protocol.ForwardResetTiming, Payload: payload})

@@ -6,11 +6,9 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 )
-
-// writeSetInterval is the time between two looks at the copies of the data.
-const writeSetInterval = 200 * time.Millisecond
 
 // writeSets commits the write sets that plan.Copies decides.
 type writeSets struct {
@@ -25,7 +23,7 @@ func (w *writeSets) adjust() error {
 	if !plans {
 		return nil
 	}
-	positions := w.positions(w.life, writeSetInterval, others...)
+	positions := w.positions(w.life, pace.Near.Echo(), others...)
 	v.Now = time.Now()
 	next := w.copies.Next(v, positions)
 	// Without a lease, fewer copies acknowledge nothing either, and the nodes that are left out could not take over.

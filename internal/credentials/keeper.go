@@ -11,16 +11,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// Interval is how often a Keeper looks for new credentials.
-	Interval = time.Second
-	// warningInterval is how often the log repeats that a certificate expires.
-	warningInterval = 24 * time.Hour
-)
+// warningInterval is how often the log repeats that a certificate expires.
+const warningInterval = 24 * time.Hour
 
 // errModeChange is returned for a Set that adds or removes the certificates.
 var errModeChange = errors.New("a running node cannot start or stop using certificates, " +
@@ -94,14 +91,12 @@ func (k *Keeper) ServeAPI(certFile, keyFile string, hosts []string) (_ *tls.Conf
 // UseGossip makes the Keeper replace the keys of g too. Call it before Run.
 func (k *Keeper) UseGossip(g Gossip) { k.gossip = g }
 
-// Run looks for new credentials every Interval until ctx ends.
+// Run looks for new credentials every pace.PollSlow until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
-	tick := time.NewTicker(Interval)
-	defer tick.Stop()
 	for {
 		k.logWarnings(time.Now())
 		select {
-		case <-tick.C:
+		case <-time.After(pace.Next(k.cfg.Node, pace.PollSlow)):
 			_ = k.look(false)
 		case <-ctx.Done():
 			return

@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
-	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 )
 
@@ -114,7 +114,7 @@ func takeOverCopy(path string) (err error) {
 	if _, err := io.Copy(temp, io.LimitReader(original, leaseCopyMax)); err != nil {
 		return err
 	}
-	w, _, err := leasefile.Create(temp.Name(), time.Second)
+	w, _, err := leasefile.Create(temp.Name(), pace.Patience)
 	if err != nil {
 		return err
 	}

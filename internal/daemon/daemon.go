@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/exporter"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
@@ -30,9 +31,9 @@ const (
 	exitEnv = "AIONDB_HA_EXIT_WITH_STDIN"
 
 	// closeTimeout limits a clean exit, including the handover to another node. The time of the drain is added.
-	closeTimeout = 14 * time.Second
+	closeTimeout = 7 * pace.PatienceShort
 	// drainTimeout limits the requests that are still running at the end.
-	drainTimeout = time.Second
+	drainTimeout = 2 * pace.PatienceBrief
 )
 
 // Process is the process that runs a node.

@@ -11,12 +11,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// roleCommandTimeout is how long the role command may run before it is killed.
-	roleCommandTimeout = 10 * time.Second
+	roleCommandTimeout = 2 * pace.Patience
 	// roleOutputMax bounds the output of a failed role command in the status, in bytes. The log has all.
 	roleOutputMax = 200
 	// roleStopped is what the role command gets when the node has ended.
@@ -38,7 +39,7 @@ func (c roleCommand) follow(node *ha.Node, log hclog.Logger) (wait func()) {
 	events := node.Events(context.Background()) // until the node is closed
 	go func() {
 		defer close(done)
-		look := time.NewTicker(time.Second) // not every change of the role is an event
+		look := time.NewTicker(pace.PollSlow) // not every change of the role is an event
 		defer look.Stop()
 		var last protocol.NodeRole
 		for open := true; open; {
@@ -61,7 +62,7 @@ func (c roleCommand) run(role string, epoch protocol.Epoch, log hclog.Logger) (w
 	ctx, cancel := context.WithTimeout(context.Background(), roleCommandTimeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, string(c), role, strconv.FormatUint(uint64(epoch), 10))
-	cmd.WaitDelay = time.Second // for processes that it has left behind
+	cmd.WaitDelay = 2 * pace.PatienceBrief // for processes that it has left behind
 	out, err := RunCommand(ctx, cmd)
 	if ctx.Err() != nil {
 		err = ctx.Err()

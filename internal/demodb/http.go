@@ -16,14 +16,15 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/replog"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Limits of the time for a request.
 const (
-	DefaultTimeout = 5 * time.Second
-	MaxTimeout     = 60 * time.Second
+	DefaultTimeout = pace.Patience
+	MaxTimeout     = 2 * pace.PatienceLong
 
 	dataPath = "/v1/data"
 

@@ -12,10 +12,9 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-)
 
-// retryInterval is the time between two attempts of a call that Raft cannot do without.
-const retryInterval = 50 * time.Millisecond
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 // Raft is a hashicorp/raft whose stores cannot make it panic. Its owner calls Shutdown after a failure, because the
 // main loop may have ended.
@@ -83,7 +82,7 @@ func (r *Raft) insist(what string, err error, again func() error) {
 		}
 		r.waiting.Store(&cause)
 		select {
-		case <-time.After(retryInterval):
+		case <-time.After(pace.Tick):
 		case <-r.stopping:
 			runtime.Goexit()
 		}

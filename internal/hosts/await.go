@@ -10,14 +10,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
-const (
-	// startPatience is how long a starting node waits for its own names. It outlasts the 30 s for which
-	// Kubernetes caches an answer, and ends before systemd's 90 s for a start.
-	startPatience = 75 * time.Second
-	startRetry    = 500 * time.Millisecond
-)
+// startPatience is how long a starting node waits for its own names. It outlasts the 30 s for which
+// Kubernetes caches an answer, and ends before systemd's 90 s for a start.
+const startPatience = 15 * pace.Patience
 
 // Await waits until the host of bind resolves to an address of this machine, and that of advertise to any
 // address. It returns at once for IP addresses and for "".
@@ -36,7 +35,7 @@ func (lookup Lookup) Await(ctx context.Context, bind, advertise string, log hclo
 			log.Warn("waiting for the host name of this node", "limit", startPatience, "error", err)
 		}
 		select {
-		case <-time.After(startRetry):
+		case <-time.After(pace.PatienceBrief):
 		case <-ctx.Done():
 			return fmt.Errorf("gave up waiting for the host name of this node: %w", err)
 		}

@@ -8,14 +8,14 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
-	// lookupTimeout bounds one resolution.
-	lookupTimeout = 5 * time.Second
 	// lookupPatience is how long a connection waits for the name server if an earlier address is known. It is
 	// half of the shortest health check timeout.
-	lookupPatience = 10 * time.Millisecond
+	lookupPatience = pace.PollBusy / 2
 	// maxNames bounds the names that a Book remembers.
 	maxNames = 1024
 )
@@ -25,7 +25,7 @@ type Lookup func(ctx context.Context, name string) ([]netip.Addr, error)
 
 // System is the Lookup of the operating system. It returns IPv4 addresses first, as net.Listen prefers them.
 func System(ctx context.Context, name string) ([]netip.Addr, error) {
-	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Patience)
 	defer cancel()
 	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
 	for i := range ips {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // scripted returns a name server that gives these answers in turn, and repeats the last.
@@ -60,8 +62,8 @@ func TestAwaitOutlastsLateAndStaleNames(t *testing.T) {
 			bind, advertise, fault string
 			took                   time.Duration
 		}{
-			{scripted("fails", elsewhere, "127.0.0.1"), "db:1", "db:1", "", 2 * startRetry},
-			{scripted("fails", elsewhere), "0.0.0.0:1", "db:1", "", startRetry},
+			{scripted("fails", elsewhere, "127.0.0.1"), "db:1", "db:1", "", 2 * pace.PatienceBrief},
+			{scripted("fails", elsewhere), "0.0.0.0:1", "db:1", "", pace.PatienceBrief},
 			{scripted("fails"), "127.0.0.1:1", "", "", 0},
 			{scripted("fails"), "db:1", "", "no such host", startPatience},
 			{scripted(elsewhere), "db:1", "", "not an address of this machine", startPatience},

@@ -16,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/overview"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // events streams the journal: first the events after ?after= or after the
@@ -243,7 +244,7 @@ func newEventWriter(w http.ResponseWriter) *eventWriter {
 func (e *eventWriter) raw(text string) error { return e.write([]byte(text)) }
 
 func (e *eventWriter) write(text []byte) error {
-	err := e.control.SetWriteDeadline(time.Now().Add(streamWriteTimeout))
+	err := e.control.SetWriteDeadline(time.Now().Add(2 * pace.Patience))
 	if err != nil && !errors.Is(err, http.ErrNotSupported) {
 		return err
 	}

@@ -5,21 +5,17 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // Limits for clients that may not have been authenticated yet.
 const (
-	// headerTimeout limits the TLS handshake and the header of a request. See
-	// bodyTimeout for the body.
-	headerTimeout = 5 * time.Second
-	// idleTimeout is how long a connection may stay open without a request.
-	idleTimeout = 60 * time.Second
 	// writeTimeout limits a request from the end of its header to the last byte of
 	// the answer. Event streams set their own deadlines.
-	writeTimeout = 2 * time.Minute
+	writeTimeout = 4 * pace.PatienceLong
 	// maxHeaderBytes limits the header of a request.
 	maxHeaderBytes = 16 << 10
 	// MaxConns limits the number of open connections. Each watch has its own.
@@ -34,8 +30,8 @@ func NewServer(handler http.Handler, logger hclog.Logger) *http.Server {
 	return &http.Server{
 		Handler:                      handler,
 		ConnContext:                  withSocket,
-		ReadHeaderTimeout:            headerTimeout,
-		IdleTimeout:                  idleTimeout,
+		ReadHeaderTimeout:            pace.Patience, // and the TLS handshake; see bodyTimeout for the body
+		IdleTimeout:                  2 * pace.PatienceLong,
 		WriteTimeout:                 writeTimeout,
 		MaxHeaderBytes:               maxHeaderBytes,
 		DisableGeneralOptionsHandler: true, // so that Auth checks OPTIONS * too

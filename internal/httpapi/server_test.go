@@ -16,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // slowly serves a fake node in virtual time.
@@ -47,7 +48,7 @@ func TestSlowClients(t *testing.T) {
 	everybody := NewAccess(nil, credentials.Tokens{})
 	slowly(t, everybody, func(dial func() net.Conn, node *fakenode.Node) {
 		// The client sends nothing.
-		if took, said := ends(t, dial()); took > headerTimeout+time.Second || said != "" {
+		if took, said := ends(t, dial()); took > pace.Patience+time.Second || said != "" {
 			t.Errorf("silence: %s, %q", took, said)
 		}
 		// The client sends a byte of the header per second.
@@ -61,7 +62,7 @@ func TestSlowClients(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		_ = conn.Close()
-		if took := time.Since(start); took > headerTimeout+2*time.Second {
+		if took := time.Since(start); took > pace.Patience+2*time.Second {
 			t.Errorf("a slow header: %s", took)
 		}
 		// The client sends a byte of the body per second. It gets an answer, and the
@@ -92,7 +93,7 @@ func TestSlowClients(t *testing.T) {
 		// The client keeps the connection open without another request.
 		conn = dial()
 		_, _ = io.WriteString(conn, "GET /v1/status HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		if took, said := ends(t, conn); took > idleTimeout+time.Second || !strings.HasPrefix(said, "HTTP/1.1 200") {
+		if took, said := ends(t, conn); took > 2*pace.PatienceLong+time.Second || !strings.HasPrefix(said, "HTTP/1.1 200") {
 			t.Errorf("idle: %s, %q", took, said)
 		}
 	})

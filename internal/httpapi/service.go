@@ -24,6 +24,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/overview"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -38,13 +39,9 @@ const (
 	MaxInFlight = 256
 )
 
-const (
-	// heartbeatInterval is how often an idle event stream sends a comment, so that
-	// both ends notice a broken connection.
-	heartbeatInterval = 5 * time.Second
-	// streamWriteTimeout limits one write to an event stream.
-	streamWriteTimeout = 10 * time.Second
-)
+// heartbeatInterval is how often an idle event stream sends a comment, so that
+// both ends notice a broken connection.
+const heartbeatInterval = 5 * pace.PollSlow
 
 // Backend is the node that the API serves. Its methods are called concurrently.
 type Backend interface {

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -12,7 +14,7 @@ const (
 	burst = 5
 	// pauseMin and pauseMax bound the time until the next one, which doubles each time. A
 	// message that did not come for pauseMin is not a repetition.
-	pauseMin, pauseMax = time.Minute, time.Hour
+	pauseMin, pauseMax = pace.Memory, 6 * pace.MemoryLong
 	// messages bounds the messages that are remembered.
 	messages = 1024
 )

@@ -5,11 +5,13 @@ import (
 	"maps"
 	"sync"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
 	// Window is how long further lines about a source are suppressed.
-	Window = time.Minute
+	Window = pace.Memory
 	// Sources bounds the sources that are remembered. All others together get one
 	// line per window.
 	Sources = 1024

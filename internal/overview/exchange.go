@@ -9,15 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// askTimeout is how long a peer may take to return its record.
-	askTimeout = time.Second
-	// freshFor is how long the peers' answers are reused, however many people watch.
-	freshFor = 400 * time.Millisecond
-)
+// freshFor is how long the peers' answers are reused, however many people watch.
+const freshFor = 2 * pace.Poll
 
 // request asks for a record. It is the request for failovers with a time limit that no deadline
 // gives. Versions without records answer with their failovers; a new kind of request would be
@@ -77,7 +74,7 @@ func (r *Recorder) exchange(ctx context.Context) {
 }
 
 func (r *Recorder) ask(ctx context.Context, peer protocol.NodeID) (answer record, err error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
 	defer cancel()
 	m, err := r.cfg.Peers.Call(ctx, peer, request)
 	reply, is := m.(protocol.ForwardReply)

@@ -12,7 +12,7 @@ import (
 )
 
 // frozenAfter is the gap between two observations from which a node concludes that it did not run.
-const frozenAfter = time.Second
+const frozenAfter = 5 * observeEvery
 
 // maxHeard is how many observations a node remembers, to date a restart that it learns of later.
 const maxHeard = 100

@@ -7,18 +7,17 @@
 package overview
 
 import (
-	"time"
-
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Limits of the history.
 const (
 	MaxFailovers = 20
-	Window       = 10 * time.Minute // of the timeline
-	maxMarks     = 200              // of one lane
+	Window       = pace.MemoryLong // of the timeline
+	maxMarks     = 200             // of one lane
 )
 
 // Overview is everything on the dashboard.

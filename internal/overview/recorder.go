@@ -23,13 +23,11 @@ const (
 	// fileName is the file with the failovers, in the state directory.
 	fileName = "failovers.json"
 	// observeEvery is the resolution of the timeline.
-	observeEvery = 100 * time.Millisecond
+	observeEvery = pace.Poll
 	// After the last of a series of changes, a node asks its peers so often and so far apart. So it leaves the
 	// processors to a failover that is under way. A quiet cluster that nobody watches sends nothing.
 	exchangesPerChange = 2
-	exchangeEvery      = 1500 * time.Millisecond
-	// saveEvery is how long a failover may be unsaved.
-	saveEvery = 500 * time.Millisecond
+	exchangeEvery      = 3 * pace.PatienceBrief
 )
 
 // Config connects a Recorder to its node.
@@ -77,7 +75,7 @@ func (r *Recorder) Run(ctx context.Context) {
 	var observing sync.WaitGroup
 	defer observing.Wait()
 	observing.Go(func() { r.every(ctx, observeEvery, func() { r.observe() }) }) // it must not wait for disk or peers
-	r.every(ctx, saveEvery, func() {
+	r.every(ctx, 2*pace.Poll, func() {
 		r.mu.Lock()
 		due := r.due > 0 && !time.Now().Before(r.next)
 		if due {

@@ -19,3 +19,18 @@ func TestTasksMeet(t *testing.T) {
 		}
 	})
 }
+
+func TestTasksMeetATickerAfterAlign(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		<-time.After(13 * time.Millisecond)
+		foreign := time.NewTicker(Poll)
+		Align()
+		defer origin.Store(0)
+		for range 3 {
+			<-foreign.C
+			if Next(1, Tick) != Tick || Next(2, Poll) != Poll {
+				t.Errorf("at a tick of the library, the next moments are in %v and %v", Next(1, Tick), Next(2, Poll))
+			}
+		}
+	})
+}

@@ -5,8 +5,8 @@
 //	Copies        which nodes a write needs while too few with data keep up
 //	TimingChange  which timeouts are accepted
 //	Rollout       in which order the nodes adopt them
-//	Preference    when a primary hands over to a node with a higher priority
-//	Resignation   when a node that cannot commit gives up the primacy or its promotion
+//
+// Package succession, below this one, decides who leads next.
 //
 // The transcripts in testdata specify the planners by example, and the models in the tests run them in every order
 // of events.

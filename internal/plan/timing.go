@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -14,7 +15,7 @@ const (
 	TripsPerTimeout = 4
 	// MaxUnattended bounds the health check timeout of a change that ends in an election, during which no
 	// write succeeds. The election timeout may be three times as long.
-	MaxUnattended = 5 * time.Second
+	MaxUnattended = pace.Patience
 )
 
 // TimingChange is a timing that an operator asks for, with what was measured for it.
@@ -57,8 +58,7 @@ func Advised(roundTrip time.Duration) time.Duration { return RoundUp(2 * TripsPe
 
 // RoundUp rounds a timeout up to a value for people.
 func RoundUp(timeout time.Duration) time.Duration {
-	const step = 50 * time.Millisecond
-	return (timeout + step - 1) / step * step
+	return (timeout + pace.Tick - 1) / pace.Tick * pace.Tick
 }
 
 // Basis is where the timing of a node comes from.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -53,11 +54,11 @@ type player struct {
 	now   time.Time
 	out   string
 
-	changes    []fsm.MemberChange
-	set        machine.WriteSet
-	copies     Copies
-	rollout    Rollout
-	preference Preference
+	changes []fsm.MemberChange
+	set     machine.WriteSet
+	copies  Copies
+	rollout Rollout
+	planner succession.Planner
 }
 
 func (p *player) must(err error) {
@@ -131,19 +132,135 @@ func (p *player) play(words []string) {
 				p.say("commit %+v", p.set)
 			}
 		}
-	case "priority":
-		if to := p.preference.Next(v, p.values("priorities")); to != protocol.NoNode {
-			p.preference.Done(p.now, p.try(HandOver, to))
-		}
+	case "lead", "offer", "instead", "target", "sooner", "restart", "stood", "replaced", "failed", "starting":
+		p.succeed(verb, p.table(v))
 	default:
 		p.t.Fatalf("unknown input %q", verb)
 	}
 }
 
 func (p *player) try(do TimingAction, id protocol.NodeID) bool {
-	fails := slices.Contains(p.nodes("silent"), id) || do == HandOver && slices.Contains(p.nodes("declines"), id)
+	fails := slices.Contains(p.nodes("silent"), id) || do != Adopt && slices.Contains(p.nodes("declines"), id)
 	p.say("node %d: %s%s", id, do, map[bool]string{true: " (fails)"}[fails])
 	return !fails
+}
+
+// table returns the table of the nodes. Two voters hear each other unless a fact says otherwise.
+func (p *player) table(v View) succession.Table {
+	has := func(fact string, id protocol.NodeID) bool { return slices.Contains(p.nodes(fact), id) }
+	link := func(fact string, a, b protocol.NodeID) bool { // such as cut=1-2,1-3
+		pairs := strings.Split(p.facts[fact], ",")
+		return slices.Contains(pairs, fmt.Sprint(a, "-", b)) || slices.Contains(pairs, fmt.Sprint(b, "-", a))
+	}
+	text := func(is bool, text string) string { return map[bool]string{true: text}[is] }
+	t := succession.Table{Now: v.Now, Local: 1, Voters: v.Voters, Nodes: map[protocol.NodeID]succession.Node{},
+		Epoch: v.Epoch, Paused: v.Rules.Paused, Quorum: v.Rules.WriteQuorum(1, v.Voters),
+		Freshest: protocol.NodeID(p.number("freshest")), Last: v.Position, MaxLag: p.number("max-lag"),
+		CheckTimeout: 250 * time.Millisecond, BallotTimeout: time.Duration(p.number("ballot-s")) * time.Second,
+		Promoting: p.is("promoting"), Leased: !p.is("expired"), CannotCommit: text(p.is("stuck"), "commits wait"),
+		Backlog: text(p.is("backlog"), "it replays"), Recovery: text(p.is("recovers"), "it recovers")}
+	if v.Primary {
+		t.Primary = 1
+	}
+	for _, id := range v.Voters {
+		n := succession.Node{Witness: has("witnesses", id), Maintenance: has("maintenance", id), Lacks: has("lacks", id),
+			Complete: has("complete", id), Priority: p.values("priorities")[id], CoolsDown: has("cooling", id),
+			Alive: !has("silent", id) && !link("cut", 1, id), CatchesUp: has("behind", id), Still: has("still", id),
+			Obstacle: text(has("unready", id) || has("cooling", id), "it is busy"),
+			Fault:    text(has("silent", id), fmt.Sprintf("node %d does not answer", id))}
+		if minutes, has := p.values("resigned")[id]; has {
+			n.Resigned = v.Now.Add(-time.Duration(minutes) * time.Minute)
+		}
+		if n.Alive && !has("old", id) {
+			n.Hears = map[protocol.NodeID]succession.Link{}
+		}
+		for _, other := range without(v.Voters, append(append(p.nodes("silent"), p.nodes("old")...), id)...) {
+			if n.Hears != nil && !has("mute", id) && !link("cut", id, other) {
+				n.Hears[other] = succession.Link{Ready: !has("unready", other) && !has("cooling", other),
+					RoundTrip: map[bool]time.Duration{true: 200 * time.Millisecond}[link("slow", id, other)]}
+			}
+		}
+		if id == 1 {
+			n.Answered, n.Position = true, v.Position
+		}
+		t.Nodes[id] = n
+	}
+	return t
+}
+
+// survey adds the answers of some nodes to a table.
+func (p *player) survey(t succession.Table, nodes ids) succession.Table {
+	p.say("survey %v", nodes)
+	for _, id := range nodes {
+		n := t.Nodes[id]
+		if n.Position, n.Answered = p.answers()[id]; !n.Answered || !n.Alive {
+			n.Position, n.Answered, n.Silence = protocol.Position{}, false, "does not answer"
+		}
+		t.Nodes[id] = n
+	}
+	t.Surveyed = true
+	return t
+}
+
+func (p *player) succeed(verb string, t succession.Table) {
+	switch to := protocol.NodeID(p.number("to")); verb {
+	case "lead":
+		p.lead(t)
+	case "offer":
+		if to != protocol.NoNode { // as the machine does
+			p.planner.Note(t.Now, to, succession.Offer)
+		}
+		if way, err := p.planner.Offer(t, to); err != nil {
+			p.say("refuse: %v", err)
+		} else {
+			p.say("transfer %+v", way)
+		}
+	case "instead":
+		p.say("node %d, of the offerable %v", p.planner.Instead(t, to), p.planner.Offerable(t))
+	case "stood":
+		p.planner.Stood(t.Now, to)
+	case "failed":
+		p.planner.Note(t.Now, to, succession.Handover)
+	case "replaced":
+		p.planner.Replaced()
+	case "target":
+		if targets, err := t.Targets(to); err != nil {
+			p.say("refuse: %v", err)
+		} else {
+			best, causes := p.planner.Target(p.survey(t, targets), targets)
+			p.say("node %d%s", best, causes)
+		}
+	case "sooner":
+		previous := protocol.NodeID(p.number("previous"))
+		if !slices.Contains(p.nodes("unready"), 1) {
+			p.say("pass over %v", t.Unready(previous))
+		} else if rivals := t.Rivals(previous); len(rivals) > 0 {
+			p.say("node %d", p.planner.Sooner(p.survey(t, rivals)))
+		}
+	case "starting":
+		p.say("node %d", p.planner.Standby(p.survey(t, without(t.Voters, 1))))
+	case "restart":
+		risk, of := t.RestartRisk()
+		p.say("%q, of node %d", risk, of)
+	}
+}
+
+func (p *player) lead(t succession.Table) {
+	step := p.planner.Next(t)
+	if step.Do == succession.Survey {
+		step = p.planner.Next(p.survey(t, without(t.Voters, 1)))
+	}
+	switch {
+	case step.Do == "":
+	case step.Do == succession.Resign:
+		p.say("resign: %s", step.Why)
+	case step.To == protocol.NoNode:
+		p.say("%s", step.Do)
+	case p.try(TimingAction(step.Do), step.To):
+		p.planner.HandedOver(1, step.To)
+	default:
+		p.planner.Note(t.Now, step.To, succession.Handover)
+	}
 }
 
 func (p *player) timing(v View) {

@@ -7,15 +7,16 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
 	// copyPatience is how far in time a copy may be behind before writes go on without it.
-	copyPatience = 2 * time.Second
+	copyPatience = pace.PatienceShort
 	// A copy that has returned counts again when it was at most copyLag behind for copySteady.
-	copyLag    = time.Second
-	copySteady = 5 * time.Second
+	copyLag    = copyPatience / 2
+	copySteady = pace.Patience
 )
 
 // Copies lets a cluster with witnesses write while fewer nodes with data answer than a

@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -23,7 +24,7 @@ func (db *DB) applyCommitted() {
 			if db.stuck.CompareAndSwap(nil, &now) {
 				db.log.Warn("cannot apply the log until the disk has space", "error", err)
 			}
-			db.pause(roomInterval)
+			db.pause(2 * pace.Tick)
 			continue
 		case err != nil:
 			db.fail(fmt.Errorf("%w: %w", ErrFailed, err))

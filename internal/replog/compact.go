@@ -5,16 +5,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// maxRetainedBytes is the size of the log beyond which a primary no longer keeps records for a slow
-	// replica. That replica gets a copy.
-	maxRetainedBytes = 1 << 30
-	// compactRetry is the pause after a compaction that has failed.
-	compactRetry = time.Second
-)
+// maxRetainedBytes is the size of the log beyond which a primary no longer keeps records for a slow
+// replica. That replica gets a copy.
+const maxRetainedBytes = 1 << 30
 
 // compaction decides when the Machine is saved, and remembers the saves that the log still overlaps.
 type compaction struct {
@@ -63,7 +60,7 @@ func (db *DB) compactWhenDue() {
 			if first {
 				db.log.Warn("cannot compact the log", "error", err)
 			}
-			db.pause(compactRetry)
+			db.pause(pace.RetrySlow.First)
 			db.compaction.grow(nil)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -15,7 +16,7 @@ const (
 	// copyFrameBytes limits a frame of a copy.
 	copyFrameBytes = 256 << 10
 	// copyTimeout is how long a copy may stall. Both sides wait for their disks.
-	copyTimeout = 30 * time.Second
+	copyTimeout = pace.PatienceLong
 )
 
 var (

@@ -12,13 +12,13 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Defaults and limits of Config.
 const (
-	DefaultKeepAlive    = 50 * time.Millisecond
-	DefaultPeerTimeout  = time.Second
+	DefaultKeepAlive    = pace.Tick
 	DefaultCompactBytes = 64 << 20
 )
 
@@ -81,7 +81,7 @@ func (c Config) Validate() error {
 	fault(c.NodeID == protocol.NoNode, "NodeID is 0: IDs count from 1")
 	fault(c.KeepAlive < 0 || c.PeerTimeout < 0 || c.CompactBytes < 0,
 		"KeepAlive, PeerTimeout and CompactBytes must not be negative")
-	keepAlive, peerTimeout := orDefault(c.KeepAlive, DefaultKeepAlive), orDefault(c.PeerTimeout, DefaultPeerTimeout)
+	keepAlive, peerTimeout := orDefault(c.KeepAlive, DefaultKeepAlive), orDefault(c.PeerTimeout, pace.Near.Answer())
 	fault(peerTimeout < 2*keepAlive, "PeerTimeout %v is less than twice KeepAlive %v: an idle connection would not last",
 		peerTimeout, keepAlive)
 	return errors.Join(errs...)
@@ -152,7 +152,7 @@ func Open(cfg Config) (*DB, error) {
 		return nil, err
 	}
 	cfg.KeepAlive = orDefault(cfg.KeepAlive, DefaultKeepAlive)
-	cfg.PeerTimeout = orDefault(cfg.PeerTimeout, DefaultPeerTimeout)
+	cfg.PeerTimeout = orDefault(cfg.PeerTimeout, pace.Near.Answer())
 	cfg.CompactBytes = orDefault(cfg.CompactBytes, DefaultCompactBytes)
 	if cfg.Logger == nil {
 		cfg.Logger = hclog.NewNullLogger()

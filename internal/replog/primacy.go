@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -19,7 +20,7 @@ const (
 	maxUncommitted  = 4096    // records flushed here and not committed; more writes wait
 
 	// stopWritesGrace is how long StopWrites waits for the answers to flushed writes.
-	stopWritesGrace = 250 * time.Millisecond
+	stopWritesGrace = pace.PatienceBrief / 2
 )
 
 // primacy is the time during which a DB is primary of one epoch.
@@ -153,7 +154,7 @@ func (p *primacy) collect() []*write {
 	var batch []*write
 	var look <-chan time.Time
 	if p.db.noRoom.Load() != nil {
-		tick := time.NewTicker(roomInterval)
+		tick := time.NewTicker(2 * pace.Tick)
 		defer tick.Stop()
 		look = tick.C
 	}
@@ -255,10 +256,6 @@ func (p *primacy) offeredFrom(lsn protocol.LSN) []Record {
 	}
 	return p.offered
 }
-
-// roomInterval is how often a primary whose disk is full checks for space while there are
-// no writes.
-const roomInterval = 100 * time.Millisecond
 
 // lookForRoom checks whether the disk has space.
 func (p *primacy) lookForRoom() {

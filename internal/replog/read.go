@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -101,8 +102,6 @@ func (db *DB) Age() (time.Duration, error) {
 // watch ends the primacy when its guard closes. Until then it regularly records that the
 // state is current, so that its age is known later.
 func (p *primacy) watch() {
-	tick := time.NewTicker(p.db.cfg.KeepAlive)
-	defer tick.Stop()
 	p.db.log.Info("primary", "epoch", p.epoch, "begin", p.begin)
 	defer func() { p.db.log.Info("no longer primary", "epoch", p.epoch, "cause", context.Cause(p.ctx)) }()
 	guarded := context.Background() // replaced once the guard is open
@@ -122,7 +121,7 @@ func (p *primacy) watch() {
 			}
 			p.db.mu.Unlock()
 			return
-		case <-tick.C:
+		case <-time.After(pace.Next(p.db.cfg.NodeID, p.db.cfg.KeepAlive)):
 			p.date()
 		}
 	}

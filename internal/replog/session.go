@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -17,9 +18,6 @@ const (
 	// streamWindow limits the batches of a stream that are not acknowledged yet. Records
 	// that are written meanwhile share the next batch.
 	streamWindow = 4
-	// acceptPause is the wait after a failed accept, for instance because no file
-	// descriptors are left.
-	acceptPause = 50 * time.Millisecond
 )
 
 // listen accepts replicas until the listener is closed.
@@ -34,7 +32,7 @@ func (db *DB) listen() {
 		}
 		if err != nil {
 			db.log.Warn("accept a replica", "error", err)
-			timer := time.NewTimer(acceptPause)
+			timer := time.NewTimer(pace.Tick)
 			select {
 			case <-timer.C:
 			case <-db.ctx.Done():
@@ -269,7 +267,7 @@ func (s *session) count(a ack) error {
 // stream sends flushed and offered records in order, and keep-alives when there are none.
 func (s *session) stream() error {
 	db := s.primacy.db
-	tick := time.NewTicker(db.cfg.KeepAlive)
+	tick := time.NewTimer(pace.Next(db.cfg.NodeID, db.cfg.KeepAlive))
 	defer tick.Stop()
 	idle := false // a keep-alive is due
 	for first := true; ; first = false {
@@ -297,6 +295,7 @@ func (s *session) stream() error {
 		case <-flushed:
 		case <-answered:
 		case <-tick.C:
+			tick.Reset(pace.Next(db.cfg.NodeID, db.cfg.KeepAlive))
 			idle = true
 		case <-s.done:
 			return nil

@@ -63,8 +63,13 @@ func (o Option) Env() string {
 // FileKey returns the option's name in a config file.
 func (o Option) FileKey() string { return strings.ReplaceAll(o.Name, "-", "_") }
 
-// Options returns all settings, in the order in which help shows them.
-func Options() []Option {
+// Options returns all settings, in the order in which help shows them. The caller must not modify them.
+func Options() []Option { return slices.Clip(allOptions) }
+
+// allOptions is built once, because a node reads its settings again every second.
+var allOptions = optionTable()
+
+func optionTable() []Option {
 	return []Option{
 		{Name: "node-id", Value: "N", Field: "Node.NodeID", Min: 1, Aliases: []string{"id"},
 			Help: "this node's position in the list of nodes, counted from 1"},

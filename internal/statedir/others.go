@@ -10,10 +10,10 @@ import (
 	"strings"
 	"sync"
 	"syscall"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -35,9 +35,6 @@ type Others struct {
 	// Silent is why it is not known of all running nodes whether they have their state.
 	Silent string `json:"silent,omitempty"`
 }
-
-// answerTimeout is how long a node may take to accept a connection.
-const answerTimeout = time.Second
 
 const howToAsk = "to ask them, name the config file of this node, which has the cluster secret, with --config"
 
@@ -75,7 +72,7 @@ func connectTo(addresses map[protocol.NodeID][]string) Others {
 			to := &o.Stopped
 			var accept []string
 			for _, address := range all {
-				conn, err := net.DialTimeout("tcp", address, answerTimeout)
+				conn, err := net.DialTimeout("tcp", address, pace.Near.Answer())
 				if err == nil {
 					_ = conn.Close()
 					accept = append(accept, address)

@@ -15,19 +15,12 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// acceptPauseMin and acceptPauseMax bound the pause after a failed accept, for
-	// example if the process has no file descriptors left.
-	acceptPauseMin = 5 * time.Millisecond
-	acceptPauseMax = time.Second
-	// lingerTimeout and lingerBytes bound how long the connection to a rejected
-	// node stays open, so that it can read the reason.
-	lingerTimeout = 500 * time.Millisecond
-	lingerBytes   = 64 << 10
-)
+// lingerBytes bounds what is read from a rejected node while it reads the reason.
+const lingerBytes = 64 << 10
 
 // Reasons in the log for closing a connection before a protocol gets it.
 const (
@@ -50,7 +43,7 @@ const (
 )
 
 func (m *Mux) acceptLoop(l *net.TCPListener) {
-	pause := acceptPauseMin
+	pause := pace.RetryUrgent.First // after a failed accept, for example without file descriptors
 	for {
 		tcp, err := l.AcceptTCP()
 		if err != nil {
@@ -65,11 +58,11 @@ func (m *Mux) acceptLoop(l *net.TCPListener) {
 				return
 			case <-time.After(pause):
 			}
-			pause = min(2*pause, acceptPauseMax)
+			pause = pace.RetryUrgent.After(pause)
 			continue
 		}
-		pause = acceptPauseMin
-		raw := &muteConn{TCPConn: tcp}
+		pause = pace.RetryUrgent.First
+		raw := &muteConn{quietConn: quiet(tcp)}
 		v, out := m.gate.call(raw, sourceOf(raw.RemoteAddr()), time.Now())
 		if out != nil {
 			_ = out.conn.Close() // its handshake fails and logs the reason
@@ -86,11 +79,14 @@ func (m *Mux) acceptLoop(l *net.TCPListener) {
 // handshake performs the handshake of a connection and passes it to the queue of
 // its protocol, or closes it.
 func (m *Mux) handshake(raw *muteConn, v *visitor) {
-	refuse := func(reason string, err error) {
-		turned := m.gate.turnedOut(v)
+	hangUp := func() {
 		m.gate.leave(v)
 		m.forget(raw)
 		_ = raw.Close()
+	}
+	refuse := func(reason string, err error) {
+		turned := m.gate.turnedOut(v)
+		hangUp()
 		if turned {
 			reason = reasonTurned
 		}
@@ -122,6 +118,9 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 			m.noteClaim(asked)
 			return nil, errOtherCluster
 		}
+		if slices.Contains(asked, alpnKnock) {
+			return nil, errOnlyKnock
+		}
 		member = k.node != protocol.NoNode && (clusterOf(asked) != "" || slices.Contains(asked, ALPNRaft))
 		if !m.gate.advance(v) {
 			return nil, errCrowded
@@ -132,6 +131,10 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 	conn := tls.Server(raw, config)
 	if err := conn.Handshake(); err != nil {
 		switch {
+		case errors.Is(err, errOnlyKnock):
+			_, _ = raw.TCPConn.Write(noRenegotiation)
+			hangUp()
+			return
 		case errors.Is(err, errOtherSecret):
 			_, _ = raw.TCPConn.Write(accessDenied)
 		case errors.Is(err, errOtherNode), errors.Is(err, errOtherCluster):
@@ -182,7 +185,7 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 // alert. Use it only for a peer that has sent a certificate.
 func (m *Mux) letRead(raw *muteConn) {
 	_ = raw.CloseWrite()
-	_ = raw.SetReadDeadline(time.Now().Add(lingerTimeout))
+	_ = raw.SetReadDeadline(time.Now().Add(pace.PatienceBrief))
 	_, _ = io.CopyN(io.Discard, raw, lingerBytes)
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -67,7 +68,7 @@ func TestNextAddressIsTried(t *testing.T) {
 		if got := conn.(*peerConn).dialed; got != good {
 			t.Errorf("%s: connected to %s", name, got)
 		}
-		if took := time.Since(began); took > HandshakeTimeout/2 {
+		if took := time.Since(began); took > pace.Near.Work()/2 {
 			t.Errorf("%s: connected after %v", name, took)
 		}
 		_ = conn.Close()

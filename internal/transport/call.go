@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -114,13 +115,27 @@ func (s *Messenger) connectForPool(ctx context.Context, p *peer, to protocol.Nod
 }
 
 // Dial opens a new connection to a node as Call would, and closes it.
+//
+// After a whole handshake, the next knocksPerHandshake attempts only knock.
 func (s *Messenger) Dial(ctx context.Context, to protocol.NodeID) error {
-	c, err := s.connect(ctx, to, s.lookup(to))
-	if err == nil {
-		_ = c.conn.Close()
+	knocks, proto := &s.peer(to).knocks, ALPNMessage
+	if knocks.Add(-1) >= 0 {
+		proto = alpnKnock
+	}
+	dialed, err := s.mux.DialNode(ctx, to, s.lookup(to), proto)
+	if conn, is := dialed.(*peerConn); is && !conn.knocked {
+		err = s.greet(ctx, conn, conn, to, conn.dialed)
+		_ = conn.Close()
+		knocks.Store(knocksPerHandshake)
+	}
+	if err != nil {
+		knocks.Store(0)
 	}
 	return err
 }
+
+// knocksPerHandshake bounds how long Dial misses what only a handshake shows, such as an expired certificate.
+const knocksPerHandshake = 7
 
 // repeatable reports whether m may be executed twice. Requests on behalf of a
 // client must not be.
@@ -138,6 +153,7 @@ func repeatable(m protocol.Message) bool {
 type peer struct {
 	calls      chan struct{} // a slot for each running call
 	connecting atomic.Bool   // see connectForPool
+	knocks     atomic.Int64  // left until the next handshake; see Dial
 
 	mu   sync.Mutex
 	idle []*callConn // the newest is last
@@ -252,7 +268,7 @@ func (s *Messenger) connect(ctx context.Context, to protocol.NodeID, addrs []str
 
 // greet sends the IDs of both nodes and checks that the right node answers.
 func (s *Messenger) greet(ctx context.Context, conn net.Conn, r io.Reader, to protocol.NodeID, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work())
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	defer context.AfterFunc(s.ctx, cancel)()

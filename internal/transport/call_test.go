@@ -47,3 +47,41 @@ func TestLateConnectionServesTheNextCall(t *testing.T) {
 		return err == nil
 	})
 }
+
+// Most attempts only knock. They fail wherever a connection would not get through, and are no rejected connections.
+func TestDialKnocksBetweenHandshakes(t *testing.T) {
+	noLeaks(t)
+	id, book := identity(t, "a"), &phonebook{}
+	m, _ := answerer(t, id, book, "127.0.0.1:0", ack)
+	s := caller(t, id, book)
+	dial := func() error { return s.Dial(within(t, time.Minute), 2) }
+	expect := func(dials int, handshakes uint64) {
+		t.Helper()
+		for range dials {
+			if err := dial(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := m.Stats(); got.Accepted != handshakes {
+			t.Fatalf("%d handshakes, want %d", got.Accepted, handshakes)
+		}
+	}
+	expect(1+knocksPerHandshake, 1)
+	expect(1, 2)
+	eventually(t, "all connections are closed", func() bool { return m.Stats().Open+s.mux.Stats().Open == 0 })
+	if rejected := m.Stats().Rejected; rejected != 0 {
+		t.Errorf("%d connections count as rejected", rejected)
+	}
+
+	otherNode, closed := open(t, id, nil), open(t, id, nil)
+	otherNode.setNode(3)
+	_ = closed.Close()
+	for i, wrong := range []*Mux{otherNode, open(t, identity(t, "b"), nil), closed} {
+		book.set(2, wrong.Addr().String())
+		if dial() == nil {
+			t.Errorf("the knock at the wrong port %d has succeeded", i)
+		}
+		book.set(2, m.Addr().String())
+		expect(1, 3+uint64(i)) // only a handshake ends a failure
+	}
+}

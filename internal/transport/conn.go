@@ -29,6 +29,7 @@ type peerConn struct {
 
 	cluster string // that the dialing peer has named; empty if none
 
+	knocked bool        // the peer has only confirmed the knock, and the connection is closed; see alpnKnock
 	dialed  string      // the dialed address; empty on the accepting side
 	settled atomic.Bool // a first read has succeeded, so the peer has accepted our certificate
 

@@ -7,6 +7,8 @@ import (
 	"net/netip"
 	"sync"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // Limits for open connections of unknown clients and of misbehaving nodes. The
@@ -20,7 +22,7 @@ const (
 	maxCallersPerSource = 256
 	// callerPatience is how long a client may be silent before it is the first one
 	// to be closed when a place is needed. A node needs much less.
-	callerPatience = 250 * time.Millisecond
+	callerPatience = pace.PatienceBrief / 2
 	// maxHandshakes bounds the connections between the knock and the end of the
 	// handshake. Only they cost public-key cryptography.
 	maxHandshakes = 128

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -159,7 +161,7 @@ func (t *gossipTransport) readPackets() {
 				return
 			case <-t.mux.ctx.Done():
 				return
-			case <-time.After(acceptPauseMin):
+			case <-time.After(pace.RetryUrgent.First):
 			}
 			continue
 		}

@@ -8,7 +8,6 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -35,6 +34,10 @@ const (
 	knockText = 2*(2*knockPart+nodePart) + 2
 )
 
+// alpnKnock, offered beside ALPNMessage, asks the server only to confirm the knock. That shows that new connections
+// get through, for a third of the cost of a handshake. Earlier releases ignore it, and complete the handshake.
+const alpnKnock = alpnPrefix + "knock"
+
 type knock struct {
 	nonce, mac [knockPart]byte
 	node       protocol.NodeID
@@ -47,6 +50,7 @@ var (
 	errRepeated    = errors.New("a repeated knock")
 	errCrowded     = errors.New("too many handshakes")
 	errOtherNode   = errors.New("a knock for another node")
+	errOnlyKnock   = errors.New("a knock that asks for no connection") // no failure; see alpnKnock
 )
 
 func (c *credential) knockMAC(k knock) []byte {
@@ -129,7 +133,7 @@ const maxBeforeKnock = 8 << 10
 // knocked, so that TLS errors do not reach unknown clients. It also reads only a
 // limited amount before that.
 type muteConn struct {
-	*net.TCPConn
+	quietConn
 	open atomic.Bool
 	read int // bytes before the knock
 }
@@ -137,12 +141,12 @@ type muteConn struct {
 // Read reads at most maxBeforeKnock bytes before the knock.
 func (c *muteConn) Read(p []byte) (int, error) {
 	if c.open.Load() {
-		return c.TCPConn.Read(p)
+		return c.quietConn.Read(p)
 	}
 	if c.read >= maxBeforeKnock {
 		return 0, errStranger
 	}
-	n, err := c.TCPConn.Read(p[:min(len(p), maxBeforeKnock-c.read)])
+	n, err := c.quietConn.Read(p[:min(len(p), maxBeforeKnock-c.read)])
 	c.read += n
 	return n, err
 }
@@ -152,11 +156,12 @@ func (c *muteConn) Write(p []byte) (int, error) {
 	if !c.open.Load() {
 		return len(p), nil
 	}
-	return c.TCPConn.Write(p)
+	return c.quietConn.Write(p)
 }
 
 // Fatal TLS alerts (RFC 8446, section 6), which are sent unencrypted.
 var (
 	accessDenied     = []byte{21, 3, 3, 0, 2, 2, 49}  // to a node with another secret
+	noRenegotiation  = []byte{21, 3, 3, 0, 2, 2, 100} // to a node that has only knocked
 	unrecognizedName = []byte{21, 3, 3, 0, 2, 2, 112} // to a node that wants another node
 )

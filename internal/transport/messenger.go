@@ -14,6 +14,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/logonce"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -36,17 +37,15 @@ const (
 
 const (
 	// maxCallTime bounds a Call whose context has no deadline.
-	maxCallTime = time.Minute
+	maxCallTime = 2 * pace.PatienceLong
 	// maxCallsPerPeer bounds the running requests to one peer, and with it the
 	// connections. Further calls wait within their context.
 	maxCallsPerPeer = 16
 	// clientIdle is when the client closes an idle connection, serverIdle when the
 	// server does. The first is much shorter, so that no request is sent on a
 	// closing connection.
-	clientIdle = 30 * time.Second
-	serverIdle = 90 * time.Second
-	// answerTimeout bounds sending an answer.
-	answerTimeout = 5 * time.Second
+	clientIdle = pace.PatienceLong
+	serverIdle = 3 * clientIdle
 	// maxServed bounds the accepted message connections, and with them the running
 	// handlers.
 	maxServed = 256
@@ -57,8 +56,6 @@ const (
 	// With protocol.MaxPayload this limits the memory that one node can use on
 	// another.
 	maxLarge = 2
-	// largeTimeout bounds the time in which such a frame must arrive.
-	largeTimeout = 30 * time.Second
 )
 
 // Handler answers the messages of other nodes. from is the node that the peer
@@ -255,7 +252,7 @@ func (s *Messenger) exchange(c net.Conn, r io.Reader, from protocol.NodeID, g *g
 		case <-s.ctx.Done():
 			return ErrClosed
 		}
-		return c.SetReadDeadline(time.Now().Add(largeTimeout))
+		return c.SetReadDeadline(time.Now().Add(6 * pace.Near.Work()))
 	})
 	if err == nil {
 		err = checkSender(from, request)
@@ -279,14 +276,14 @@ func (s *Messenger) exchange(c net.Conn, r io.Reader, from protocol.NodeID, g *g
 		s.warn("answer "+from.String(), "answer not sent", "node", from, "tag", answer.Tag(), "error", err)
 		return false
 	}
-	_ = c.SetWriteDeadline(time.Now().Add(answerTimeout))
+	_ = c.SetWriteDeadline(time.Now().Add(pace.Near.Work()))
 	_, err = c.Write(frame)
 	return err == nil
 }
 
 // welcome reads the greeting and answers it.
 func (s *Messenger) welcome(c *peerConn, r io.Reader) (protocol.NodeID, error) {
-	_ = c.SetDeadline(time.Now().Add(HandshakeTimeout))
+	_ = c.SetDeadline(time.Now().Add(pace.Near.Work()))
 	defer func() { _ = c.SetDeadline(time.Time{}) }()
 	var greeting [greetingSize]byte
 	if _, err := io.ReadFull(r, greeting[:]); err != nil {

@@ -21,14 +21,13 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
-	// HandshakeTimeout bounds the TLS handshake on both sides.
-	HandshakeTimeout = 5 * time.Second
 	// patienceParts: the server waits up to 1/patienceParts longer than
-	// HandshakeTimeout, at random. Otherwise silent clients that connect at the
+	// the client, at random. Otherwise silent clients that connect at the
 	// same time would also be closed at the same time and reconnect together.
 	patienceParts = 2
 	// dialTries bounds the attempts to connect to a node that closes the connection
@@ -45,7 +44,7 @@ const (
 
 // keepAlive detects within about 15 s that a peer has disappeared, on connections
 // without traffic. Protocols with their own deadlines notice it earlier.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 5 * time.Second, Interval: 5 * time.Second, Count: 2}
+var keepAlive = net.KeepAliveConfig{Enable: true, Idle: pace.Patience, Interval: pace.Patience, Count: 2}
 
 // Mux owns the HA port: the TCP listener and the UDP socket with the same number,
 // and all connections that it accepts or dials. It is safe for concurrent use.
@@ -58,7 +57,7 @@ type Mux struct {
 	logger hclog.Logger
 	tcp    *net.TCPListener
 	udp    *net.UDPConn
-	// handshakeTimeout is HandshakeTimeout except in tests.
+	// handshakeTimeout is shorter in tests.
 	handshakeTimeout time.Duration
 
 	instance [instanceSize]byte // random, to notice when this node dials itself
@@ -123,7 +122,7 @@ type counters struct {
 //
 // If the port is in use, the error is a PortTakenError. The caller closes the Mux.
 func Listen(addr string, id *Identity, logger hclog.Logger) (*Mux, error) {
-	return listen(addr, id, logger, HandshakeTimeout)
+	return listen(addr, id, logger, pace.Near.Work())
 }
 
 func listen(addr string, id *Identity, logger hclog.Logger, handshakeTimeout time.Duration) (*Mux, error) {
@@ -239,7 +238,7 @@ func (m *Mux) Stats() Stats {
 
 // wrongSecretMemory is how long WrongSecret returns a peer after its last attempt. A node that does not
 // start because of its secret tries again more often than that.
-const wrongSecretMemory = time.Minute
+const wrongSecretMemory = pace.Memory
 
 type wrongSecret struct {
 	peer netip.Addr
@@ -315,7 +314,7 @@ func (m *Mux) GossipTransport() memberlist.Transport {
 func (m *Mux) setNode(id protocol.NodeID) { m.node.Store(uint64(id)) }
 
 // Dial connects to addr, host:port, with the given protocol. Hosts resolves a
-// name every time. HandshakeTimeout and ctx bound the handshake. The error is a
+// name every time. pace.Distance.Work and ctx bound the handshake. The error is a
 // WrongSecretError for a node with another secret, and a CertificateError for a
 // rejected certificate. If the peer rejects our certificate, not Dial but the first
 // Read returns that error.
@@ -397,10 +396,10 @@ func firstToAnswer(ctx context.Context, addrs []string,
 
 // nextAddress is how long DialNode waits for one address before it also tries the next. A
 // leader must reach its followers again before they elect another one.
-const nextAddress = 50 * time.Millisecond
+const nextAddress = pace.Tick
 
 func (m *Mux) dial(ctx context.Context, want protocol.NodeID, addr, proto string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, HandshakeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work())
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
 	endpoints, err := m.Hosts.Endpoints(ctx, addr)
@@ -427,9 +426,14 @@ func (m *Mux) dialEndpoint(ctx context.Context, want protocol.NodeID, addr, endp
 
 func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint, proto string) (net.Conn, error) {
 	dialer := net.Dialer{KeepAliveConfig: keepAlive}
-	raw, err := dialer.DialContext(ctx, "tcp", endpoint)
+	tcp, err := dialer.DialContext(ctx, "tcp", endpoint)
 	if err != nil {
 		return nil, m.dialError(err)
+	}
+	raw := quiet(tcp.(*net.TCPConn))
+	knocks := proto == alpnKnock
+	if knocks {
+		proto = ALPNMessage
 	}
 	if !m.track(raw, proto) {
 		_ = raw.Close()
@@ -439,9 +443,16 @@ func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint
 	c := &peerConn{mux: m, proto: proto, dialed: addr, id: id, secret: &id.accepted[0]}
 	config := id.clientTLS(want, proto)
 	config.NextProtos = m.offered(proto)
+	if knocks { // no data follows, so the cheapest key will do
+		config.NextProtos = append(config.NextProtos, alpnKnock)
+		config.CurvePreferences = []tls.CurveID{tls.CurveP256}
+	}
 	c.Conn = tls.Client(raw, config)
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = c.Close()
+		if c.knocked = knocks && isAlert(err, "no renegotiation"); c.knocked {
+			return c, nil
+		}
 		if isAlert(err, "unrecognized name") {
 			return nil, m.refusal(ctx, addr, want)
 		}

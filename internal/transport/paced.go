@@ -42,21 +42,21 @@ type pacedConn struct {
 	delivered func() uint64 // bytes that the peer's kernel has acknowledged; constant if that is unknown
 
 	mu          sync.Mutex
-	read, write pace
+	read, write renewable
 	moved       int // bytes since the deadlines were last renewed
 }
 
-// pace is a deadline that can be renewed.
-type pace struct {
+// renewable is a deadline that progress moves.
+type renewable struct {
 	end    time.Time     // zero: there is no deadline
 	window time.Duration // how far ahead it was set; a deadline in the past is not renewed
 }
 
-func paceUntil(end time.Time) pace {
+func paceUntil(end time.Time) renewable {
 	if end.IsZero() {
-		return pace{}
+		return renewable{}
 	}
-	return pace{end, time.Until(end)}
+	return renewable{end, time.Until(end)}
 }
 
 // SetDeadline implements net.Conn.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -24,8 +25,6 @@ const (
 	instanceSize = 16
 	probeSize    = 1 + 8 + instanceSize
 
-	// probeTimeout bounds both sides of a probe; ctx may be shorter.
-	probeTimeout = HandshakeTimeout
 	// maxProbes bounds the addresses that are probed at the same time.
 	maxProbes = 16
 )
@@ -41,7 +40,7 @@ type PeerReport struct {
 }
 
 // CheckPeers probes every address once and reports the results. It probes in
-// parallel, within ctx and at most HandshakeTimeout each. Nodes that have not
+// parallel, within ctx and the time for a handshake each. Nodes that have not
 // started are unreachable.
 func CheckPeers(ctx context.Context, m *Mux, addrs []string) PeerReport {
 	type result struct {
@@ -89,7 +88,7 @@ type probed struct {
 
 // probe asks for the node ID at an address.
 func (m *Mux) probe(ctx context.Context, addr string) (probed, error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work())
 	defer cancel()
 	conn, err := m.Dial(ctx, addr, ALPNProbe)
 	if err != nil {
@@ -126,7 +125,7 @@ func (m *Mux) answerProbes(l net.Listener) {
 		copy(answer[9:], m.instance[:])
 		// The answer fits into any socket buffer. The deadline is for a peer that
 		// has closed its window.
-		_ = conn.SetWriteDeadline(time.Now().Add(probeTimeout))
+		_ = conn.SetWriteDeadline(time.Now().Add(pace.Near.Work()))
 		_, _ = conn.Write(append(answer[:], m.ownCluster()...))
 		_ = conn.Close()
 	}

@@ -14,15 +14,12 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// raftDialTimeout is used if Raft sets no timeout.
-	raftDialTimeout = HandshakeTimeout
-	// maxRaftPeers bounds the nodes whose Raft messages are accepted.
-	maxRaftPeers = 64
-)
+// maxRaftPeers bounds the nodes whose Raft messages are accepted.
+const maxRaftPeers = 64
 
 // RaftConfig configures a RaftTransport.
 type RaftConfig struct {
@@ -280,7 +277,7 @@ func (a raftAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) 
 // could answer there.
 func (l *raftLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net.Conn, error) {
 	if timeout <= 0 {
-		timeout = raftDialTimeout
+		timeout = pace.Near.Work()
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()

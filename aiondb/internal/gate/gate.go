@@ -14,6 +14,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -22,9 +23,6 @@ const (
 	MaxConnections = 4096
 	// EpochParameter is the parameter that tells a client the epoch of its session.
 	EpochParameter = "aiondb_ha_epoch"
-
-	// acceptPause is the wait after a failed accept, for instance because no file descriptors are left.
-	acceptPause = 50 * time.Millisecond
 )
 
 // Config is what a Gate needs.
@@ -83,7 +81,7 @@ func (g *Gate) Serve(ctx context.Context, l net.Listener) {
 		if err != nil {
 			select {
 			case <-ctx.Done():
-			case <-time.After(acceptPause):
+			case <-time.After(pace.Tick):
 				g.cfg.Logger.Warn("cannot accept a client", "error", err)
 			}
 			continue

@@ -9,13 +9,13 @@ import (
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
-	// startupTimeout limits the time until a client has logged in.
-	startupTimeout = 30 * time.Second
 	// farewellTimeout limits the last message to a client.
-	farewellTimeout = 50 * time.Millisecond
+	farewellTimeout = pace.Tick
 
 	// Sizes of the buffers of a session. Each part of a long answer waits for Confirm.
 	requestBytes = 16 << 10
@@ -50,7 +50,7 @@ func (s *session) serve() {
 	defer raw.Close()
 	defer s.cancel(nil)
 	context.AfterFunc(s.ctx, func() { _ = raw.SetDeadline(time.Now().Add(farewellTimeout)) })
-	late := time.AfterFunc(startupTimeout, func() { s.cancel(nil) })
+	late := time.AfterFunc(pace.PatienceLong, func() { s.cancel(nil) })
 	relays, err := s.start()
 	if late.Stop(); err != nil {
 		traffic.FailedLogins.Add(1)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -15,7 +16,7 @@ const (
 	// the value counts as given by the client. maxSuspectLooks limits the looks for all suspects of a round.
 	suspectLooks    = 100
 	maxSuspectLooks = 1000
-	suspectPause    = time.Millisecond
+	suspectPause    = pace.PollUrgent / 2
 )
 
 // collector reads the committed transactions from the logs of a running server.

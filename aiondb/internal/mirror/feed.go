@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -25,12 +26,12 @@ const (
 	minPortionBytes = 16 << 10
 	// It is also due at an age, because only a server can tell whether it replays a record: minPortionAge, or a part
 	// of the time in which the server has loaded. So its replacements take a hundredth of the time at most.
-	minPortionAge   = time.Second
+	minPortionAge   = pace.PollSlow
 	portionAgeShare = 4
 	// minWornBytes is the least log for which a server is replaced.
 	minWornBytes = 8 << 20
 	// pipeTimeout limits the time in which a server reads a MiB from the pipe.
-	pipeTimeout = 3 * time.Second
+	pipeTimeout = pace.PatienceShort * 3 / 2
 )
 
 // Feed keeps a server in its recovery, and gives it the rows of new rounds. It is not safe for concurrent use.

@@ -14,15 +14,13 @@ import (
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/replog"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// peekAttempts and peekPause bound the attempts at a mirror that its node changes meanwhile.
-	peekAttempts = 20
-	peekPause    = 20 * time.Millisecond
-)
+// peekAttempts bounds the attempts at a mirror that its node changes meanwhile.
+const peekAttempts = 20
 
 // ErrEmpty is the error for a mirror to which no server has written.
 var ErrEmpty = errors.New("this node has no database yet")
@@ -48,7 +46,7 @@ func Peek(dir string) (s *Still, err error) {
 			return s, nil
 		}
 		s.Close()
-		time.Sleep(peekPause)
+		time.Sleep(pace.PollBusy)
 	}
 	return nil, err
 }

@@ -16,6 +16,9 @@ import (
 // quorum of nodes can work, unless History.MaxGap is set.
 const MaxWithoutPrimary = 5 * time.Second
 
+// excusedGaps bounds the time that History.WithoutData excuses in one gap, in multiples of the longest permitted gap.
+const excusedGaps = 2
+
 // NoFault is the name of the fault for a failover without a known cause.
 const NoFault = "none"
 
@@ -111,6 +114,10 @@ func (f Finding) Violations() []string {
 	if f.Outage > f.MaxGap {
 		add("no write was acknowledged for %v from %v on, although a quorum was connected: at most %v is allowed",
 			f.Outage.Round(time.Millisecond), f.LongestGap.From.Round(time.Millisecond), f.MaxGap)
+	}
+	if f.WithoutData > excusedGaps*f.MaxGap {
+		add("no write was acknowledged for %v in which the quorum needed a rewind: at most %v is allowed",
+			f.WithoutData.Round(time.Millisecond), excusedGaps*f.MaxGap)
 	}
 	if f.Acked == 0 {
 		add("no write was acknowledged, so nothing is proven")

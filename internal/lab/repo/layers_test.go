@@ -28,23 +28,21 @@ var layers = map[string][]string{
 	"fencing/leasefile": {"protocol", "fencing", "internal/clock"},
 	"fsm/command":       {"protocol"},
 	"failover": {"protocol", "health", "fencing", "election", "failover/machine", "internal/pace",
-		"github.com/hashicorp/go-hclog"},
-	"failover/machine": {"protocol", "health", "election", "fencing"},
+		"internal/plan/succession", "github.com/hashicorp/go-hclog"},
+	"failover/machine": {"protocol", "health", "election", "fencing", "internal/plan/succession"},
 	"fsm":              {"protocol", "fsm/command", "github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
 	"failover/consensus": {"protocol", "failover", "failover/machine", "fencing", "fsm", "fsm/command",
 		"internal/failstop", "internal/raftversion",
 		"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
-	"postgres": {"protocol", "failover", "postgres/internal/...", "internal/pace", "internal/pgwire", "internal/durable",
-		"github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"},
+	"postgres": {"protocol", "failover", "postgres/internal/...", "internal/pgwire", "github.com/hashicorp/go-hclog"},
 	"aiondb": {"protocol", "failover", "fencing", "aiondb/internal/format", "aiondb/internal/gate",
 		"aiondb/internal/mirror", "internal/replog", "internal/durable", "internal/clock", "internal/term",
 		"internal/textinput", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5"},
-	"postgres/internal/files":   {"internal/durable"},
-	"postgres/internal/wal":     {"protocol", "postgres/internal/files", "internal/durable"},
-	"postgres/internal/process": {"postgres/internal/files", "golang.org/x/sys/unix"},
-	"postgres/internal/conf":    {"postgres/internal/files", "postgres/internal/process"},
+	"postgres/internal/decide": {"protocol", "internal/pgwire"},
+	"postgres/internal/files":  {"internal/durable"},
+	"postgres/internal/wal":    {"protocol", "postgres/internal/files", "internal/durable"},
 	"postgres/internal/stream": {"protocol", "postgres/internal/files", "internal/pgwire", "github.com/hashicorp/go-hclog",
-		"golang.org/x/sys/unix"},
+		"postgres/internal/decide", "golang.org/x/sys/unix"},
 	"internal/failstop": {"logstore", "internal/durable", "github.com/hashicorp/raft"},
 	"internal/pace":     {"protocol"},
 	"internal/pgwire":   {},
@@ -52,8 +50,10 @@ var layers = map[string][]string{
 	"internal/custody":  {"protocol"},
 	"internal/proxy": {"protocol", "api", "internal/logonce", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5",
 		"github.com/prometheus/client_golang", "golang.org/x/sys/unix"},
-	"internal/plan": {"protocol", "fsm", "failover/machine"},
+	"internal/plan/succession": {"protocol", "election"},
+	"internal/plan":            {"protocol", "fsm", "failover/machine"},
 	"internal/core": {"internal/custody", "internal/durable", "internal/failstop", "internal/pace", "internal/plan",
+		"internal/plan/succession",
 		"protocol", "health", "fencing", "failover", "failover/machine", "failover/consensus", "fsm",
 		"fsm/command", "logstore", "github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
 	"logstore":           {"github.com/hashicorp/raft"},
@@ -72,6 +72,9 @@ var layers = map[string][]string{
 		"github.com/hashicorp/go-hclog"},
 	"jsonlstore/logview": {"github.com/hashicorp/raft"},
 }
+
+// unpaced lists the packages that keep their own durations. All others may import internal/pace.
+var unpaced = []string{"api", "fencing/...", "jsonlstore/...", "logstore/..."}
 
 // belowRoot lists the internal packages that the root package may use, and that
 // must not import it. The other internal packages, cmd and examples may.
@@ -110,12 +113,16 @@ func TestImportsPointDown(t *testing.T) {
 	for _, p := range list(t, "work") {
 		pkg := strings.TrimPrefix(strings.TrimPrefix(p.ImportPath, module), "/")
 		allowed, strict := layers[pkg]
+		if !strict {
+			allowed, strict = belowRoom(pkg)
+		}
 		for _, imp := range p.Imports {
 			ours := strings.TrimPrefix(imp, module+"/")
 			switch {
 			case imp == module && (slices.Contains(belowRoot, pkg) || strict):
 				t.Errorf("%s imports the root package: only cmd, examples and the internal packages above the root may", pkg)
 			case !strict || !strings.Contains(imp, "."):
+			case ours == "internal/pace" && !slices.ContainsFunc(unpaced, func(u string) bool { return matches(u, pkg) }):
 			case !slices.ContainsFunc(allowed,
 				func(a string) bool { return matches(a, ours) || strings.HasPrefix(imp, a+"/") }):
 				t.Errorf("%s imports %s: docs/adr/0001-layout.md does not allow it", pkg, imp)

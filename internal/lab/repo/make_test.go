@@ -38,3 +38,22 @@ func TestMakeHelp(t *testing.T) {
 		}
 	}
 }
+
+// A name that is gone would make the sample of make test smaller, or bring a long test back into it.
+func TestListsOfMakeNameTests(t *testing.T) {
+	var sources strings.Builder
+	for _, file := range files(t) {
+		if strings.HasSuffix(file, "_test.go") {
+			sources.WriteString(readFile(t, file))
+		}
+	}
+	names := regexp.MustCompile(`\bTest[A-Z]\w*`).FindAllString(readFile(t, "tools/make/long.mk"), -1)
+	if len(names) == 0 {
+		t.Error("tools/make/long.mk names no test")
+	}
+	for _, name := range names {
+		if !strings.Contains(sources.String(), "\nfunc "+name+"(") {
+			t.Errorf("tools/make/long.mk names %s, which does not exist: give it the new name, or remove it", name)
+		}
+	}
+}

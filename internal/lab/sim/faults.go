@@ -241,12 +241,14 @@ func (c *cluster) setTiming(timeout time.Duration) {
 		ElectionTimeout: s.ElectionTimeout})
 	order := c.timings.Add(1)
 	c.tasks.Go(func() {
+		c.retiming <- struct{}{} // otherwise the start of a short fault can be committed after its end
+		defer func() { <-c.retiming }()
 		for !c.over.Load() && c.timings.Load() == order {
 			for _, p := range c.all() {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 				done := p.CommitRule(ctx, write, err)
 				cancel()
-				if done == nil {
+				if done == nil || c.timings.Load() != order {
 					return
 				}
 			}

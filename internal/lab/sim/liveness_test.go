@@ -7,7 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 var (
@@ -242,6 +244,63 @@ func TestSharedFaultChangesThePrimaryAtMostTwice(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The leader's database never ends its start, and only the witness hears the other node.
+func TestStartingLeaderMakesWayThroughTheWitness(t *testing.T) {
+	withoutRaceDetector(t)
+	s, err := ParseScript("nodes=3 seed=1 witness; 1s switch 1; 2s cut 1 2 forever; 2.6s ail 1 3 forever")
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := Run(t, s, Options{})
+	if len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > DefaultBound*3/4 {
+		t.Errorf("%+v: %v", r.Liveness, r)
+	}
+}
+
+// The only node that can win opens no connections, so Raft cannot elect it. Each offer to it would use an epoch.
+func TestNoEpochIsUsedWhileNoNodeCanWin(t *testing.T) {
+	withoutRaceDetector(t)
+	for name, witness := range map[string]protocol.NodeID{"the leader is a witness": 3, "the leader is behind": 0} {
+		t.Run(name, func(t *testing.T) {
+			withClusterOf(t, 3, Options{witness: witness}, func(t *testing.T, s *testCluster) {
+				first := s.primaryAfter(0, 10*time.Second)
+				s.settledOn(first)
+				mute, leader := s.others(first.id)[0], s.node(s.others(first.id)[1])
+				s.net.way(first.id, leader.id, 1)
+				s.net.way(leader.id, first.id, 1)
+				if s.write(first, 3) != 3 {
+					t.Fatal("the writes that one node lacks were not acknowledged")
+				}
+				s.inject(Fault{Kind: "mute", A: Who(mute.String()), D: 3 * time.Minute})
+				s.crash(first.id)
+				time.Sleep(time.Minute)
+				_, before := leader.Consensus.Leader()
+				time.Sleep(2 * time.Minute)
+				if _, after := leader.Consensus.Leader(); after > before+4 { // two offers test whether its report is true
+					t.Errorf("%d terms in two minutes: %s", after-before, leader.Driver.Status().Blocked)
+				}
+				s.primaryAfter(0, DefaultBound/2)
+			})
+		})
+	}
+}
+
+// A primary in maintenance serves on while its only successor could not be elected.
+func TestNoHandoverToANodeThatHearsNobody(t *testing.T) {
+	withClusterOf(t, 3, Options{witness: 3}, func(t *testing.T, s *testCluster) {
+		first := s.primaryAfter(0, 10*time.Second)
+		s.settledOn(first)
+		s.inject(Fault{Kind: "mute", A: Who(s.others(first.id)[0].String()), N: int(haService), D: 20 * time.Second})
+		time.Sleep(3 * time.Second)
+		epoch := first.epoch()
+		s.rule(fsm.MaintenanceCommand(fsm.NodeMark{NodeID: first.id}))
+		if time.Sleep(15 * time.Second); s.primary() != first || first.epoch() != epoch {
+			t.Errorf("it has given up epoch %d: %+v", epoch, first.Driver.Status())
+		}
+		s.primaryAfter(epoch, DefaultBound)
+	})
 }
 
 // The liveness phase notices an outage of a cluster that has a primary.

@@ -1,10 +1,11 @@
 // Command testreport runs go test, and reports over several runs what was left out.
 //
-//	testreport RESULTS test ARGUMENT...     runs go test, and adds to the file RESULTS
-//	testreport RESULTS skip NAME REASON     records that something else was not tested
-//	testreport RESULTS list                 lists what was left out
-//	testreport RESULTS check ALLOWED DOC... also fails for a reason that no line of the file ALLOWED matches,
-//	                                        and for a test that a DOC cites and that has not passed
+//	testreport RESULTS test ARGUMENT...      runs go test, and adds to the file RESULTS
+//	testreport RESULTS skip NAME REASON      records that something else was not tested
+//	testreport RESULTS list                  lists what was left out
+//	testreport RESULTS check ALLOWED FILE... also fails for a reason that no line of the file ALLOWED matches,
+//	                                         for a test in a FILE of Go tests that no run has chosen,
+//	                                         and for a test that another FILE cites and that has not passed
 //
 // A test that omits a part, or uses a stand-in, logs "left out: " and the reason.
 package main
@@ -16,6 +17,7 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
+	"strings"
 )
 
 func main() {
@@ -82,7 +84,11 @@ func check(all results, files []string) error {
 	}
 	faults := []error{all.checkReasons(files[0], texts[0])}
 	for i := 1; i < len(files); i++ {
-		faults = append(faults, all.checkCited(files[i], texts[i]))
+		if strings.HasSuffix(files[i], "_test.go") {
+			faults = append(faults, all.checkChosen(files[i], texts[i]))
+		} else {
+			faults = append(faults, all.checkCited(files[i], texts[i]))
+		}
 	}
 	return errors.Join(faults...)
 }

@@ -58,3 +58,24 @@ func TestTwoRunsOfGoTest(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryTestMustBeChosen(t *testing.T) {
+	all := results{{Package: module + "/a", Test: "TestRan", Action: "pass"},
+		{Package: module, Test: "TestSkipped", Action: "skip"}}
+	for _, c := range []struct {
+		file, source string
+		ok           bool
+	}{
+		{"a/a_test.go", "package a; func TestRan() {}; func TestMain() {}; func (x) TestMethod() {}", true},
+		{"a/a_test.go", "package a; func TestRan() {}; func TestForgotten() {}", false},
+		{"b/b_test.go", "package b; func TestRan() {}", false},
+		{"top_test.go", "package top; func TestSkipped() {}", true},
+		{"a/a_plan9_test.go", "package a; func TestElsewhere() {}", true},
+		{"a/a_test.go", "//go:build plan9\n\npackage a; func TestElsewhere() {}", true},
+		{"a/testdata/a_test.go", "package a; func TestFixture() {}", true},
+	} {
+		if err := all.checkChosen(c.file, c.source); (err == nil) != c.ok {
+			t.Errorf("%s with %q: %v", c.file, c.source, err)
+		}
+	}
+}

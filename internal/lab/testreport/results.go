@@ -4,8 +4,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"go/ast"
+	"go/build"
+	"go/parser"
+	"go/token"
 	"io"
 	"maps"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -100,6 +105,36 @@ func (all results) checkCited(file, document string) error {
 		}
 		if !ended("pass") || ended("skip") { // two packages may use one name
 			faults = append(faults, fmt.Errorf("%s cites %s, which has not passed: run it, or name its make target", file, m[1]))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// module is the import path of the repository's top directory.
+const module = "github.com/aiondb/aiondb-ha"
+
+// checkChosen reports the tests in a Go file that have no result, because the -run and -skip of every run have passed
+// them by. The path of the file begins at the top of the repository.
+func (all results) checkChosen(file, source string) error {
+	dir, name := path.Split(file)
+	here := build.Default
+	here.OpenFile = func(string) (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(source)), nil }
+	if built, err := here.MatchFile(dir, name); !built || strings.Contains("/"+dir, "/testdata/") {
+		return err
+	}
+	parsed, err := parser.ParseFile(token.NewFileSet(), file, source, parser.SkipObjectResolution)
+	if err != nil {
+		return err
+	}
+	var faults []error
+	pkg := path.Join(module, dir)
+	for _, declaration := range parsed.Decls {
+		f, is := declaration.(*ast.FuncDecl)
+		if !is || f.Recv != nil || !strings.HasPrefix(f.Name.Name, "Test") || f.Name.Name == "TestMain" {
+			continue
+		}
+		if !slices.ContainsFunc(all, func(r result) bool { return r.Test == f.Name.Name && r.Package == pkg }) {
+			faults = append(faults, fmt.Errorf("%s: no run has chosen %s: let a stage of .ci/run run it", file, f.Name))
 		}
 	}
 	return errors.Join(faults...)

@@ -86,6 +86,8 @@ func (j *injector) inject(ctx context.Context, s Step, node, other protocol.Node
 		return j.rollingRestart(ctx, s)
 	case FaultBlackout:
 		return j.blackout(ctx, s)
+	case FaultLoginStorm:
+		return j.loginStorm(ctx, s)
 	case FaultWipe:
 		return j.wipe(ctx, s, node)
 	case FaultVoter:

@@ -43,6 +43,7 @@ type injector struct {
 	diskMachine int // whose disk can be filled
 
 	probes, lateProbes int // see strangers
+	logins             int // see loginStorm
 
 	mu          sync.Mutex
 	disruptions []Disruption

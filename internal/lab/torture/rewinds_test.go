@@ -57,8 +57,19 @@ func TestOnlyANecessaryRewindIsExcused(t *testing.T) {
 	}
 }
 
+func TestSlowRewindIsAViolation(t *testing.T) {
+	for took, allowed := range map[time.Duration]bool{10 * sec: true, 11 * sec: false} {
+		h := localcluster.History{Usable: []localcluster.Interval{{To: took + 2*sec}},
+			WithoutData: []localcluster.Interval{{From: sec, To: sec + took}},
+			Ops:         []localcluster.Op{ack("once/1", 1, sec), ack("once/2", 1, took+2*sec)}}
+		if found := localcluster.Judge(h, sec).Violations(); (len(found) == 0) != allowed {
+			t.Errorf("a rewind of %v: violations %q", took, found)
+		}
+	}
+}
+
 func TestTheEngineLogsItsRewinds(t *testing.T) {
-	source, err := os.ReadFile("../../../postgres/steps.go")
+	source, err := os.ReadFile("../../../postgres/internal/replica/steps.go")
 	for _, text := range []string{rewindBegins, rewindEnds} {
 		if !strings.Contains(string(source), `Info("`+strings.TrimPrefix(text, ": ")) {
 			t.Errorf("the engine does not log %q: %v", text, err)

@@ -289,13 +289,14 @@ func (r *run) newScheduler() (*Scheduler, error) {
 		}
 		possible := map[need]bool{
 			needsNothing: true, needsNetwork: r.sandbox.CanCut(), needsNetem: r.sandbox.CanSlow(),
-			needsDisk: r.sandbox.CanFill() && !r.engine.Heavy,       // the disk is too small for its data
-			needsLoop: r.sandbox.CanBreak() && r.cfg.Database == "", // another program need not end with its node
+			needsDisk:     r.sandbox.CanFill() && !r.engine.Heavy,       // the disk is too small for its data
+			needsLoop:     r.sandbox.CanBreak() && r.cfg.Database == "", // another program need not end with its node
+			needsPostgres: r.engine.Name == engines.Postgres.Name,
 		}
 		switch {
 		case asked && possible[spec.needs]:
 			faults = append(faults, spec.fault)
-		case asked:
+		case asked && (spec.needs != needsPostgres || len(r.cfg.Faults) > 0): // no machine would allow it
 			r.verdict.LeftOut = append(r.verdict.LeftOut, string(spec.fault))
 		}
 	}

@@ -48,17 +48,19 @@ const (
 	FaultSwitchoverKill Fault = "switchover-kill" // one of the two nodes is killed during a switchover
 	FaultRejoinKill     Fault = "rejoin-kill"     // a node is killed several times while it starts
 	FaultCutPause       Fault = "cut-pause"       // the primary is cut off from a replica, and paused
+	FaultLoginStorm     Fault = "login-storm"     // clients storm the servers of PostgreSQL that recover from a blackout
 )
 
 // need is what a fault requires of the machine.
 type need int
 
 const (
-	needsNothing need = iota
-	needsNetwork      // links that can be cut
-	needsNetem        // links that can be slowed down
-	needsDisk         // a disk that can be filled
-	needsLoop         // a file system that can become read-only
+	needsNothing  need = iota
+	needsNetwork       // links that can be cut
+	needsNetem         // links that can be slowed down
+	needsDisk          // a disk that can be filled
+	needsLoop          // a file system that can become read-only
+	needsPostgres      // servers that start a process for each login
 )
 
 // faultSpec contains the properties of a fault that the scheduler uses.
@@ -101,6 +103,7 @@ func faultSpecs() []faultSpec {
 		{FaultSwitchoverKill, needsNothing, 2, 0, 120 * time.Millisecond, 0},
 		{FaultRejoinKill, needsNothing, 2, 0, 300 * time.Millisecond, 5},
 		{FaultCutPause, needsNetwork, 2, 200 * time.Millisecond, 5 * time.Second, 0},
+		{FaultLoginStorm, needsPostgres, 2, 2 * time.Second, 6 * time.Second, 0},
 		{FaultCalm, needsNothing, 0, 5 * time.Second, 5 * time.Second, 0},
 	}
 }
@@ -262,7 +265,7 @@ func (s *Scheduler) Next() Step {
 	}
 	step.Pick = s.random.IntN(max(s.nodes-1, 1))
 	switch k.fault {
-	case FaultPauseAll, FaultStorm, FaultRestart, FaultBlackout, FaultStrangers, FaultCalm:
+	case FaultPauseAll, FaultStorm, FaultRestart, FaultBlackout, FaultStrangers, FaultLoginStorm, FaultCalm:
 		step.Target = OnAll
 	case FaultSwitchover, FaultSwitchoverKill, FaultWakeKill, FaultCutPause, FaultBacklog:
 		step.Target = OnPrimary

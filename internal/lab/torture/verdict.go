@@ -38,8 +38,9 @@ type Verdict struct {
 	LastAckAfterCutMS float64 `json:"last_ack_after_cut_ms"`
 	// from the end of a fault until all nodes had recovered
 	SlowestRecoveryMS   float64  `json:"slowest_recovery_ms"`
-	Probes              int      `json:"probes"`      // of /primary, while strangers misused the ports
-	LateProbes          int      `json:"late_probes"` // that took more than 100 ms
+	Probes              int      `json:"probes"`                 // of /primary, while strangers misused the ports
+	LateProbes          int      `json:"late_probes"`            // that took more than 100 ms
+	StormLogins         int      `json:"storm_logins,omitempty"` // attempts, while servers recovered
 	UnprovokedFailovers int      `json:"unprovoked_failovers"`
 	Interrupted         bool     `json:"interrupted"`
 	Network             string   `json:"network"`
@@ -140,7 +141,7 @@ func (r *run) judge() error {
 		}
 	}
 	v.LastAckAfterCutMS = localcluster.Milliseconds(lastAckAfterCut(rec))
-	v.Probes, v.LateProbes = r.probes, r.lateProbes
+	v.Probes, v.LateProbes, v.StormLogins = r.probes, r.lateProbes, r.logins
 	v.Times = spreads(f.Failovers)
 	v.UnprovokedFailovers = v.Times[localcluster.NoFault].Count
 	v.Violations = append(f.Violations(), r.violations...)

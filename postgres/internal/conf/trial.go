@@ -24,8 +24,6 @@ type Trial struct {
 	Programs process.Programs
 	Data     string // the data directory of the server
 	Dir      string // beside Data, so that relative paths mean the same; Run replaces and removes it
-	// Args returns the arguments that make the program postgres use a directory.
-	Args func(dir string) []string
 	// Least has the lowest value of each setting that the nodes need some of.
 	Least map[string]int
 }
@@ -92,7 +90,7 @@ func (t Trial) prepare(v Values) error {
 
 // command returns a postmaster that complains in English, on its standard error.
 func (t Trial) command(ctx context.Context, first []string, more ...string) *exec.Cmd {
-	return t.Programs.Command(ctx, "postgres", slices.Concat(first, t.Args(t.Dir), []string{"-c", "lc_messages=C",
+	return t.Programs.Command(ctx, "postgres", slices.Concat(first, Args(t.Dir), []string{"-c", "lc_messages=C",
 		"-c", "log_destination=stderr", "-c", "logging_collector=off", "-c", "log_line_prefix=",
 		"-c", "log_min_messages=warning", "-c", "log_error_verbosity=default"}, more)...)
 }

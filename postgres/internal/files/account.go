@@ -49,12 +49,9 @@ func FindAccount(name, forRoot string) (Account, error) {
 		return Account{}, fmt.Errorf("PostgreSQL refuses to run as root, and there is no user %s to run it: "+
 			"create this user, or name another one", name)
 	}
-	uid, err := strconv.ParseUint(found.Uid, 10, 32)
-	if err != nil {
-		return Account{}, fmt.Errorf("user %s: %w", name, err)
-	}
-	gid, err := strconv.ParseUint(found.Gid, 10, 32)
-	if err != nil {
+	uid, badUID := strconv.ParseUint(found.Uid, 10, 32)
+	gid, badGID := strconv.ParseUint(found.Gid, 10, 32)
+	if err := cmp.Or(badUID, badGID); err != nil {
 		return Account{}, fmt.Errorf("user %s: %w", name, err)
 	}
 	if uid == 0 {
@@ -107,28 +104,26 @@ func (a Account) WriteFile(path string, data []byte) error {
 	return a.writeFrom(path, bytes.NewReader(data))
 }
 
-// writeFrom is writeFile for contents of any size. Unlike durable.Replace it follows no link, because this
-// process may be root.
+// writeFrom is WriteFile for contents of any size.
 func (a Account) writeFrom(path string, data io.Reader) error {
 	temp := path + durable.TempSuffix
-	f, err := os.OpenFile(temp, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
+	if err := a.write(temp, data, true); err != nil {
+		return err
+	}
+	return durable.Rename(temp, path)
+}
+
+// write writes a file of the account in place. Unlike durable.Replace it follows no link, because this process may be
+// root.
+func (a Account) write(path string, data io.Reader, sync bool) error {
+	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
 	}
-	_, err = io.Copy(f, data)
-	if err == nil {
+	if _, err = io.Copy(f, data); err == nil && sync {
 		err = f.Sync()
 	}
-	if closeErr := f.Close(); err == nil {
-		err = closeErr
-	}
-	if err == nil {
-		err = a.Own(temp)
-	}
-	if err == nil {
-		err = durable.Rename(temp, path)
-	}
-	return err
+	return errors.Join(err, f.Close(), a.Own(path))
 }
 
 // MakeDir makes a directory of the account unless it exists.
@@ -221,10 +216,5 @@ func (a Account) Listen(path string) (net.Listener, error) {
 
 // WriteUnsynced writes a file of the account that need not survive a crash. It follows no link.
 func (a Account) WriteUnsynced(path string, data []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(data)
-	return errors.Join(err, f.Close(), a.Own(path))
+	return a.write(path, bytes.NewReader(data), false)
 }

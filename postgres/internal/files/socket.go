@@ -7,23 +7,22 @@ import (
 	"os"
 	"sync"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
-// acceptPause is the time from a failed Accept to the next.
-const acceptPause = 50 * time.Millisecond
-
-// Accept returns the next connection of a listener. It fails only when the listener is closed or ctx has ended,
+// Serve passes each connection of a listener to take. It returns only when the listener is closed or ctx has ended,
 // because other errors pass, such as a lack of file descriptors.
-func Accept(ctx context.Context, l net.Listener) (net.Conn, error) {
-	for {
-		conn, err := l.Accept()
-		if err == nil || errors.Is(err, net.ErrClosed) {
-			return conn, err
+func Serve(ctx context.Context, l net.Listener, take func(net.Conn)) {
+	for conn, err := l.Accept(); !errors.Is(err, net.ErrClosed); conn, err = l.Accept() {
+		if err == nil {
+			take(conn)
+			continue
 		}
 		select {
-		case <-time.After(acceptPause):
+		case <-time.After(pace.Tick):
 		case <-ctx.Done():
-			return nil, err
+			return
 		}
 	}
 }
@@ -83,17 +82,14 @@ func (s *Socket) current() *net.UnixListener {
 	return s.listener
 }
 
-// Accept returns the next connection. It fails only after Close.
-func (s *Socket) Accept() (*net.UnixConn, error) {
+// Serve passes each connection to take. It returns only after Close.
+func (s *Socket) Serve(take func(*net.UnixConn)) {
 	for l := s.current(); l != nil; l = s.current() {
-		if conn, err := Accept(context.Background(), l); err == nil {
-			return conn.(*net.UnixConn), nil
-		}
+		Serve(context.Background(), l, func(conn net.Conn) { take(conn.(*net.UnixConn)) })
 	}
-	return nil, net.ErrClosed
 }
 
-// Close ends Accept, and removes the socket.
+// Close ends Serve, and removes the socket.
 func (s *Socket) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

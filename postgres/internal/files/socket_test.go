@@ -12,7 +12,7 @@ import (
 // failsOnce is a listener of a process that has run out of file descriptors for a moment.
 type failsOnce struct {
 	net.Listener
-	failed bool
+	failed, closed bool
 }
 
 func (l *failsOnce) Accept() (net.Conn, error) {
@@ -20,13 +20,17 @@ func (l *failsOnce) Accept() (net.Conn, error) {
 		l.failed = true
 		return nil, syscall.EMFILE
 	}
+	if l.closed {
+		return nil, net.ErrClosed
+	}
 	conn, _ := net.Pipe()
 	return conn, nil
 }
 
 func TestAcceptOutlastsAnError(t *testing.T) {
-	if _, err := Accept(t.Context(), &failsOnce{}); err != nil {
-		t.Error(err)
+	l := &failsOnce{}
+	if Serve(t.Context(), l, func(net.Conn) { l.closed = true }); !l.closed {
+		t.Error("no connection is accepted after the error")
 	}
 }
 
@@ -38,13 +42,8 @@ func TestSocketIsMadeAgain(t *testing.T) {
 	}
 	accepted := make(chan error)
 	go func() {
-		for {
-			conn, err := s.Accept()
-			if accepted <- err; err != nil {
-				return
-			}
-			conn.Close()
-		}
+		s.Serve(func(conn *net.UnixConn) { accepted <- conn.Close() })
+		accepted <- net.ErrClosed
 	}()
 	for name, damage := range map[string]func() error{
 		"nothing":  func() error { return nil },

@@ -1,3 +1,3 @@
-// Package process runs the programs of PostgreSQL as the user of the server, and supervises the postmaster. It knows
-// nothing of roles and epochs.
+// Package process knows what is installed now, runs those programs as the user of the server, and supervises one
+// start of the postmaster. It decides nothing about roles and epochs.
 package process

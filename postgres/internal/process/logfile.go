@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"os"
@@ -20,41 +21,32 @@ func fileSize(path string) int64 {
 // MaxLogTail limits how much of a log is read.
 const MaxLogTail = 64 << 10
 
-// ReadFrom returns the contents of a log after offset, or the last part of it.
-func ReadFrom(path string, offset int64) string {
+// LogTail returns the last part of a log.
+func LogTail(path string) string {
 	f, err := os.Open(path)
 	if err != nil {
 		return err.Error()
 	}
 	defer f.Close()
 	size := fileSize(path)
-	offset = max(offset, size-MaxLogTail)
-	text := make([]byte, max(size-offset, 0))
-	n, _ := f.ReadAt(text, offset) // what could be read is enough for a message
+	text := make([]byte, min(size, MaxLogTail))
+	n, _ := f.ReadAt(text, size-int64(len(text))) // what could be read is enough for a message
 	return string(text[:n])
 }
 
-// lastLine returns the last message of a log, without the lines that show a statement.
-func lastLine(path string) string {
-	last := ""
-	for line := range strings.Lines(ReadFrom(path, 0)) {
-		if line = strings.TrimRight(line, "\n"); line != "" && line[0] != '\t' && !strings.Contains(line, "STATEMENT: ") {
-			last = line
+// LastComplaint returns why a server may have ended: a recent fatal error, or else the last message of the log without
+// the lines that show a statement. It is for messages: no decision depends on the log.
+func LastComplaint(path string) (last string) {
+	const recentLines = 12
+	lines := strings.Split(LogTail(path), "\n")
+	for i, line := range slices.Backward(lines) {
+		if i >= len(lines)-recentLines && (strings.Contains(line, "FATAL:") || strings.Contains(line, "PANIC:")) {
+			return line
+		} else if line != "" && line[0] != '\t' && !strings.Contains(line, "STATEMENT: ") {
+			last = cmp.Or(last, line)
 		}
 	}
 	return last
-}
-
-// LastComplaint returns why a server may have ended. It is for messages: no decision depends on the log.
-func LastComplaint(path string) string {
-	const recentLines = 12
-	lines := strings.Split(ReadFrom(path, 0), "\n")
-	for _, line := range slices.Backward(lines[max(len(lines)-recentLines, 0):]) {
-		if strings.Contains(line, "FATAL:") || strings.Contains(line, "PANIC:") {
-			return line
-		}
-	}
-	return lastLine(path)
 }
 
 // MaxLogBytes is the size at which the server's log is rotated.

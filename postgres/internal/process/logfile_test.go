@@ -15,8 +15,8 @@ func TestLastLine(t *testing.T) {
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := lastLine(path); got != "ERROR:  no such table" {
-		t.Errorf("lastLine returned %q", got)
+	if got := LastComplaint(path); got != "ERROR:  no such table" {
+		t.Errorf("LastComplaint returned %q", got)
 	}
 }
 

@@ -19,6 +19,7 @@ type Programs struct {
 	Bin          string
 	Major, Minor int
 	Account      files.Account
+	Guard        string // the module aiondb_guard; "": none
 }
 
 // Command returns a program of PostgreSQL that runs as the server's user.
@@ -72,20 +73,27 @@ func environment(own []string, a files.Account) []string {
 	return append(env, "LC_ALL=C", "TZ=UTC", "HOME="+a.Home, "USER="+a.Name, "LOGNAME="+a.Name)
 }
 
-// Version returns the version of the server in the directory bin. A version that has not been
-// released, such as 19beta1, counts as 19.0.
-func Version(bin string) (major, minor int, err error) {
-	out, err := versions.ask(filepath.Join(bin, "postgres"))
-	if err != nil {
-		return 0, 0, fmt.Errorf("run %s/postgres --version: %w", bin, err)
+// SessionSettings returns the settings that the node's queries depend on. At the start of a connection
+// they override the configuration and the defaults of roles and databases.
+func (in Programs) SessionSettings() []string {
+	settings := []string{
+		"aiondb_guard.for_node", "on", "role", "none", "search_path", "pg_catalog", "session_preload_libraries", "",
+		"local_preload_libraries", "", "default_transaction_isolation", "read committed",
+		"default_transaction_read_only", "off", "exit_on_error", "off", "jit", "off", "log_statement", "none",
+		"log_min_duration_statement", "-1", "log_duration", "off",
 	}
-	// postgres (PostgreSQL) 15.14 (Debian 15.14-0+deb12u1)
-	fields := strings.Fields(string(out))
-	if len(fields) < 3 {
-		return 0, 0, fmt.Errorf("%s/postgres --version: unexpected answer %q", bin, out)
+	if in.Major >= 17 {
+		settings = append(settings, "event_triggers", "off")
 	}
-	if n, _ := fmt.Sscanf(fields[2], "%d.%d", &major, &minor); n == 0 {
-		return 0, 0, fmt.Errorf("%s/postgres --version: unexpected version %q", bin, fields[2])
+	return append(settings, in.NoTimeouts()...)
+}
+
+// NoTimeouts returns the part of SessionSettings that a connection for replication needs. Any role may set it.
+func (in Programs) NoTimeouts() []string {
+	settings := []string{"statement_timeout", "0", "lock_timeout", "0", "idle_session_timeout", "0",
+		"idle_in_transaction_session_timeout", "0"}
+	if in.Major >= 17 {
+		settings = append(settings, "transaction_timeout", "0")
 	}
-	return major, minor, nil
+	return settings
 }

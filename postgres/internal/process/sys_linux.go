@@ -1,7 +1,6 @@
 package process
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -85,8 +84,7 @@ var clientTitle = regexp.MustCompile(`^postgres: .*( \[local\]|\(\d+\))`)
 // OfClients returns the backends of clients on the data in dir.
 func OfClients(dir string) []int {
 	return slices.DeleteFunc(OfServer(dir), func(pid int) bool {
-		title, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline") // it may have ended
-		return !clientTitle.Match(title) || bytes.Contains(title, []byte(": walsender "))
+		return !hasTitle(pid, clientTitle) || strings.Contains(procFile(pid, "cmdline"), ": walsender ")
 	})
 }
 
@@ -102,9 +100,19 @@ func OfReceivers(dir string, postmaster int) []int {
 	})
 }
 
-// ReplayWork returns a text that changes while the process that replays WAL on the data in dir computes, reads or
-// writes. It is "" if there is no such process, or if that waits for a disk or for a command.
+// ReplayWork returns the Work of the process that replays WAL on the data in dir, and of those that write its pages and
+// for which it may wait. It is "" if there is no such process, or if that waits for a command.
 func ReplayWork(dir string) string {
+	replay := titled(dir, replayTitle)
+	if len(replay) == 0 || hasChild(replay[0]) {
+		return ""
+	}
+	return Work(append(replay, titled(dir, writerTitle)...)...)
+}
+
+// Work returns a text that changes while processes compute, read or write. It is "" if one has ended, or if it needs
+// a disk or a processor right now.
+func Work(pids ...int) (work string) {
 	const (
 		stateAt, userTimeAt, systemTimeAt = 0, 11, 12 // in /proc/PID/stat, after the name
 		// workTicks is the CPU time that counts as work, in hundredths of a second. To wait by polling takes 1 in 5 s.
@@ -112,25 +120,21 @@ func ReplayWork(dir string) string {
 		// workBytes is the traffic that counts as work: a page. To take a signal, as from a timer, reads 128 bytes.
 		workBytes = 8192
 	)
-	pids := titled(dir, replayTitle)
-	if len(pids) == 0 {
-		return ""
+	for _, pid := range pids {
+		fields := stat(pid)
+		if len(fields) <= systemTimeAt || fields[stateAt] == onDisk || fields[stateAt] == runnable {
+			return ""
+		}
+		var read, written uint64
+		_, _ = fmt.Sscanf(procFile(pid, "io"), "rchar: %d\nwchar: %d", &read, &written) // not every kernel has them
+		work += fmt.Sprintln((Number(fields[userTimeAt])+Number(fields[systemTimeAt]))/workTicks, (read+written)/workBytes)
 	}
-	fields := stat(pids[0])
-	if len(fields) <= systemTimeAt || fields[stateAt] == "D" || hasChild(pids[0]) {
-		return ""
-	}
-	user, _ := strconv.Atoi(fields[userTimeAt]) // the kernel prints numbers
-	system, _ := strconv.Atoi(fields[systemTimeAt])
-	var read, written uint64
-	if counts, err := os.ReadFile("/proc/" + strconv.Itoa(pids[0]) + "/io"); err == nil { // not every kernel has them
-		_, _ = fmt.Sscanf(string(counts), "rchar: %d\nwchar: %d", &read, &written)
-	}
-	return fmt.Sprint((user+system)/workTicks, (read+written)/workBytes)
+	return work
 }
 
 var (
 	replayTitle   = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
+	writerTitle   = regexp.MustCompile(`^postgres: (\w+: )?(checkpointer|background writer)[ \x00]`)
 	slotSyncTitle = regexp.MustCompile(`^postgres: (\w+: )?slotsync worker[ \x00]`)
 	receiverTitle = regexp.MustCompile(`^postgres: ([^:]*: )?walreceiver([ \x00]|$)`)
 )
@@ -140,9 +144,12 @@ func titled(dir string, title *regexp.Regexp) []int {
 	return slices.DeleteFunc(OfServer(dir), func(pid int) bool { return !hasTitle(pid, title) })
 }
 
-func hasTitle(pid int, title *regexp.Regexp) bool {
-	has, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/cmdline") // it may have ended
-	return title.Match(has)
+func hasTitle(pid int, title *regexp.Regexp) bool { return title.MatchString(procFile(pid, "cmdline")) }
+
+// procFile returns a file of a process in /proc, or "" if the process has ended.
+func procFile(pid int, name string) string {
+	text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/" + name)
+	return string(text)
 }
 
 func isChild(pid, parent int) bool {
@@ -156,14 +163,11 @@ func hasChild(parent int) bool {
 	return len(matching(func(pid int) bool { return isChild(pid, parent) })) > 0
 }
 
-// Sleeps reports whether a process waits for an event, and is neither stopped nor waiting for a disk.
-func Sleeps(pid int) bool {
-	fields := stat(pid)
-	return len(fields) > 0 && fields[0] == "S"
-}
+// State returns a letter for what a process does, such as Asleep, or "" if it has ended.
+func State(pid int) string { return append(stat(pid), "")[0] }
 
 // stat returns the fields of /proc/PID/stat after the name, or none if the process has ended.
 func stat(pid int) []string {
-	text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat")
-	return strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
+	text := procFile(pid, "stat")
+	return strings.Fields(text[strings.LastIndexByte(text, ')')+1:])
 }

@@ -50,5 +50,8 @@ func OfReceivers(string, int) []int { return nil }
 // ReplayWork returns nothing, see OfServer.
 func ReplayWork(string) string { return "" }
 
-// Sleeps returns false, because this system does not say.
-func Sleeps(int) bool { return false }
+// Work does not know on this system.
+func Work(...int) string { return "" }
+
+// State does not know on this system.
+func State(int) string { return "" }

@@ -13,11 +13,9 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// moveTimeout limits the answer of the primary's node, and then the start of the next receiver.
-const moveTimeout = 3 * time.Second
 
 // The errors that the relay gives a receiver. After the code 57P03, libpq tries its next host.
 var (
@@ -31,7 +29,7 @@ func fatal(code, message string) []byte {
 
 // move is a change from the relayed stream to a direct one. The mutex of the relay guards it.
 type move struct {
-	change <-chan struct{} // of the relay, when the move began
+	change context.Context // of the relay, when the move began
 	armed  chan struct{}   // closed when the service file leads to the primary, or the move is over
 	taken  chan struct{}   // closed when a stream has got the seat
 	over   chan struct{}   // closed when the move no longer changes the service file
@@ -49,7 +47,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	if err := r.seesReceiver(); err != nil {
 		return err
 	}
-	host, err := r.lastingSocket()
+	host, err := r.lasting.open()
 	if err != nil {
 		return err
 	}
@@ -60,11 +58,11 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	defer func() { err = errors.Join(err, r.endMove(m)) }()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	defer r.onChange(m.change, cancel)()
-	if m.seat, err = r.connect(primary, m.change); err != nil {
+	defer context.AfterFunc(m.change, cancel)()
+	if m.seat, err = r.dial.connect(m.change, primary); err != nil {
 		return fmt.Errorf("connect to the primary's node: %w", err)
 	}
-	name, err := ask(ctx, m.seat, seatOrder, node, epoch)
+	name, err := AskTurn(ctx, m.seat, decide.Move, node, epoch)
 	if err != nil {
 		return err
 	}
@@ -74,14 +72,14 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	r.mu.Lock()
 	m.name = name
 	close(m.armed)
-	r.end(func(s *stream) bool { return s.direct == nil })
+	r.streams.end(func(s *stream) bool { return s.direct == nil })
 	r.mu.Unlock()
 	select {
 	case <-m.taken:
 		return nil
 	case <-ctx.Done():
 		return errors.New("there is another primary")
-	case <-time.After(moveTimeout):
+	case <-time.After(turnLength):
 		return errors.New("PostgreSQL has started no WAL receiver in time, because its replay was held up")
 	}
 }
@@ -139,7 +137,6 @@ type directFlow struct {
 	last     Beat
 	behind   time.Time // since when the beats show WAL that does not arrive; zero: they do not
 	beaten   time.Time // the last beat
-	ended    time.Time // when the receiver was told to exit
 	why      string    // see Leave
 }
 
@@ -164,7 +161,7 @@ func (r *Relay) redirect(down *net.UnixConn, hello pgwire.Startup) {
 		listening.Go(func() {
 			_ = readBeats(s.up, func(b Beat) { r.beat(s, b) }) // the error is the end of the connection
 			r.mu.Lock()
-			s.direct.ended = time.Now()
+			s.ended = time.Now()
 			r.mu.Unlock()
 			receiver.signal(syscall.SIGTERM)
 		})
@@ -202,7 +199,7 @@ func (r *Relay) admitDirect(down net.Conn, hello pgwire.Startup, receiver receiv
 	defer r.mu.Unlock()
 	m := r.moving
 	who, wanted := r.conns[down]
-	if !wanted || m == nil || m.name != hello.Get("application_name") || isClosed(m.change) {
+	if !wanted || m == nil || m.name != hello.Get("application_name") || m.change.Err() != nil {
 		return nil
 	}
 	s := &stream{epoch: r.epoch, up: m.seat, done: make(chan struct{}),
@@ -218,7 +215,7 @@ func (r *Relay) beat(s *stream, b Beat) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, d := time.Now(), s.direct
-	if now.Sub(d.beaten) > StandstillAfter { // a node was suspended, so nobody has watched the stream
+	if now.Sub(d.beaten) > decide.StandstillAfter { // a node was suspended, so nobody has watched the stream
 		d.behind = time.Time{}
 	}
 	if b.Written != 0 && (b.Flushed >= b.Primary || b.Written != d.last.Written || b.Flushed != d.last.Flushed) {
@@ -247,7 +244,7 @@ func (r *Relay) LastDirect() Ended {
 func (r *Relay) Leave(why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, s := range r.end(func(s *stream) bool { return s.direct != nil }) {
+	for _, s := range r.streams.end(func(s *stream) bool { return s.direct != nil }) {
 		s.direct.why = cmp.Or(s.direct.why, why)
 	}
 }
@@ -264,14 +261,14 @@ func (r *Relay) NoteArrival() {
 	}
 	r.mu.Unlock()
 	if seat != nil {
-		_ = seat.SetWriteDeadline(time.Now().Add(moveTimeout))
+		_ = seat.SetWriteDeadline(time.Now().Add(turnLength))
 		_, _ = seat.Write([]byte{1}) // the reader sees an error too
 	}
 }
 
-// killDirect ends the direct receivers of a server that has ended. The caller holds mu.
-func (r *Relay) killDirect() {
-	for s := range r.streams {
+// killDirect ends the direct receivers of a server that has ended.
+func (all streams) killDirect() {
+	for s := range all {
 		if s.direct != nil {
 			s.direct.receiver.signal(syscall.SIGKILL)
 		}

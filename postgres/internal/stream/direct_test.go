@@ -11,10 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // moving is a relay in the middle of a move. The test plays the receiver and the primary's node.
@@ -97,19 +95,6 @@ func TestNoStreamBeginsDuringAMove(t *testing.T) {
 	}
 }
 
-func TestRefusalForAnotherMoveIsRecognized(t *testing.T) {
-	u := &Usher{host: Host{Offer: func(protocol.NodeID, protocol.Epoch) (string, error) { return directStream, nil }}}
-	if _, err := u.offer(NodeName(2), "3"); err != nil {
-		t.Fatal(err)
-	}
-	u.moved = time.Now().Add(time.Hour)
-	node, usher := net.Pipe()
-	go u.serveSeat(t.Context(), usher, pgwire.NewStartup("application_name", NodeName(3), epochParameter, "3"), nil)
-	if _, err := readSeat(node); !errors.Is(err, ErrNotItsTurn) {
-		t.Errorf("got %v", err)
-	}
-}
-
 func TestNoReceiverIsRedirectedAfterAFence(t *testing.T) {
 	m := startMove(t)
 	move := m.seat()
@@ -120,7 +105,7 @@ func TestNoReceiverIsRedirectedAfterAFence(t *testing.T) {
 	m.mu.Unlock()
 	fenced := make(chan error)
 	go func() { fenced <- m.Raise(t.Context(), 4) }()
-	<-move.change
+	<-move.change.Done()
 	if m.admitDirect(down, directHello, receiverProcess{}) != nil {
 		t.Error("a receiver is admitted after the fence")
 		clear(m.streams)
@@ -182,74 +167,5 @@ func TestMoveLeadsToASocketThatOnlyTheOwnerCanUse(t *testing.T) {
 		down.Close()
 		m.Raise(t.Context(), 4)
 		<-m.ended
-	}
-}
-
-func TestAskLeave(t *testing.T) {
-	var refusal error
-	u := &Usher{host: Host{Serves: func(protocol.Epoch) error { return refusal },
-		MayLeave: func(context.Context, protocol.NodeID, bool) error { return nil }}}
-	askWith := func(answer func(io.Writer, pgwire.Startup)) error {
-		node, usher := net.Pipe()
-		go func() {
-			hello, _ := pgwire.ReadStartup(usher)
-			answer(usher, hello)
-		}()
-		return AskLeave(t.Context(), node, 2, 3)
-	}
-	if err := askWith(func(w io.Writer, _ pgwire.Startup) { AnswerOrder(w, errors.New("unknown order")) }); err != nil {
-		t.Errorf("a primary of an earlier release: %v", err)
-	}
-	serve := func(w io.Writer, hello pgwire.Startup) { u.serveLeave(t.Context(), w, hello) }
-	refusal = errors.New("not now")
-	err := askWith(serve)
-	if _, expected := u.Expected(2); err == nil || expected {
-		t.Errorf("a refusal ends with %v, and the node is expected: %t", err, expected)
-	}
-	refusal = nil
-	err = askWith(serve)
-	u.expectRelay(NodeName(2), directStream)
-	if name, expected := u.Expected(2); err != nil || name != "" || !expected {
-		t.Errorf("a leave ends with %v, and %q is expected: %t", err, name, expected)
-	}
-	u.expectRelay(NodeName(2), "")
-	if name, _ := u.Expected(2); name != MemberName(2) {
-		t.Errorf("after the next login, %q is expected", name)
-	}
-}
-
-func TestAskSpare(t *testing.T) {
-	u := &Usher{host: Host{Serves: func(protocol.Epoch) error { return nil }}}
-	ask := func(answer func(context.Context, io.Writer, pgwire.Startup)) error {
-		node, usher := net.Pipe()
-		go func() {
-			hello, _ := pgwire.ReadStartup(usher)
-			answer(t.Context(), usher, hello)
-		}()
-		return AskSpare(t.Context(), node, 2, 3)
-	}
-	old := func(_ context.Context, w io.Writer, _ pgwire.Startup) { AnswerOrder(w, errors.New("unknown order")) }
-	if err := ask(old); !errors.Is(err, ErrCannotTell) {
-		t.Errorf("a primary of an earlier release: %v", err)
-	}
-	for name, mayLeave := range map[string]func(context.Context, protocol.NodeID, bool) error{
-		"commits need it": func(context.Context, protocol.NodeID, bool) error { return errors.New("no") },
-		"another node leaves meanwhile": func(ctx context.Context, _ protocol.NodeID, ifSpare bool) error {
-			if !ifSpare {
-				return nil
-			}
-			return u.grantLeave(ctx, NodeName(3), "3", false)
-		},
-	} {
-		u.host.MayLeave = mayLeave
-		err := ask(u.serveLeave)
-		if _, expected := u.Expected(2); err == nil || errors.Is(err, ErrCannotTell) || expected {
-			t.Errorf("%s: the answer is %v, and the node is expected: %t", name, err, expected)
-		}
-	}
-	u.host.MayLeave = func(context.Context, protocol.NodeID, bool) error { return nil }
-	err := ask(u.serveLeave)
-	if _, expected := u.Expected(2); err != nil || !expected {
-		t.Errorf("the answer is %v, and the node is expected: %t", err, expected)
 	}
 }

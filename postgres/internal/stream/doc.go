@@ -7,6 +7,6 @@
 // at the relay, which sends that one connection on to the primary. A direct stream that ends is followed by a relayed
 // one.
 //
-// A fence waits for the receivers that the relay knows, and asks the operating system for all others. model_test.go has
-// the rules.
+// A fence waits for the receivers that the relay knows, and asks the operating system for all others. The usher gives
+// the one turn to be without a stream. model_test.go runs all this with the decisions of the engine.
 package stream

@@ -9,11 +9,9 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// exitPoll is the time between two looks at a receiver that was told to exit.
-const exitPoll = time.Millisecond
 
 // Receivers asks the operating system for the WAL receivers of a server. It fails if more can start that do not read
 // the service file.
@@ -54,7 +52,7 @@ func (r *Relay) Stop(ctx context.Context) error {
 		r.point(r.epoch, Peer{})
 	}
 	r.mu.Unlock()
-	return r.cutOff(ctx, func(*stream) bool { return true })
+	return r.cutOff(ctx, everyStream)
 }
 
 // cutOff runs all stages for the streams that match. A stage that fails does not keep the later ones from ending what
@@ -80,7 +78,7 @@ func (r *Relay) awaitMove(ctx context.Context) error {
 	r.mu.Lock()
 	m := r.moving
 	r.mu.Unlock()
-	if m == nil || !isClosed(m.change) {
+	if m == nil || m.change.Err() == nil {
 		return nil
 	}
 	return await(ctx, m.over, "a move of the stream does not end")
@@ -88,11 +86,14 @@ func (r *Relay) awaitMove(ctx context.Context) error {
 
 // endStrays tells the present strays to exit, and waits for that.
 func (r *Relay) endStrays(ctx context.Context) error {
-	left, err := r.strays()
-	terminate(left)
+	left, err := r.receivers()
+	left = slices.DeleteFunc(left, r.controls) // a receiver that is about to connect to the relay looks like a stray
+	for _, pid := range left {
+		_ = syscall.Kill(pid, syscall.SIGTERM) // it may have exited
+	}
 	for err == nil && len(left) > 0 {
 		select {
-		case <-time.After(exitPoll):
+		case <-time.After(pace.PollUrgent):
 		case <-ctx.Done():
 			return fmt.Errorf("the WAL receiver with the pid %d does not exit: %w", left[0], context.Cause(ctx))
 		}
@@ -101,12 +102,6 @@ func (r *Relay) endStrays(ctx context.Context) error {
 		left = slices.DeleteFunc(left, func(pid int) bool { return !slices.Contains(all, pid) })
 	}
 	return err
-}
-
-// strays returns the strays. A receiver that is about to connect to the relay looks like one.
-func (r *Relay) strays() ([]int, error) {
-	all, err := r.receivers()
-	return slices.DeleteFunc(all, r.controls), err
 }
 
 // controls reports whether a receiver gets WAL only with the relay's consent.
@@ -123,7 +118,7 @@ func (r *Relay) controls(pid int) bool {
 
 func (r *Relay) endStreams(ctx context.Context, match func(*stream) bool) error {
 	r.mu.Lock()
-	ending := r.end(match)
+	ending := r.streams.end(match)
 	r.mu.Unlock()
 	for _, s := range ending {
 		if err := await(ctx, s.done, "the WAL receiver does not close its connection"); err != nil {
@@ -153,19 +148,3 @@ func (r *Relay) seesReceiver() error {
 
 // Repair makes the socket and the service file again if somebody has removed or changed them.
 func (r *Relay) Repair() error { return cmp.Or(r.socket.Repair(), r.service.Write()) }
-
-// EndLastingStrays ends each stray that the last call has found too, so that the next receiver comes to the relay. Only
-// one goroutine may call it.
-func (r *Relay) EndLastingStrays() {
-	before := r.suspects
-	if r.suspects = nil; !r.Progress().Asking { // a server has one receiver at a time
-		r.suspects, _ = r.strays() // the follower stops a server that this node has not started
-	}
-	terminate(slices.DeleteFunc(before, func(pid int) bool { return !slices.Contains(r.suspects, pid) }))
-}
-
-func terminate(pids []int) {
-	for _, pid := range pids {
-		_ = syscall.Kill(pid, syscall.SIGTERM) // it may have exited
-	}
-}

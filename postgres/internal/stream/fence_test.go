@@ -77,14 +77,6 @@ func TestNoMoveOfAReceiverThatTheSystemHides(t *testing.T) {
 	}
 }
 
-func TestLastingStrayIsEnded(t *testing.T) {
-	s := startStray(t)
-	r := newRelay(t, s.list)
-	r.EndLastingStrays()
-	r.EndLastingStrays()
-	transfer(t, io.Discard, s.output, "T\n")
-}
-
 func TestFenceRepairsAnEditedServiceFile(t *testing.T) {
 	r := newRelay(t, func() ([]int, error) { return nil, nil })
 	for _, text := range [][]byte{section([]string{"to", "primary"}), append(section(r.service.Relay), "to=primary"...)} {

@@ -7,7 +7,7 @@ import (
 )
 
 func TestConnectionWaitsOnlyForAServerThatStartsAsPrimary(t *testing.T) {
-	const soon, never = 20 * relayRetry, time.Hour
+	const soon, never = 100 * time.Millisecond, time.Hour
 	for name, c := range map[string]struct {
 		readyAfter, startsFor, waits time.Duration
 		admitted                     bool

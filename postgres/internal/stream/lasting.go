@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"path"
+	"sync"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
@@ -14,38 +15,52 @@ import (
 // lastingPort is part of the name of the lasting socket. No port is used.
 const lastingPort = 1
 
-// lastingSocket returns the host, as libpq names it, of a socket of the relay that has no file. A move leads the
-// receiver there, because nobody can remove it. Each receiver that missed the relay would go on to the primary under
-// the same name, and two of their senders could count for one node.
-func (r *Relay) lastingSocket() (host string, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.closed {
+// lastingSocket is a socket of the relay that has no file. A move leads the receiver there, because nobody can remove
+// it. Each receiver that missed the relay would go on to the primary under the same name, and two of their senders
+// could count for one node.
+type lastingSocket struct {
+	owner *files.Account
+	take  func(*net.UnixConn, client)
+
+	mu       sync.Mutex
+	closed   bool
+	listener net.Listener // nil before the first move
+	running  sync.WaitGroup
+}
+
+// open returns the host of the socket, as libpq names it.
+func (s *lastingSocket) open() (host string, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed {
 		return "", net.ErrClosed
 	}
-	if r.lasting == nil {
-		l, err := net.Listen("unix", pgwire.SocketPath("@"+MemberPrefix+rand.Text(), lastingPort))
-		if err != nil {
+	if s.listener == nil {
+		if s.listener, err = net.Listen("unix", pgwire.SocketPath("@"+MemberPrefix+rand.Text(), lastingPort)); err != nil {
 			return "", fmt.Errorf("open a socket for direct streams: %w", err)
 		}
-		r.lasting = l
-		r.running.Go(func() { r.acceptOwner(l) })
+		s.running.Go(s.acceptOwner)
 	}
-	return path.Dir(r.lasting.Addr().String()), nil
+	return path.Dir(s.listener.Addr().String()), nil
+}
+
+func (s *lastingSocket) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed = true; s.listener != nil {
+		_ = s.listener.Close()
+	}
+	s.running.Wait()
 }
 
 // acceptOwner serves only the server's user. Every user can connect to a socket without a file, and the relay leads to
 // the primary without a password.
-func (r *Relay) acceptOwner(l net.Listener) {
-	for {
-		c, err := files.Accept(context.Background(), l)
-		if err != nil {
-			return // closed
-		}
-		if peer := peerOf(c.(*net.UnixConn)); peer.pid != 0 && peer.uid == r.service.Owner.UID {
-			r.take(c.(*net.UnixConn), peer)
+func (s *lastingSocket) acceptOwner() {
+	files.Serve(context.Background(), s.listener, func(c net.Conn) {
+		if peer := peerOf(c.(*net.UnixConn)); peer.pid != 0 && peer.uid == s.owner.UID {
+			s.take(c.(*net.UnixConn), peer)
 		} else {
 			_ = c.Close()
 		}
-	}
+	})
 }

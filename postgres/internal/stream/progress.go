@@ -1,54 +1,36 @@
 package stream
 
 import (
+	"bytes"
 	"encoding/binary"
 	"io"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// steadyAfter is how long a stream must last to count as working although nothing is replayed. One
-	// that asks for removed WAL, or gets WAL that does not fit, ends within milliseconds.
-	steadyAfter = 500 * time.Millisecond
-	// quietAfter is how long a primary must have sent nothing before it is asked for a sign of life.
-	quietAfter = 100 * time.Millisecond
-	// UndefinedFile is the SQLSTATE of a primary that no longer has a WAL or history file.
-	UndefinedFile = "58P01"
-)
-
-// Progress is what the relay has seen of the WAL receiver. It needs neither SQL nor the server's log.
-type Progress struct {
-	Asking    bool           // the receiver is connected, so the server has replayed the WAL that it had
-	Open      bool           // there is a connection to a primary
-	Working   bool           // that connection has brought the replay on, or has lasted
-	Silent    time.Duration  // since the receiver last said anything on it
-	Fed       time.Time      // when the primary last did
-	Epoch     protocol.Epoch // of that primary
-	Flushed   protocol.LSN
-	Replayed  protocol.LSN
-	Fruitless int           // connections in a row that the primary accepted, and that never worked
-	Refusal   *pgwire.Error // the last error of the primary since one worked
-
-	// Of a direct stream, the primary's node says how far it is, four times a second. Replayed is 0.
-	Direct bool
-	Behind time.Duration // for so long, that node has seen WAL that does not arrive
-}
+// Progress is what the relay has seen of the WAL receiver.
+type Progress = decide.Progress
 
 // flow is what has happened on one stream. The mutex of the relay guards it.
 type flow struct {
 	accepted          bool      // the primary has authenticated the receiver
+	started, parked   bool      // the receiver has asked for WAL; see Progress
 	copying           time.Time // since when it sends WAL; zero: not yet
 	heard, fed        time.Time // the last message of the receiver, and of the primary
 	flushed, replayed protocol.LSN
+	ended             time.Time // since when the receiver should exit
 	advanced          bool
 	refusal           *pgwire.Error
 }
 
+// working reports whether a stream has brought the replay on, or has lasted. One that asks for removed WAL, or gets WAL
+// that does not fit, ends within milliseconds.
 func (f *flow) working(now time.Time) bool {
-	return f.advanced || f.refusal == nil && !f.copying.IsZero() && now.Sub(f.copying) >= steadyAfter
+	return f.advanced || f.refusal == nil && !f.copying.IsZero() && now.Sub(f.copying) >= pace.Near.Answer()/2
 }
 
 // fromPrimary notes a message of the WAL sender.
@@ -56,7 +38,7 @@ func (f *flow) fromPrimary(kind byte, body []byte) {
 	f.fed = time.Now()
 	switch kind {
 	case 'Z':
-		f.accepted = true
+		f.accepted, f.parked = true, f.started && f.refusal == nil
 	case 'W':
 		f.copying = time.Now()
 	case 'c': // the end of a timeline
@@ -68,7 +50,8 @@ func (f *flow) fromPrimary(kind byte, body []byte) {
 
 // fromReceiver notes a message of the WAL receiver.
 func (f *flow) fromReceiver(kind byte, body []byte) {
-	f.heard = time.Now()
+	f.heard, f.parked = time.Now(), false
+	f.started = f.started || kind == 'Q' && bytes.HasPrefix(body, []byte("START_REPLICATION"))
 	if kind != 'd' || len(body) != replyLen-messageHead || body[0] != 'r' {
 		return
 	}
@@ -90,7 +73,7 @@ func (r *Relay) tap(note func(byte, []byte)) io.Writer {
 func (r *Relay) quiet(s *stream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return time.Since(s.fed) > quietAfter
+	return time.Since(s.fed) > pace.Near.Echo()/2 // it is then asked for a sign of life
 }
 
 // tally counts a stream that has ended. The caller holds mu.
@@ -116,16 +99,20 @@ func (r *Relay) Progress() Progress {
 		p.Asking = p.Asking || c.receives
 	}
 	for s := range r.streams {
-		if p.Open, p.Epoch = true, s.epoch; !s.copying.IsZero() {
+		switch p.Open, p.Epoch = true, s.epoch; {
+		case !s.copying.IsZero():
 			p.Silent = now.Sub(s.heard)
+		case !s.ended.IsZero():
+			p.Silent = now.Sub(s.ended)
+		case s.parked:
+			p.Parked = true
+		case s.accepted && s.fed.After(s.heard):
+			p.Silent = now.Sub(s.fed)
 		}
 		if d := s.direct; d != nil {
 			p.Direct = true
 			if !d.behind.IsZero() {
 				p.Behind = d.beaten.Sub(d.behind)
-			}
-			if !d.ended.IsZero() {
-				p.Silent = now.Sub(d.ended)
 			}
 		}
 		p.Flushed, p.Replayed = max(p.Flushed, s.flushed), max(p.Replayed, s.replayed)

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // receiverProcess is the WAL receiver of a direct stream. Unlike a process ID, it never means a later process.
@@ -66,7 +68,7 @@ func (p receiverProcess) awaitExit() {
 		return
 	}
 	for !exited(p.pidfd.Fd()) { // Go's poller has refused the descriptor
-		time.Sleep(time.Millisecond)
+		time.Sleep(pace.PollUrgent)
 	}
 }
 

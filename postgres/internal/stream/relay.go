@@ -9,20 +9,17 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// slotRetry is how long a receiver streams without its slot before it asks again. It waits up to twice as long: commits
+// would stop if all replicas of a new primary ended their streams together.
+var slotRetry = pace.Backoff{First: 3 * pace.PollSlow, Most: pace.MemoryLong}
+
 const (
-	DialTimeout = time.Second
-	// relayRetry is the time between two attempts to connect to a primary.
-	relayRetry = 5 * time.Millisecond
-	// relayRetryMax is that time after many failures.
-	relayRetryMax = 200 * time.Millisecond
-	// slotRetryMin and slotRetryMax bound how long a receiver streams without its slot before it asks again. It
-	// waits up to twice as long: commits would stop if all replicas of a new primary ended their streams together.
-	slotRetryMin, slotRetryMax = 3 * time.Second, 10 * time.Minute
 	// SenderTimeout is the wal_sender_timeout for the streams of nodes. Copies and other receivers have the server's.
 	SenderTimeout = "5s"
 	// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
@@ -34,11 +31,11 @@ const (
 // the connection open, so that the stream can start as soon as there is one.
 type Relay struct {
 	socket    *files.Socket
+	lasting   lastingSocket
 	dial      Dialer
 	service   *Service
 	receivers Receivers
 	running   sync.WaitGroup
-	suspects  []int // owned by EndLastingStrays
 
 	mu      sync.Mutex
 	closed  bool
@@ -46,13 +43,13 @@ type Relay struct {
 	epoch   protocol.Epoch // of the primary
 	primary Peer           // zero: none
 	counted bool           // the primary may count this node in its write quorum
-	change  chan struct{}  // closed and replaced when epoch or primary change
-	streams map[*stream]struct{}
+	streams streams
 	conns   map[net.Conn]client // accepted ones
-	lasting net.Listener        // see lastingSocket; nil before the first move
 	moving  *move               // nil: none
 
 	// About this primary:
+	change     context.Context // ends when epoch or primary change
+	changed    context.CancelFunc
 	lastDirect Ended
 	fruitless  int // see progress
 	refusal    *pgwire.Error
@@ -86,35 +83,23 @@ func OpenRelay(path string, service *Service, dial Dialer, receivers Receivers) 
 	if err != nil {
 		return nil, err
 	}
-	r := &Relay{socket: socket, dial: dial, service: service, receivers: receivers, change: make(chan struct{}),
-		streams: map[*stream]struct{}{}, conns: map[net.Conn]client{}}
-	r.running.Go(r.accept)
+	r := &Relay{socket: socket, dial: dial, service: service, receivers: receivers, streams: streams{},
+		conns: map[net.Conn]client{}}
+	r.lasting.owner, r.lasting.take = &service.Owner, r.take
+	r.change, r.changed = context.WithCancel(context.Background())
+	r.running.Go(func() { socket.Serve(func(c *net.UnixConn) { r.take(c, peerOf(c)) }) })
 	return r, nil
 }
 
 // Close ends all connections. The server must have ended.
 func (r *Relay) Close() {
 	r.socket.Close()
+	r.lasting.close()
 	r.mu.Lock()
-	if r.closed = true; r.lasting != nil {
-		_ = r.lasting.Close()
-	}
-	r.killDirect()
-	r.point(r.epoch, Peer{})
-	for s := range r.streams {
-		_ = s.up.Close()
-	}
-	for c := range r.conns {
-		_ = c.Close()
-	}
+	r.closed = true
 	r.mu.Unlock()
+	r.Reset()
 	r.running.Wait()
-}
-
-func (r *Relay) accept() {
-	for c, err := r.socket.Accept(); err == nil; c, err = r.socket.Accept() {
-		r.take(c, peerOf(c))
-	}
 }
 
 // take serves a new connection in a goroutine of its own.
@@ -149,9 +134,9 @@ func (r *Relay) serve(down *net.UnixConn) {
 	for attempt := 0; ; attempt++ {
 		r.mu.Lock()
 		epoch, primary, counted, change, moving := r.epoch, r.primary, r.counted, r.change, r.moving
-		pause := time.Duration(min(attempt, 1)+attempt/20+r.fruitless) * relayRetry
+		pause := time.Duration(min(attempt, 1)+attempt/20+r.fruitless) * pace.RetryUrgent.First
 		if r.refusal != nil && r.fruitless == 0 {
-			pause += relayRetryMax / 4 // both servers log each refusal
+			pause += pace.RetryUrgent.Most / 4 // both servers log each refusal
 		}
 		who, wanted := r.conns[down]
 		if wanted = wanted && !r.closed; wanted {
@@ -169,20 +154,20 @@ func (r *Relay) serve(down *net.UnixConn) {
 		}
 		var due <-chan time.Time
 		if primary != (Peer{}) {
-			due = time.After(min(pause, relayRetryMax))
+			due = time.After(min(pause, pace.RetryUrgent.Most))
 		}
 		select {
-		case <-change:
+		case <-change.Done():
 			attempt = -1
 			continue
 		case <-due:
 		}
-		up, err := r.connect(primary, change)
+		up, err := r.dial.connect(change, primary)
 		if err != nil {
 			continue
 		}
 		if !Replicates(hello) {
-			r.copySession(down, up, hello, change)
+			copySession(change, down, up, hello)
 			return
 		}
 		if s, ok := r.register(epoch, primary, counted, up); ok {
@@ -196,30 +181,16 @@ func (r *Relay) serve(down *net.UnixConn) {
 	}
 }
 
-// connect dials a primary. A dead one does not hold up the connection to its successor.
-func (r *Relay) connect(primary Peer, change <-chan struct{}) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), DialTimeout)
+// connect dials a primary until ctx ends. So a dead one does not hold up the connection to its successor.
+func (dial Dialer) connect(ctx context.Context, primary Peer) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
 	defer cancel()
-	defer r.onChange(change, cancel)()
-	return r.dial(ctx, primary)
-}
-
-// onChange calls f if change is closed before stop is called.
-func (r *Relay) onChange(change <-chan struct{}, f func()) (stop func()) {
-	stopped := make(chan struct{})
-	r.running.Go(func() {
-		select {
-		case <-change:
-			f()
-		case <-stopped:
-		}
-	})
-	return func() { close(stopped) }
+	return dial(ctx, primary)
 }
 
 // copySession connects the worker that synchronizes slots. It carries no WAL, so no fence waits for it.
-func (r *Relay) copySession(down, up net.Conn, hello pgwire.Startup, change <-chan struct{}) {
-	defer r.onChange(change, func() { _ = up.Close() })()
+func copySession(ctx context.Context, down, up net.Conn, hello pgwire.Startup) {
+	defer context.AfterFunc(ctx, func() { _ = up.Close() })()
 	_, _ = up.Write(hello.Bytes()) // after an error, the copy ends at once
 	Join(down, up)
 }
@@ -228,8 +199,8 @@ func (r *Relay) copySession(down, up net.Conn, hello pgwire.Startup, change <-ch
 func (r *Relay) Reset() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.killDirect()
-	r.end(func(*stream) bool { return true })
+	r.streams.killDirect()
+	r.streams.end(everyStream)
 	for c := range r.conns {
 		_ = c.Close()
 	}
@@ -249,7 +220,7 @@ func (r *Relay) editCommand(s *stream, command []byte) []byte {
 		return command
 	}
 	s.slotless = true
-	r.slotRetry = min(max(2*r.slotRetry, slotRetryMin), slotRetryMax)
+	r.slotRetry = slotRetry.After(r.slotRetry)
 	due := time.After(r.slotRetry + rand.N(r.slotRetry)) //nolint:gosec // G404: no secret
 	r.running.Go(func() {
 		select {
@@ -282,6 +253,9 @@ func (r *Relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
 	copying.Go(func() {
 		_, _ = io.CopyBuffer(onlyWriter{down}, io.TeeReader(s.up, r.tap(s.fromPrimary)), make([]byte, relayBuffer))
 		_ = down.CloseWrite()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		s.ended = time.Now()
 	})
 	if _, err := s.up.Write(hello.Bytes()); err == nil {
 		_ = copyReplies(s.up, io.TeeReader(down, r.tap(s.fromReceiver)), func(c []byte) []byte { return r.editCommand(s, c) },
@@ -302,8 +276,8 @@ func (r *Relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
 func (r *Relay) point(epoch protocol.Epoch, primary Peer) {
 	r.epoch, r.primary = epoch, primary
 	r.fruitless, r.refusal, r.slotRetry, r.lastDirect = 0, nil, 0, Ended{}
-	close(r.change)
-	r.change = make(chan struct{})
+	r.changed()
+	r.change, r.changed = context.WithCancel(context.Background())
 }
 
 // Follow names the primary of an epoch. It returns false if the epoch is fenced. counted is false
@@ -318,9 +292,7 @@ func (r *Relay) Follow(epoch protocol.Epoch, primary Peer, counted bool) bool {
 	if r.epoch == epoch && r.primary == primary && r.counted == counted {
 		return true
 	}
-	for s := range r.streams {
-		_ = s.up.Close()
-	}
+	r.streams.end(everyStream)
 	r.counted = counted
 	r.point(epoch, primary)
 	return true
@@ -333,9 +305,14 @@ func (r *Relay) Follows(epoch protocol.Epoch, primary Peer, counted bool) bool {
 	return r.epoch == epoch && r.primary == primary && r.counted == counted
 }
 
-// end closes the streams that match. The caller holds mu.
-func (r *Relay) end(match func(*stream) bool) (ending []*stream) {
-	for s := range r.streams {
+// streams are the open streams of a relay, whose mutex guards them.
+type streams map[*stream]struct{}
+
+func everyStream(*stream) bool { return true }
+
+// end closes the streams that match.
+func (all streams) end(match func(*stream) bool) (ending []*stream) {
+	for s := range all {
 		if match(s) {
 			_ = s.up.Close()
 			ending = append(ending, s)

@@ -33,7 +33,7 @@ func newRelay(t *testing.T, receivers Receivers) *Relay {
 	return r
 }
 
-func socketOf(s *Service) string { return filepath.Join(filepath.Dir(s.Path), "r") }
+func socketOf(s *Service) string { return pgwire.SocketPath(filepath.Dir(s.Path), lastingPort) }
 
 // receiver connects to a relay as the WAL receiver of a server does.
 func receiver(t *testing.T, r *Relay) *net.UnixConn {
@@ -221,8 +221,42 @@ func TestSeatOfAnEarlierRelease(t *testing.T) {
 	var unknownOrder bytes.Buffer
 	AnswerOrder(&unknownOrder, errors.New("this node does not know the order"))
 	for _, answer := range [][]byte{unknownOrder.Bytes(), pgwire.Message('R', make([]byte, 4))} {
-		if _, err := readSeat(bytes.NewReader(answer)); !errors.Is(err, errOldPrimary) {
+		if _, err := readSeat(bytes.NewReader(answer)); !errors.Is(err, ErrNoTurns) {
 			t.Errorf("%q: %v", answer, err)
+		}
+	}
+}
+
+func TestReceiverOwesNothingAtTheEndOfATimeline(t *testing.T) {
+	const login = "<Z >IDENTIFY_SYSTEM <Z"
+	const timeline = login + " >START_REPLICATION <W <c >c <Z"
+	for messages, parked := range map[string]bool{
+		login:                                 false,
+		login + " >START_REPLICATION <Z":      true, // it had all of that timeline
+		login + " >START_REPLICATION <E <Z":   false,
+		timeline:                              true,
+		timeline + " >TIMELINE_HISTORY <Z":    true,
+		timeline + " >START_REPLICATION <W":   false,
+		timeline + " >TIMELINE_HISTORY <Z <.": false, // the stream has ended
+	} {
+		s, at := &stream{}, time.Now().Add(-time.Hour)
+		for _, m := range strings.Fields(messages) {
+			switch at = at.Add(time.Second); {
+			case m == "<.":
+				s.ended = at
+			case m[0] == '<':
+				s.fromPrimary(m[1], nil)
+				s.fed = at
+			case len(m) == 2:
+				s.fromReceiver(m[1], nil)
+				s.heard = at
+			default:
+				s.fromReceiver('Q', []byte(m[1:]))
+				s.heard = at
+			}
+		}
+		if p := (&Relay{streams: streams{s: {}}}).Progress(); p.Parked != parked || (p.Silent == 0) != parked {
+			t.Errorf("after %s: %+v", messages, p)
 		}
 	}
 }

@@ -10,31 +10,21 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// A node asks the usher for the seat of a direct stream with an order. The usher answers with a message of the type
-// seatMessage that has the stream's name, or with an error. Then it sends beats for as long as the node has the seat.
+// A node asks the usher for the turn with an order, which is its purpose. The usher answers with a message of the type
+// seatMessage that has the name of the next stream, or with an error. After a move it sends beats.
 const (
-	seatOrder      = "stream"
 	epochParameter = "aiondb_ha.epoch"
 	seatMessage    = 'd'
 	// maxSeatAnswer limits the answer, and maxName the name in it, as PostgreSQL does.
 	maxSeatAnswer, maxName = 4096, 63
-
-	// moveTurn is the time from one move to the next, so that one replica at a time has no stream.
-	moveTurn = 700 * time.Millisecond
-	// StandstillAfter is how long WAL may fail to arrive on a direct stream before the relay is the better way.
-	StandstillAfter = time.Second
 )
-
-var errOldPrimary = errors.New("the primary's node is of a release without direct streams")
-
-// ErrNotItsTurn is the error of a move that follows that of another replica too closely. It is no sign of a fault.
-var ErrNotItsTurn = errors.New("another replica is moving, and they take turns")
 
 // Beat is what the primary's server says about a direct stream.
 type Beat struct {
@@ -42,14 +32,14 @@ type Beat struct {
 	Written, Flushed protocol.LSN // by the replica; 0: there is no sender
 }
 
-// ask gives an usher an order about the next stream of a node, and returns the name of that stream.
-func ask(ctx context.Context, usher net.Conn, order string, node protocol.NodeID,
+// AskTurn asks an usher whether a node may give up its stream now, and returns the name of the next one.
+func AskTurn(ctx context.Context, usher net.Conn, purpose decide.Purpose, node protocol.NodeID,
 	epoch protocol.Epoch) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+	ctx, cancel := context.WithTimeout(ctx, turnLength)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = usher.Close() })()
-	hello := pgwire.NewStartup(OrderParameter, order, "application_name", NodeName(node), epochParameter,
-		strconv.FormatUint(uint64(epoch), 10))
+	hello := pgwire.NewStartup(OrderParameter, string(purpose), "application_name", NodeName(node),
+		epochParameter, strconv.FormatUint(uint64(epoch), 10))
 	if _, err := usher.Write(hello.Bytes()); err != nil {
 		return "", fmt.Errorf("ask the primary's node: %w", err)
 	}
@@ -67,7 +57,7 @@ func readSeat(usher io.Reader) (string, error) {
 	}
 	size := binary.BigEndian.Uint32(head[1:])
 	if size < 4 || size > maxSeatAnswer {
-		return "", errOldPrimary
+		return "", ErrNoTurns
 	}
 	body := make([]byte, size-4)
 	if _, err := io.ReadFull(usher, body); err != nil {
@@ -80,9 +70,9 @@ func readSeat(usher io.Reader) (string, error) {
 	case head[0] == 'E' && refusal.Code == seatRefused:
 		return "", errors.New(refusal.Message)
 	case head[0] == 'E' && refusal.Code == seatLater:
-		return "", ErrNotItsTurn
+		return "", decide.ErrNotItsTurn
 	}
-	return "", errOldPrimary
+	return "", ErrNoTurns
 }
 
 // The SQLSTATEs with which an usher refuses a seat. Earlier releases use none for an unknown order.
@@ -99,20 +89,24 @@ func readBeats(usher io.Reader, note func(Beat)) error {
 	}
 }
 
-// serveSeat gives a node the seat for a direct stream, and sends beats until the connection ends. seated is called
-// when the node has got its answer in time.
-func (u *Usher) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Startup, seated func() bool) error {
-	receiver := hello.Get("application_name")
-	name, err := u.offer(receiver, hello.Get(epochParameter))
-	if err != nil {
-		code := seatRefused
-		if errors.Is(err, ErrNotItsTurn) {
-			code = seatLater
-		}
-		_, _ = node.Write(fatal(code, err.Error())) // the node may have gone
-		return nil
+// serveTurn answers a node that asks for the turn. For a move, it also gives the seat, and sends beats until the
+// connection ends. seated is called when the node has got that answer in time.
+func (u *Usher) serveTurn(ctx context.Context, node net.Conn, hello pgwire.Startup, seated func() bool) error {
+	receiver, purpose, name := hello.Get("application_name"), decide.Purpose(hello.Get(OrderParameter)), ""
+	id, epoch, err := parseAsker(receiver, hello.Get(epochParameter))
+	if err == nil {
+		name, err = u.awaitTurn(ctx, purpose, id, epoch, askPatience, pace.Tick)
 	}
-	defer u.expectRelay(receiver, name)
+	if err != nil || purpose != decide.Move {
+		answer := pgwire.Message(seatMessage, []byte(name))
+		if errors.Is(err, decide.ErrNotItsTurn) {
+			answer = fatal(seatLater, err.Error())
+		} else if err != nil {
+			answer = fatal(seatRefused, err.Error())
+		}
+		_, err = node.Write(answer)
+		return err
+	}
 	own := &seat{node: node, direct: name, beats: make(chan Beat, 1)}
 	leave, err := u.seat(ctx, receiver, own)
 	if err != nil {
@@ -139,7 +133,7 @@ func (u *Usher) serveSeat(ctx context.Context, node net.Conn, hello pgwire.Start
 	}
 }
 
-// parseAsker reads the parameters that ask has sent.
+// parseAsker reads the parameters that AskTurn has sent.
 func parseAsker(receiver, epochText string) (protocol.NodeID, protocol.Epoch, error) {
 	id, err := protocol.ParseNodeID(strings.TrimPrefix(receiver, "node"))
 	epoch, badEpoch := strconv.ParseUint(epochText, 10, 64)
@@ -147,25 +141,6 @@ func parseAsker(receiver, epochText string) (protocol.NodeID, protocol.Epoch, er
 		return 0, 0, fmt.Errorf("%.40q in the epoch %.40q is no replica", receiver, epochText)
 	}
 	return id, protocol.Epoch(epoch), nil
-}
-
-// offer returns the name for the direct stream of a receiver, if it may move now.
-func (u *Usher) offer(receiver, epochText string) (string, error) {
-	id, epoch, err := parseAsker(receiver, epochText)
-	if err != nil {
-		return "", err
-	}
-	u.offering.Lock()
-	defer u.offering.Unlock()
-	name, err := u.host.Offer(id, epoch)
-	if err != nil {
-		return "", err
-	}
-	if time.Since(u.moved) < moveTurn {
-		return "", ErrNotItsTurn
-	}
-	u.noteAbsence(receiver, name)
-	return name, nil
 }
 
 // Tell sends each direct stream the beat for its name. It does not wait for the network.

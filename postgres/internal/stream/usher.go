@@ -13,17 +13,15 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// LoginTimeout limits the start of a session for another node, and the wait for its last one to end.
-	LoginTimeout = 5 * time.Second
-	// holdLimit is how long a connection waits for a server that starts as primary. Its node gives up after DialTimeout.
-	holdLimit = DialTimeout * 3 / 4
-)
+// holdLimit is how long a connection waits for a server that starts as primary. Its node gives up a little later.
+var holdLimit = pace.Near.Answer() * 3 / 4
 
 // Usher connects other nodes to the server of this one.
 //
@@ -36,13 +34,13 @@ type Usher struct {
 	running  sync.WaitGroup
 	sent     atomic.Int64
 
-	mu      sync.Mutex
-	senders map[string]*seat  // by the name of the receiver
-	direct  map[string]string // the last name that each receiver has got for a direct stream
+	mu       sync.Mutex
+	senders  map[string]*seat  // by the name of the receiver
+	direct   map[string]string // the last name that each receiver has got for a direct stream
+	turn     decide.Absence    // the last one that was given
+	turnEnds time.Time
 
-	offering sync.Mutex         // held while the host lets a receiver give up its stream; it guards the rest
-	moved    time.Time          // when it has last done so
-	absent   map[string]absence // by the name of the receiver
+	granting sync.Mutex // held from a look at the server until the decision about the turn is noted
 }
 
 // seat is the place of one node in the write quorum.
@@ -64,16 +62,13 @@ type Host struct {
 	Login func(context.Context, pgwire.Startup) (net.Conn, []byte, error)
 	// Obey carries out an order. Nil: the listener does not authenticate nodes, so there are no orders.
 	Obey func(order string) error
-	// Offer returns the name for the direct stream of a node, or why that node must not move now.
-	Offer func(protocol.NodeID, protocol.Epoch) (string, error)
-	// Serves returns nil if a node may give up its stream of an epoch now.
-	Serves func(protocol.Epoch) error
-	// MayLeave returns nil if a node could open its next stream. With ifSpare, commits must also go on without it, and
-	// no other node may have given up its stream.
-	MayLeave func(ctx context.Context, id protocol.NodeID, ifSpare bool) error
+	// Observe returns what decides a turn in an epoch, except Last, and the names that the server counts.
+	Observe func(context.Context, protocol.Epoch) (decide.TurnState, Names)
 	// EndSenders returns nil when no WAL sender with a name can count a second time for its node.
 	EndSenders func(ctx context.Context, name string) error
-	Logger     hclog.Logger
+	// Remind tells the WAL senders of a receiver to exit, for which a login has waited in vain.
+	Remind func(receiver string)
+	Logger hclog.Logger
 }
 
 // OpenUsher serves a listener, if there is one, until the usher is closed.
@@ -100,11 +95,7 @@ func (u *Usher) Taken() int64 { return u.sent.Load() }
 
 // run serves until the listener is closed. Open connections end with ctx.
 func (u *Usher) run(ctx context.Context, l net.Listener) {
-	for {
-		node, err := files.Accept(ctx, l)
-		if err != nil {
-			return
-		}
+	files.Serve(ctx, l, func(node net.Conn) {
 		u.running.Go(func() {
 			defer node.Close()
 			defer context.AfterFunc(ctx, func() { _ = node.Close() })()
@@ -112,7 +103,7 @@ func (u *Usher) run(ctx context.Context, l net.Listener) {
 				u.host.Logger.Debug("cannot connect another node to PostgreSQL", "error", err)
 			}
 		})
-	}
+	})
 }
 
 // awaitServer reports whether the server accepts connections. It waits for one that starts as primary: the replicas
@@ -123,7 +114,7 @@ func (u *Usher) awaitServer(ctx context.Context) bool {
 			return false
 		}
 		select {
-		case <-time.After(relayRetry):
+		case <-time.After(pace.RetryUrgent.First):
 		case <-ctx.Done():
 			return false
 		}
@@ -135,7 +126,7 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	if !u.awaitServer(ctx) {
 		return nil
 	}
-	login, cancel := context.WithTimeout(ctx, LoginTimeout)
+	login, cancel := context.WithTimeout(ctx, pace.Near.Work()) // that includes the end of its last session
 	defer cancel()
 	inTime := context.AfterFunc(login, func() { _ = node.Close() })
 	if _, err := node.Write([]byte{admitted}); err != nil {
@@ -145,12 +136,9 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	if err != nil {
 		return err
 	}
-	if hello.Get(OrderParameter) == seatOrder && u.host.Obey != nil {
-		return u.serveSeat(login, node, hello, inTime)
-	}
-	if order := hello.Get(OrderParameter); (order == leaveOrder || order == spareOrder) && u.host.Obey != nil {
-		u.serveLeave(login, node, hello)
-		return nil
+	if p := decide.Purpose(hello.Get(OrderParameter)); u.host.Obey != nil &&
+		(p == decide.Move || p == decide.Spare || p == decide.Insist) {
+		return u.serveTurn(login, node, hello, inTime)
 	}
 	if order := hello.Get(OrderParameter); order != "" && u.host.Obey != nil && inTime() {
 		AnswerOrder(node, u.host.Obey(order))
@@ -162,7 +150,6 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 			return err
 		}
 		defer leave()
-		u.expectRelay(name, "")
 		hello = hello.With("application_name", MemberPrefix+name, "wal_sender_timeout", SenderTimeout)
 	}
 	server, greeting, err := u.host.Login(login, hello)
@@ -185,6 +172,11 @@ func Replicates(hello pgwire.Startup) bool { return hello.Get("replication") != 
 // seat gives a receiver its place, when all its earlier WAL senders have ended. PostgreSQL counts senders, not names:
 // a node with two of them would count twice.
 func (u *Usher) seat(ctx context.Context, name string, own *seat) (leave func(), err error) {
+	defer func() {
+		if errors.Is(err, context.DeadlineExceeded) {
+			u.host.Remind(name)
+		}
+	}()
 	if leave, err = u.sit(ctx, name, own); err != nil {
 		return nil, err
 	}
@@ -200,6 +192,9 @@ func (u *Usher) seat(ctx context.Context, name string, own *seat) (leave func(),
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.direct[name] = cmp.Or(own.direct, direct)
+	if name == NodeName(u.turn.Node) {
+		u.turn.Next = cmp.Or(own.direct, MemberPrefix+name)
+	}
 	return leave, nil
 }
 

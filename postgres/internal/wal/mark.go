@@ -1,8 +1,6 @@
 package wal
 
-import (
-	"github.com/aiondb/aiondb-ha/protocol"
-)
+import "github.com/aiondb/aiondb-ha/protocol"
 
 // Mark identifies a durable record. WAL that has it has all earlier records too, whoever has continued it.
 type Mark struct {

@@ -125,19 +125,20 @@ func (w Dir) DropReserved() error {
 		return err
 	}
 	for _, name := range slices.Backward(names) {
-		text, err := os.ReadFile(name)
-		if err != nil {
+		if used, err := hasHistory(name); used || err != nil {
 			return err
-		}
-		// A file without content is one whose writer has crashed.
-		if len(text) > 0 && string(text) != unusedEpoch {
-			return nil
 		}
 		if err := os.Remove(name); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// hasHistory reports whether a history file is that of a real timeline. The writer of an empty one has crashed.
+func hasHistory(path string) (bool, error) {
+	text, err := os.ReadFile(path)
+	return len(text) > 0 && string(text) != unusedEpoch, err
 }
 
 // Lineage returns the segments of a log on a timeline, from PostgreSQL's history file.
@@ -233,11 +234,9 @@ func (w Dir) TimelinesAfter(t protocol.Epoch) ([]protocol.Epoch, error) {
 		if err != nil || protocol.Epoch(id) <= t {
 			continue
 		}
-		text, err := os.ReadFile(name)
-		if err != nil {
+		if used, err := hasHistory(name); err != nil {
 			return nil, err
-		}
-		if len(text) > 0 && string(text) != unusedEpoch {
+		} else if used {
 			found = append(found, protocol.Epoch(id))
 		}
 	}

@@ -1,0 +1,234 @@
+package failover
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// maxPreparation bounds a preparation for which no caller has a deadline, so that a database that hangs in it
+	// does not prevent all later handovers. The next attempt profits from the work that is done.
+	maxPreparation = 3 * pace.MemoryLong
+	// minDrain is the time that open transactions get even if a proxy has used up the drain's time.
+	minDrain = 4 * pace.Tick
+	// handoverPoll is the interval at which a handover looks at what it waits for, while clients continue.
+	handoverPoll = 2 * pace.Tick
+	// lateShares divides the time that a caller has left. One share is kept for the later steps.
+	lateShares = 4
+)
+
+var (
+	errShuttingDown = errors.New("this node is shutting down")
+	errUnprepared   = errors.New("the primary serves on, because its preparation has not finished")
+	errStopWrites   = errors.New("hold back writes")
+	errPrimacyEnded = fmt.Errorf("%w: its primacy ended meanwhile", ErrNotPrimary)
+)
+
+// handovers carries out the planned ends of this primary's sessions, one at a time. It is safe for concurrent use.
+type handovers struct {
+	cfg      *DriverConfig
+	times    *atomic.Pointer[times]
+	board    *board
+	surveyor *surveyor
+	post     func(machine.Input)
+	record   func(machine.Event)
+
+	life    context.Context // ends with Close
+	leaving context.Context // ends with Resign
+	leave   context.CancelFunc
+	turn    chan struct{} // semaphore: one handover at a time
+}
+
+// handover is a planned end of the primary's sessions. It has four steps: prepare, drain, switch, and resume.
+type handover struct {
+	epoch protocol.Epoch
+	to    protocol.NodeID // NoNode: no other node takes over
+	why   string          // for operators
+	// inevitable means that the sessions end anyway, so a preparation that fails does not stop the handover.
+	inevitable bool
+	// final means that the node shuts down. Timeouts.Resign then bounds the preparation.
+	final bool
+
+	// act is the switch. It runs when the database has stopped its writes.
+	act func(context.Context) error
+}
+
+// Interrupt runs act at a moment when it disturbs the clients of this primary least: after the preparation and the
+// drain of a switchover, while the database has stopped its writes. If this node is still primary in the same epoch
+// afterwards, writes continue. why tells operators the reason, such as "a restart of the database".
+//
+// The error is that of act, or else act has not run: a *NotPrimaryError, ErrBusy, or why an earlier step has failed.
+func (d *Driver) Interrupt(ctx context.Context, why string, act func(context.Context) error) error {
+	return d.handovers.inTurn(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
+		return d.handovers.carryOut(ctx, handover{epoch: epoch, why: why, act: act})
+	})
+}
+
+// inTurn runs f if no other handover runs.
+func (s *handovers) inTurn(ctx context.Context, f func(context.Context, protocol.Epoch) error) error {
+	select {
+	case s.turn <- struct{}{}:
+		defer func() { <-s.turn }()
+		return s.asPrimary(ctx, f)
+	default:
+		return ErrBusy
+	}
+}
+
+// asPrimary runs f if this node is primary. The context of f also ends with Close.
+func (s *handovers) asPrimary(ctx context.Context, f func(context.Context, protocol.Epoch) error) error {
+	status := s.board.read()
+	if status.Role != protocol.RolePrimary {
+		return &NotPrimaryError{Primary: status.Primary, Address: status.PrimaryAddress}
+	}
+	ctx, cancel := within(ctx, s.life)
+	defer cancel()
+	return f(ctx, status.Epoch)
+}
+
+// carryOut takes the four steps. The caller has the turn.
+func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
+	defer s.reportProgress(h, "")
+	serving, stop := cancelAfter(ctx, errPrimacyEnded, func(ctx context.Context) {
+		s.board.await(ctx, func(now DriverStatus) bool { return !now.primaryOf(h.epoch) })
+	})
+	defer stop()
+	if err := s.prepare(serving, h); err != nil {
+		return err
+	}
+
+	ends := time.Now().Add(min(s.cfg.Timeouts.Drain, s.share(ctx, s.cfg.Timeouts.Drain)))
+	if s.cannotCommit() {
+		ends = time.Now()
+	}
+	parked := s.board.announce(h.epoch, ends)
+	defer s.board.endAnnouncement()
+	stopper, stops := s.cfg.Database.(WriteStopper)
+	_, holds := s.cfg.Database.(Drainer) // any other database expects no ResumeWrites without StopWrites
+	defer func() {
+		if holds && (err != nil || s.board.read().primaryOf(h.epoch)) {
+			stopper.ResumeWrites()
+		}
+	}()
+	if err := s.drainSessions(serving, h, parked, ends); err != nil {
+		return err
+	}
+
+	s.reportProgress(h, "switching")
+	if holds = stops; stops {
+		ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(ends))+s.cfg.Timeouts.Handover)
+		defer cancel()
+		if err := stopper.StopWrites(ctx); err != nil {
+			return fmt.Errorf("%w: %w", errStopWrites, err)
+		}
+	}
+	return h.act(ctx)
+}
+
+// share returns how long a step may take, so that the later steps or a refusal fit before the deadline of ctx.
+// Without a deadline it returns otherwise.
+func (s *handovers) share(ctx context.Context, otherwise time.Duration) time.Duration {
+	deadline, has := ctx.Deadline()
+	if !has {
+		return otherwise
+	}
+	left := time.Until(deadline)
+	return left - min(left/lateShares, s.cfg.Timeouts.Handover)
+}
+
+// prepare makes the successor and the database ready, while clients continue.
+func (s *handovers) prepare(ctx context.Context, h handover) error {
+	limit := s.share(ctx, maxPreparation)
+	if h.final && s.cfg.Timeouts.Resign > 0 {
+		limit = min(limit, s.cfg.Timeouts.Resign)
+	}
+	limited, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	if !h.final {
+		defer context.AfterFunc(s.leaving, cancel)()
+	}
+	if h.to != protocol.NoNode {
+		if err := s.awaitFollower(limited, h); err != nil {
+			return err
+		}
+	}
+	err := s.prepareDatabase(limited, h)
+	switch {
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case !h.final && s.leaving.Err() != nil:
+		return errShuttingDown
+	case err != nil && h.inevitable:
+		s.cfg.Logger.Warn("the database is not prepared, so clients may wait longer", "for", h.why, "reason", err)
+	case err != nil:
+		return fmt.Errorf("%w: %w", errUnprepared, err)
+	}
+	return s.checkTarget(ctx, h)
+}
+
+func (s *handovers) prepareDatabase(ctx context.Context, h handover) error {
+	drainer, drains := s.cfg.Database.(Drainer)
+	if !drains || s.cannotCommit() {
+		return nil
+	}
+	// Without commits nothing is left to protect, and the preparation may hang for the same reason.
+	ctx, stop := cancelAfter(ctx, nil, func(ctx context.Context) { pollUntil(ctx, s.cannotCommit) })
+	defer stop()
+	err := drainer.PrepareHandover(ctx, Handover{To: h.to,
+		Progress: func(what string) { s.reportProgress(h, "preparing: "+what) }})
+	if s.cannotCommit() {
+		return nil
+	}
+	return err
+}
+
+// drainSessions waits until the proxies have parked their sessions, and then until the open transactions have ended.
+// The database comes second, because it may hold back requests that a proxy needs to park.
+func (s *handovers) drainSessions(ctx context.Context, h handover, parked <-chan struct{}, ends time.Time) error {
+	began := time.Now()
+	if !began.Before(ends) {
+		return context.Cause(ctx)
+	}
+	s.reportProgress(h, "draining: waiting for proxies to park their sessions")
+	select {
+	case <-parked:
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	case <-time.After(time.Until(ends)):
+		s.noteLate(h, "a proxy has not parked its sessions")
+	}
+	if drainer, drains := s.cfg.Database.(Drainer); drains {
+		s.reportProgress(h, "draining: waiting for open transactions")
+		limited, cancel := context.WithTimeout(ctx, max(time.Until(ends), minDrain))
+		defer cancel()
+		if drainer.Drain(limited); limited.Err() != nil && ctx.Err() == nil {
+			s.noteLate(h, "transactions are still open")
+		}
+	}
+	if ctx.Err() == nil && time.Since(began) > handoverPoll {
+		return s.checkTarget(ctx, h)
+	}
+	return context.Cause(ctx)
+}
+
+func (s *handovers) noteLate(h handover, what string) {
+	s.record(machine.Event{Name: machine.EventDrainTimedOut, Epoch: h.epoch, At: time.Now(),
+		Detail: fmt.Sprintf("%s at the end of the drain for %s", what, h.why)})
+}
+
+func (s *handovers) cannotCommit() bool { return s.cfg.condition().CannotCommit }
+
+// reportProgress sets DriverStatus.Handover. An empty step ends the report.
+func (s *handovers) reportProgress(h handover, step string) {
+	if step != "" {
+		step = h.why + ": " + step
+	}
+	s.board.change(func() { s.board.progress = step })
+}

@@ -1,0 +1,144 @@
+package succession
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// ResignAfter is how long a node must have been unable to commit, while another one was able, before it resigns.
+	// A replica that restarts or rewinds is not able, so this only has to outlast a reconnection.
+	ResignAfter = pace.PatienceShort
+	// resignBallots is that time in ballot timeouts, for a cluster with long timeouts.
+	resignBallots = 2
+	// MaxResignations is how many primaries of a cluster resign within Window. A fault that all nodes share looks like
+	// the primary's from every node.
+	MaxResignations = 2
+	// priorityDelay is how long a node with a higher priority must have been ready. An election does not regard
+	// priorities, because it has to be fast, and because the preferred node may lack data at that moment.
+	priorityDelay = pace.MemoryShort
+	// roundTripsPerTimeout is how many round trips to a timely replica fit into the health check timeout.
+	roundTripsPerTimeout = 4
+)
+
+// Action is what a Step does.
+type Action string
+
+// The actions of a node that is primary or being promoted. The empty one is to go on.
+const (
+	Survey Action = "survey" // ask all voters for their positions and their readiness, and call Next again
+	Resign Action = "resign"
+	Vacate Action = "vacate" // a switchover, which ends with the maintenance of this node
+	Prefer Action = "prefer" // a switchover to a node with a higher priority
+)
+
+// Step is the answer of Next.
+type Step struct {
+	Do  Action
+	To  protocol.NodeID // of a switchover; NoNode: Target chooses
+	Why string          // of a resignation
+}
+
+// streak measures for how long something has been true of one node in one epoch.
+type streak struct {
+	epoch protocol.Epoch
+	node  protocol.NodeID
+	since time.Time
+}
+
+// lasts takes the node of which it is true now, or NoNode. It reports whether that has lasted for length.
+func (s *streak) lasts(t Table, id protocol.NodeID, length time.Duration) bool {
+	if s.epoch != t.Epoch || s.node != id {
+		*s = streak{t.Epoch, id, t.Now}
+	}
+	return id != protocol.NoNode && t.Now.Sub(s.since) >= length
+}
+
+// Next decides whether this node stays primary, or goes on with its promotion. It is called periodically.
+func (p *Planner) Next(t Table) Step {
+	why, successors := t.stall(), only(t.Candidates(), t.relieves)
+	stalled := protocol.NoNode
+	if why != "" && !t.Paused && len(successors) > 0 {
+		stalled = t.Local
+	}
+	// Its own resignations are no sign of a shared fault: its successor may have died, or not have taken over.
+	own := p.Count(t.Now, t.Local, Resignation)
+	resigned := min(own, 1) + count(t.resigned, without(slices.Collect(maps.Keys(t.Nodes)), t.Local)...)
+	patience := max(ResignAfter, resignBallots*t.BallotTimeout) << max(own-1, 0)
+	if p.stalled.lasts(t, stalled, patience) && resigned < MaxResignations {
+		if !t.Surveyed {
+			return Step{Do: Survey}
+		}
+		if count(t.wins, successors...) > 0 { // otherwise leadership would come back, after a restart of the database
+			p.Note(t.Now, t.Local, Resignation)
+			p.stalled = streak{}
+			return Step{Do: Resign, Why: why}
+		}
+	}
+	return p.handover(t)
+}
+
+// handover plans the switchover that no operator has asked for, if one is due and no back-off holds it up.
+func (p *Planner) handover(t Table) Step {
+	preferred, highest := protocol.NoNode, t.Nodes[t.Local].Priority
+	for _, id := range t.Candidates() {
+		if priority := t.Nodes[id].Priority; priority > highest && !t.Paused && t.ready(id) && t.keepsLease(id) {
+			preferred, highest = id, priority
+		}
+	}
+	due := p.preferred.lasts(t, preferred, priorityDelay)
+	rested := only(t.Candidates(), func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) })
+	switch ready := only(rested, t.ready); {
+	case t.Primary != t.Local || p.backsOff(t.Now, t.Local, Handover):
+	case t.Nodes[t.Local].Maintenance && len(rested) == len(t.Candidates()):
+		return Step{Do: Vacate}
+	case t.Nodes[t.Local].Maintenance && len(ready) > 0:
+		return Step{Do: Vacate, To: p.Best(t, ready)}
+	case due && slices.Contains(rested, preferred):
+		p.preferred = streak{}
+		return Step{Do: Prefer, To: preferred}
+	}
+	return Step{}
+}
+
+func (t Table) resigned(id protocol.NodeID) bool { return t.Now.Sub(t.Nodes[id].Resigned) < Window }
+
+// stall returns why this node completes no commits, or no timely ones, although it has won a ballot. Otherwise it
+// returns "".
+func (t Table) stall() string {
+	replicas := only(t.Quorum.Nodes, func(id protocol.NodeID) bool { return t.hears(t.Local, id) })
+	moving := only(replicas, func(id protocol.NodeID) bool { return !t.Nodes[id].Still })
+	timely := func(nodes []protocol.NodeID) bool {
+		return t.near(t.Local, nodes, t.CheckTimeout/roundTripsPerTimeout) >= t.Quorum.Copies
+	}
+	switch {
+	case t.Promoting:
+		return cmp.Or(t.Backlog, t.Recovery)
+	case t.Primary != t.Local:
+		return ""
+	case !t.Leased:
+		return "the other voters answer too late to renew its lease"
+	case t.CannotCommit == "" && len(moving) >= t.Quorum.Copies && !timely(moving) && timely(replicas):
+		return "the replicas that answer in time get no log from it"
+	}
+	return t.CannotCommit
+}
+
+// relieves reports whether a node is able to take over, and would find a write quorum.
+//
+// A primary is no copy for a node that it does not hear: it drops that node from its write set instead. A promotion has
+// no such way out, so it leaves that step to its successor.
+func (t Table) relieves(id protocol.NodeID) bool {
+	follows := func(other protocol.NodeID) bool {
+		if other == t.Local {
+			return t.hears(t.Local, id) || t.Promoting
+		}
+		return t.able(other) || t.hears(id, other) && !t.hears(t.Local, other)
+	}
+	return t.able(id) && count(follows, t.Quorum.Nodes...) >= t.Quorum.Copies
+}

@@ -1,0 +1,142 @@
+package postgres
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// SocketDir returns the directory of the server's Unix socket, for psql on this machine.
+func (db *DB) SocketDir() string { return db.server.Dir }
+
+// PrepareQuorum implements failover.QuorumPreparer.
+func (db *DB) PrepareQuorum(q protocol.WriteQuorum) {
+	db.role.Update(func(cur *role.Standing) { cur.Quorum, cur.Outdated = q, time.Now() })
+}
+
+// Fence implements failover.Database.
+func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
+	var cutting protocol.Epoch
+	db.role.Update(func(cur *role.Standing) {
+		cur.Fence, cutting = max(cur.Fence, epoch), cur.Cutting
+		if cur.Target.Named() && cur.Target.Epoch() < cur.Fence {
+			cur.Target.End()
+		}
+	})
+	db.owner.EndPrimacy(epoch)
+	err := db.relay.Raise(ctx, epoch)
+	if cutting != 0 && cutting < epoch && !db.store.Look().Spare() { // a spare node promises no position
+		return fmt.Errorf("the data is being changed to follow the primary of epoch %d", cutting)
+	}
+	return err
+}
+
+// Demote implements failover.Database. A primary is stopped before it returns. The follower
+// does the rest.
+func (db *DB) Demote(_ context.Context, d failover.Demotion) error {
+	if d.Primary == db.server.Node {
+		d.Primary = protocol.NoNode
+	}
+	db.owner.EndPrimacy(math.MaxUint64)
+	db.role.Update(func(cur *role.Standing) {
+		if cur.Target = cur.Target.Replace(db.role.Life, d); cur.Target.Named() {
+			cur.Led = 0
+		}
+	})
+	db.role.Wake.Ring()
+	return db.store.UpdateRejoin(db.role.Look().Target)
+}
+
+// Contents implements failover.Identifier. The ID is PostgreSQL's system identifier.
+func (db *DB) Contents() failover.Contents {
+	held := db.store.Look()
+	contents := failover.Contents{Foreign: cmp.Or(held.Origin.Foreign, db.role.Look().Foreign)}
+	if !held.Origin.Unused {
+		contents.ID = held.System
+	}
+	return contents
+}
+
+// Discard implements failover.Discarder. It deletes nothing.
+func (db *DB) Discard(ctx context.Context) error {
+	if err := db.role.Lock(ctx); err != nil {
+		return err
+	}
+	defer db.role.Unlock()
+	if db.role.Look().Primacy != nil {
+		return errors.New("this node is primary: hand over to another one first")
+	}
+	db.role.Update(func(cur *role.Standing) { cur.Cutting, cur.Cuts = math.MaxUint64, cur.Cuts+1 })
+	defer db.role.Update(func(cur *role.Standing) { cur.Cutting, cur.Foreign, cur.Led, cur.Crash = 0, "", 0, nil })
+	db.server.Stop(process.FastShutdown, process.ShutdownLimit)
+	return db.store.SetAside(time.Now())
+}
+
+// Position implements failover.Database. It returns the end of the last whole record on disk.
+func (db *DB) Position(ctx context.Context) (protocol.Position, error) {
+	return db.locator.Position(ctx)
+}
+
+// Promote implements failover.Database. It takes files and signals, and no query.
+func (db *DB) Promote(ctx context.Context, promotion failover.Promotion) error {
+	return db.owner.Promote(ctx, promotion)
+}
+
+// PrepareHandover implements failover.Drainer. It writes checkpoints, so that the one of the shutdown is short.
+func (db *DB) PrepareHandover(ctx context.Context, h failover.Handover) error {
+	return db.handover.Prepare(ctx, h)
+}
+
+// Drain implements failover.Drainer. PostgreSQL cannot hold back new transactions, so clients go on meanwhile.
+func (db *DB) Drain(ctx context.Context) { db.handover.Drain(ctx) }
+
+// StopWrites implements failover.WriteStopper. It shuts the server down, which sends all WAL to the replicas.
+func (db *DB) StopWrites(ctx context.Context) error { return db.handover.StopWrites(ctx) }
+
+// ResumeWrites implements failover.WriteStopper. It waits until the server accepts connections.
+func (db *DB) ResumeWrites() { db.handover.ResumeWrites() }
+
+// Condition implements failover.ConditionReporter.
+func (db *DB) Condition() failover.Condition {
+	c, settings := db.monitor.Condition(), db.applier.Report.Look()
+	if db.role.Look().Primacy == nil {
+		c.Warnings = slices.Concat(db.portWatch.Warnings.Look(), c.Warnings)
+	}
+	c.Warnings = slices.Concat(db.archive.Warnings.Look(), c.Warnings, db.reviewer.Warnings.Look(), settings.Warnings)
+	c.Stream, c.StreamReason = db.mover.Way()
+	c.Settings = settings.State
+	return c
+}
+
+// Describe returns the version of the server, and whether it has the guard.
+func (db *DB) Describe() string {
+	in, with := db.server.InUse(), "with"
+	if in.Guard == "" {
+		with = "without"
+	}
+	return fmt.Sprintf("PostgreSQL %d.%d %s aiondb_guard", in.Major, in.Minor, with)
+}
+
+// CheckSetting implements failover.Configurable.
+func (db *DB) CheckSetting(ctx context.Context, all map[string]string, name string, value *string) error {
+	if db.store.Look().State != data.HasData {
+		return errors.New("this node has no database yet on which it could try the value: ask another node")
+	}
+	return db.configurer.Check(ctx, all, name, value, len(db.role.Look().Quorum.Nodes))
+}
+
+// UseSettings implements failover.Configurable.
+func (db *DB) UseSettings(all map[string]string) {
+	db.configurer.Want(all)
+	db.applier.Wake.Ring()
+}

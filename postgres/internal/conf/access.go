@@ -1,0 +1,191 @@
+package conf
+
+import (
+	"context"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+)
+
+const (
+	// AccessRules lets the node in. The first rule of pg_hba.conf that matches counts.
+	AccessRules = "# aiondb-ha needs the next two rules, and puts them back if it is refused.\n" +
+		"local  postgres     " + process.AdminRole + "            peer map=aiondb_ha\n" +
+		"local  replication  " + process.AdminRole + "," + process.ReplicationRole + "  peer map=aiondb_ha\n"
+)
+
+// Access keeps the server open to its node and to the other nodes. It is safe for concurrent use.
+type Access struct {
+	Server  *process.Server
+	Trusted bool // the nodes authenticate each other
+
+	editing  sync.Mutex // held while a configuration file is edited
+	repaired role.Shared[time.Time]
+}
+
+// Edit changes a configuration file in the data directory, and reports whether it differs now. A
+// link stays a link. Its target must belong to the server's user, because this process may be root.
+func (a *Access) Edit(name string, edit func(string) string) (changed bool, err error) {
+	a.editing.Lock()
+	defer a.editing.Unlock()
+	path, owner := a.Server.DataPath(name), a.Server.Account()
+	if target, err := filepath.EvalSymlinks(path); err == nil && files.IsLink(path) {
+		if has, err := files.OwnerOf(target); err != nil || has.UID != owner.UID {
+			return false, fmt.Errorf("%s leads to a file that does not belong to user %s", path, owner.Name)
+		}
+		path = target
+	}
+	text, err := os.ReadFile(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return false, err
+	}
+	edited := edit(string(text))
+	if edited == string(text) {
+		return false, nil
+	}
+	return true, owner.WriteFile(path, []byte(edited))
+}
+
+// mapUser adds the user of this process to pg_ident.conf, which may come from another machine.
+func (a *Access) mapUser() (changed bool, err error) {
+	owner := a.Server.Account()
+	self := owner.Name
+	if owner.Other {
+		self = "root"
+	}
+	lines := fmt.Sprintf("aiondb_ha  %[1]q  %[2]s\naiondb_ha  %[1]q  %[3]s\naiondb_ha  %[4]q  %[2]s\n", self,
+		process.AdminRole, process.ReplicationRole, owner.Name)
+	return a.Edit("pg_ident.conf", func(text string) string {
+		if strings.Contains("\n"+text, "\n"+lines) {
+			return text
+		}
+		return text + "\n" + lines
+	})
+}
+
+// Refused restores the node's access if err says that it has none. Without access, no replica could
+// connect after the next failover.
+func (a *Access) Refused(err error) {
+	if !pgwire.Unauthorized(err) || time.Since(a.repaired.Look()) < pace.PollSlow { // each repair is a reload
+		return
+	}
+	a.repaired.Set(time.Now())
+	mapped, mapErr := a.mapUser()
+	allowed, ruleErr := a.Edit("pg_hba.conf", func(text string) string {
+		return AccessRules + strings.ReplaceAll(text, AccessRules, "")
+	})
+	if failed := errors.Join(mapErr, ruleErr); failed != nil {
+		a.Server.Log.Warn("PostgreSQL refuses its node, which cannot add its rules to pg_hba.conf", "error", failed)
+	}
+	if mapped || allowed {
+		a.Server.Log.Warn("PostgreSQL has refused its node: put the node's rules first in pg_hba.conf", "refusal", err)
+		a.Server.Signal(syscall.SIGHUP)
+	}
+}
+
+// Login starts a session, and returns what the server has said so far. A node that the listener has
+// authenticated enters by the Unix socket, so that it depends on no password and no rule for TCP.
+func (a *Access) Login(ctx context.Context, hello pgwire.Startup) (net.Conn, []byte, error) {
+	if a.Trusted {
+		// The superuser needs no grants, and has reserved connections.
+		ways := []pgwire.Startup{hello.With("user", process.AdminRole).With(a.Server.Programs().SessionSettings()...)}
+		if stream.Replicates(hello) {
+			hello = hello.With(a.Server.Programs().NoTimeouts()...)
+			ways = []pgwire.Startup{hello, hello.With("user", process.AdminRole)}
+		}
+		var refusal error
+		for _, way := range ways {
+			conn, err := a.Server.Dial(ctx)
+			if err != nil {
+				return nil, nil, err
+			}
+			inTime := context.AfterFunc(ctx, func() { _ = conn.Close() })
+			greeting, err := pgwire.Login(conn, way)
+			if inTime() && err == nil {
+				return conn, greeting, nil
+			}
+			refusal = errors.Join(err, conn.Close())
+		}
+		a.Refused(refusal)
+	}
+	host := a.Server.Host
+	if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
+		host = "localhost"
+	}
+	conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(host, strconv.Itoa(a.Server.Port)))
+	if err == nil {
+		_, _ = conn.Write(hello.Bytes()) // after an error, the copy ends at once
+	}
+	return conn, nil, err
+}
+
+// The files that PostgreSQL uses for TLS by default.
+const CertificateFile, keyFile = "server.crt", "server.key"
+
+// EnableTLS gives a new database a certificate, and returns the settings that use it. Direct streams need TLS. It
+// returns "" for programs that were built without.
+func EnableTLS(ctx context.Context, home *process.Home, dir string) (settings string, _ error) {
+	if _, err := home.Programs().Run(ctx, "postgres", "-C", "ssl", "-D", dir, "-c", "ssl=on"); err != nil {
+		home.Log.Warn("this PostgreSQL has no TLS, so all WAL goes through the nodes", "error", err)
+		return "", ctx.Err()
+	}
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return "", err
+	}
+	// Nobody checks the dates, and nobody renews the certificate. RFC 5280 has this date for "no end".
+	template := &x509.Certificate{Subject: pkix.Name{CommonName: "aiondb-ha"}, NotBefore: time.Now().Add(-24 * time.Hour),
+		NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), KeyUsage: x509.KeyUsageDigitalSignature,
+		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
+	certificate, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
+	if err != nil {
+		return "", err
+	}
+	private, err := x509.MarshalPKCS8PrivateKey(key)
+	if err != nil {
+		return "", err
+	}
+	write := func(name, kind string, der []byte) error {
+		return home.Account().WriteUnsynced(filepath.Join(dir, name), pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
+	}
+	return "ssl = on                        # replicas need it to stream directly\n",
+		errors.Join(write(CertificateFile, "CERTIFICATE", certificate), write(keyFile, "PRIVATE KEY", private))
+}
+
+// HostRules is pg_hba.conf of a new database. pg_ident.conf has the map.
+const HostRules = `# TYPE  DATABASE     USER       ADDRESS  METHOD
+local   all          all                 peer map=aiondb_ha
+local   replication  all                 peer map=aiondb_ha
+host    replication  ` + process.ReplicationRole + `  all      scram-sha-256
+host    all          all        all      scram-sha-256
+`
+
+// Identities is pg_ident.conf of a new database. Every user may connect as the role of the
+// same name, and two of them as the superuser.
+func Identities(home *process.Home) string {
+	return fmt.Sprintf(`# MAPNAME  SYSTEM-USERNAME  PG-USERNAME
+aiondb_ha  /^(.*)$  \1
+aiondb_ha  root  %s
+aiondb_ha  %q  %s
+`, process.AdminRole, home.Account().Name, process.AdminRole)
+}

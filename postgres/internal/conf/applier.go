@@ -1,0 +1,166 @@
+package conf
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"syscall"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
+)
+
+// The reasons for which one of the cluster's values is not in effect on a server.
+const (
+	AwaitsRestart = "pending restart"
+	Overridden    = "overridden"
+	RefusedHere   = "refused"
+
+	// askUnused lists the settings whose new value needs a restart, and those of the cluster's that a later line
+	// overrides. The third column says whether the node has given the setting on the command line.
+	askUnused = `SELECT lower(name), '` + AwaitsRestart + `', source IN ('command line', 'override') FROM pg_settings
+		WHERE pending_restart;
+	SELECT DISTINCT lower(own.name), '` + Overridden + `', false FROM pg_file_settings own, pg_file_settings later
+		WHERE own.sourcefile LIKE '%/` + File + `' AND later.sourcefile <> own.sourcefile
+		AND lower(later.name) = lower(own.name) AND later.seqno > own.seqno AND later.setting <> own.setting`
+)
+
+// Applier keeps the cluster's values in the files of a running server, and finds out which are not in effect.
+type Applier struct {
+	Role       *role.State
+	Server     *process.Server
+	Configurer *Configurer
+	Chores     *session.Session
+	Wake       role.Bell
+	Report     role.Shared[Report] // of the last round
+
+	// Owned by Run:
+	unused [][]string
+	basis  string // of unused
+}
+
+// Report says which of the cluster's values are in effect.
+type Report struct {
+	State    *failover.SettingsState // nil: the cluster has not said yet
+	Warnings []string
+}
+
+// Run makes rounds until the node closes. Those without a reason repair the files, and notice changes by hand.
+func (a *Applier) Run() {
+	for ctx := a.Role.Life; ctx.Err() == nil; {
+		pause := 3 * pace.PollSlow
+		if !a.apply(ctx) {
+			pause = pace.Poll
+		}
+		_ = a.Wake.Wait(ctx, pace.Next(a.Server.Node, pause))
+	}
+}
+
+// apply makes one round. It reports whether that has found the server at rest.
+func (a *Applier) apply(ctx context.Context) (settled bool) {
+	s, c, now := a.Server, a.Configurer, a.Role.Look()
+	p := s.Current()
+	if !p.Ready() || now.Primacy != nil && now.Phase != role.Serving {
+		return false
+	}
+	trouble := s.Save(startedFile, p.Launch.Values)
+	c.choose(ctx, len(now.Quorum.Nodes))
+	state, changed, err := a.write(ctx, p)
+	if changed {
+		s.Signal(syscall.SIGHUP)
+	}
+	if trouble = errors.Join(trouble, err); changed && trouble == nil || state == nil {
+		return false // the server has to read the files first
+	}
+	warnings, err := a.describe(ctx, p.Launch, state)
+	if err != nil {
+		return true // the review reports a server that answers no query
+	}
+	if trouble != nil {
+		warnings = append(warnings, "cannot write the cluster's settings: "+trouble.Error())
+	}
+	if state.Values == nil {
+		state = nil
+	}
+	a.Report.Set(Report{state, warnings})
+	return true
+}
+
+// write writes the files of a server unless it has ended. In the state, the reasons are those of refusals.
+func (a *Applier) write(ctx context.Context, p *process.Postmaster) (*failover.SettingsState, bool, error) {
+	if a.Role.Lock(ctx) != nil {
+		return nil, false, nil
+	}
+	defer a.Role.Unlock()
+	if a.Server.Current() != p {
+		return nil, false, nil
+	}
+	values, state := a.Configurer.usable()
+	changed, err := a.Configurer.write(values, a.Role.Look().Primacy == nil)
+	return state, changed, err
+}
+
+// askUnused returns the rows of that query. They are costly, and change only with the files or a reload.
+func (a *Applier) askUnused(ctx context.Context) ([][]string, error) {
+	loaded, err := a.Chores.Query(ctx, pace.Patience, "SELECT pg_conf_load_time()")
+	if err != nil {
+		return nil, err
+	}
+	text, _ := ReadSettings(a.Server.Data(), func(string) {}) // as far as it can be read
+	if basis := loaded[0][0] + text; basis != a.basis {
+		if a.unused, err = a.Chores.Query(ctx, pace.Patience, askUnused); err != nil {
+			a.basis = ""
+			return nil, err
+		}
+		a.basis = basis
+	}
+	return a.unused, nil
+}
+
+// describe completes a state, and returns the warnings about it.
+func (a *Applier) describe(ctx context.Context, l process.Launch,
+	state *failover.SettingsState) (warnings []string, _ error) {
+	rows, err := a.askUnused(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(state.Unused)) {
+		warnings = append(warnings, fmt.Sprintf("this server does not use the cluster's %s: %s. Set another value, or "+
+			"unset it", name, state.Unused[name]))
+		state.Unused[name] = RefusedHere
+	}
+	changed, names := Values(l.Values).Differing(Read(a.Server.Data())), map[string][]string{}
+	for _, row := range rows {
+		name, why := row[0], row[1]
+		_, wanted := state.Values[name]
+		if why == Overridden && wanted || why == AwaitsRestart && (row[2] == "f" || slices.Contains(changed, name)) {
+			state.Unused[name], names[why] = why, append(names[why], name)
+		}
+	}
+	for _, name := range l.Raised() { // the review explains it
+		if _, wanted := state.Values[name]; wanted || slices.Contains(changed, name) {
+			state.Unused[name] = AwaitsRestart
+		}
+	}
+	if failure := a.Configurer.FellBack.Look(); failure != nil {
+		for _, name := range names[AwaitsRestart] {
+			state.Unused[name] = RefusedHere
+		}
+		return append(warnings, failure.Error()), nil
+	}
+	if list := names[Overridden]; list != nil {
+		warnings = append(warnings, fmt.Sprintf("this server overrides the cluster's %s: run ALTER SYSTEM RESET on it, "+
+			"or remove the line after the last include in %s", strings.Join(list, ", "), MainFile))
+	}
+	if list := names[AwaitsRestart]; list != nil {
+		warnings = append(warnings, fmt.Sprintf("the new value of %s awaits a restart of PostgreSQL",
+			strings.Join(list, ", ")))
+	}
+	return warnings, nil
+}

@@ -1,0 +1,66 @@
+package decide
+
+import (
+	"fmt"
+)
+
+const (
+	// WaySetting is a setting of PostgreSQL that chooses between the ways of the WAL.
+	WaySetting = "aiondb_ha.stream"
+	// The ways, which are also the values of WaySetting. A replica tries DirectWay unless that has another value.
+	DirectWay, RelayWay = "direct", "relay"
+)
+
+// The steps that change the way of the WAL.
+const (
+	GoDirect Step = "move to a direct stream"
+	GoBack   Step = "return to the relay"
+	FallBack Step = "give up a direct stream that does not work"
+)
+
+// WayState is all that decides which way a replica's WAL takes.
+type WayState struct {
+	Progress
+	Impossible error  // why this node can have no direct stream
+	Setting    string // the value of WaySetting
+
+	Counted bool // the data is complete, and on the timeline of the primary
+	Settled bool // a quorum has had that timeline for a while
+	Delayed bool // the replica replays late on purpose
+	KeepsUp bool // it has replayed the WAL that it had a moment ago
+	OnDisk  bool // its receiver waits for the disk
+
+	Failure string // of the last move or direct stream, if the next attempt is not due
+}
+
+// Way returns the next step, and why the replica uses the relay afterwards, unless it moves or stays direct.
+//
+// After the end of a receiver, PostgreSQL starts the next one only when it has replayed all WAL. So a replica that
+// lags keeps the stream that works.
+func Way(o WayState) (_ Step, reason string) {
+	keepRelay := o.Setting != "" && o.Setting != DirectWay
+	if keepRelay {
+		reason = fmt.Sprintf("%s is %.40q", WaySetting, o.Setting)
+	}
+	switch {
+	case o.Direct && o.Behind >= StandstillAfter && !o.OnDisk:
+		return FallBack, "the direct stream stood still"
+	case o.Direct && keepRelay && o.KeepsUp && o.Failure == "":
+		return GoBack, reason
+	case o.Direct:
+		return Rest, ""
+	case o.Impossible != nil:
+		return Rest, o.Impossible.Error()
+	case keepRelay:
+		return Rest, reason
+	case o.Failure != "":
+		return Rest, o.Failure
+	case !o.Working || !o.Counted || !o.Settled:
+		return Rest, "each stream begins there, and moves when it has worked for a moment"
+	case o.Delayed:
+		return Rest, "the replay is delayed, and would have to catch up for a move"
+	case !o.KeepsUp:
+		return Rest, "the replay has to catch up before a move"
+	}
+	return GoDirect, ""
+}

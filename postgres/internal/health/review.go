@@ -1,0 +1,208 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// checkEvery is the number of reviews from one run of the checks to the next.
+	checkEvery = 3
+	// compareEvery is the number of reviews from one comparison with the primary's settings to the next.
+	compareEvery = 5 * checkEvery
+)
+
+// checks has a query for each warning. Its first column fills the warning, unless there is no row.
+var checks = []struct{ query, warning string }{
+	{`SELECT name FROM unnest('{fsync,full_page_writes}'::text[]) name WHERE current_setting(name) = 'off'`,
+		"a crash of this machine can lose or damage data: turn on %s"},
+	{`SELECT 'aiondb-ha postgres install-guard' WHERE current_setting('aiondb_guard.lease_file', true) <> ''
+		AND ` + session.AskConfirmed + ` IS NULL`,
+		"aiondb_guard is of an earlier release, with which a former primary shows commits that are lost: run `%s`, and " +
+			"restart this node"},
+	{`SELECT subname FROM pg_subscription WHERE NOT pg_is_in_recovery() AND subenabled
+		AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')`,
+		"rows of the subscription %s do not wait for the quorum, and a failover can lose them: " +
+			"run ALTER SUBSCRIPTION with SET (synchronous_commit = on)"},
+	{`SELECT current_setting('recovery_min_apply_delay') WHERE current_setting('recovery_min_apply_delay') <> '0'`,
+		delayWarning},
+	{`SELECT 'paused' WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END`,
+		"the replay of WAL is %s, which makes a failover slow"},
+	{`SELECT 'hot_standby_feedback' WHERE current_setting('sync_replication_slots', true) = 'on'
+		AND current_setting('hot_standby_feedback') = 'off'`,
+		"PostgreSQL copies no logical slots to this server while it is a replica: turn on %s"},
+	{`SELECT last_failed_wal FROM pg_stat_archiver WHERE NOT pg_is_in_recovery()
+		AND last_failed_time > greatest(last_archived_time, pg_postmaster_start_time())`,
+		"archiving fails for the WAL file %s: see the log of PostgreSQL"},
+	{`SELECT left(name, -6) FROM pg_ls_archive_statusdir(), pg_stat_archiver WHERE NOT pg_is_in_recovery()
+		AND current_setting('archive_mode') <> 'off' AND name LIKE '%.ready'
+		AND greatest(modification, last_archived_time, last_failed_time) < now() - interval '70 s' ORDER BY 1 LIMIT 1`,
+		"the WAL file %s has waited for the archive for over a minute: see whether archive_command hangs"},
+	{`SELECT current_setting('max_connections') FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'
+		HAVING count(*) >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int`,
+		"PostgreSQL refuses new clients: they use all of max_connections = %s"},
+}
+
+const delayWarning = "the replay of WAL is delayed by %s: the node ends that delay if a failover needs it"
+
+// Reviewer does the chores of a running server, and finds what needs attention.
+type Reviewer struct {
+	Role          *role.State
+	Server        *process.Server
+	WAL           *wal.Tracker
+	RepairRelay   func() error
+	Peers         *session.Peers
+	Quick, Chores *session.Session
+	TendSlots     func(context.Context, role.Standing, process.Launch) (warnings []string, _ error)
+	TendCopies    func(role.Target, process.Launch) (lacking []string)
+
+	Warnings role.Shared[[]string]
+	Delayed  atomic.Bool // recovery_min_apply_delay is set
+
+	// Owned by Review:
+	reviews     int
+	reviewed    protocol.LSN // the end of the WAL when the slots were last tended
+	differences []string
+}
+
+// Review looks after the log and the slots, and collects the warnings.
+func (r *Reviewer) Review(ctx context.Context) {
+	s, now, p := r.Server, r.Role.Look(), r.Server.Current()
+	var warnings []string
+	if err := process.RotateLog(s.Path(process.LogFile), process.MaxLogBytes); err != nil {
+		warnings = append(warnings, "cannot rotate the log of PostgreSQL: "+err.Error())
+	}
+	if err := r.RepairRelay(); err != nil {
+		warnings = append(warnings, "cannot write the files that lead the WAL receiver to its node: "+err.Error())
+	}
+	r.endWaitingCommits(ctx, now)
+	if p.Ready() {
+		if now.Primacy != nil && now.Phase != role.Serving {
+			return
+		}
+		r.reviews++
+		checking, end := r.reviews%checkEvery == 1, r.WAL.Known()
+		if !checking && end == r.reviewed { // the slots follow the WAL
+			return
+		}
+		aboutSlots, slotErr := r.TendSlots(ctx, now, p.Launch)
+		if r.reviewed = end; !checking {
+			return
+		}
+		found, err := r.check(ctx, now, p.Launch)
+		if err = cmp.Or(err, slotErr); errors.Is(err, context.DeadlineExceeded) {
+			return // a checkpoint takes its time
+		}
+		if (pgwire.Code(err) != "" || pgwire.Unauthorized(err)) && p.Ready() {
+			found = append(found, "PostgreSQL refuses a query of its node: "+err.Error())
+		}
+		warnings = slices.Concat(warnings, found, aboutSlots)
+	} else if p != nil { // it answers no query yet
+		text, _ := conf.ReadSettings(s.Data(), func(string) {}) // the start has reported an error
+		r.Delayed.Store(!p.Launch.Undelayed &&
+			strings.ContainsAny(conf.Setting(text, "recovery_min_apply_delay"), "123456789"))
+	}
+	r.Warnings.Set(warnings)
+}
+
+func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launch) (warnings []string, _ error) {
+	for _, c := range checks {
+		rows, err := r.Chores.Query(ctx, pace.Patience, c.query)
+		if err != nil {
+			return warnings, err
+		}
+		if c.warning == delayWarning {
+			r.Delayed.Store(len(rows) > 0)
+		}
+		if len(rows) > 0 {
+			warnings = append(warnings, fmt.Sprintf(c.warning, strings.Join(slices.Concat(rows...), ", ")))
+		}
+	}
+	for _, name := range l.Raised() {
+		warnings = append(warnings, fmt.Sprintf("%s is %d instead of %s, because a primary had that much: when all "+
+			"nodes have the same value, restart them once more", name, l.Limits[name], l.Configured[name]))
+	}
+	if _, err := r.Server.InstalledGuard(); err != nil {
+		warnings = append(warnings, "PostgreSQL would not start again: "+err.Error())
+	}
+	if lacking := r.TendCopies(now.Target, l); len(lacking) > 0 {
+		warnings = append(warnings, fmt.Sprintf("a failover would lose the logical slot %s: PostgreSQL has not copied it "+
+			"to this server yet; if that lasts, let its consumer read on", strings.Join(lacking, ", ")))
+	}
+	if !now.Target.Named() || !r.Peers.Trusted {
+		r.differences = nil
+	} else if r.reviews%compareEvery == 1+checkEvery || len(r.differences) > 0 {
+		r.differences = r.Compare(now.Target)
+	}
+	if len(r.differences) > 0 {
+		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(r.differences, ", ")+
+			"; a failover would change them, so configure the same on all nodes, or use `aiondb-ha postgres set`")
+	}
+	return warnings, nil
+}
+
+// ownConfiguration lists what a failover would change for clients, as names and values:
+//
+//   - the settings in the files, whether they are in effect yet or not, unless the node overrides them;
+//   - the limits in effect, which a node may have raised, and checksums, which are no setting;
+//   - the rules of pg_hba.conf and pg_ident.conf, without those that the nodes add for themselves.
+const ownConfiguration = `SELECT DISTINCT ON (lower(name)) lower(name), setting FROM pg_file_settings
+	WHERE (lower(name) NOT IN (SELECT lower(name) FROM pg_settings WHERE source IN ('command line', 'override'))
+		OR lower(name) = 'shared_preload_libraries') AND lower(name) NOT IN ('wal_retrieve_retry_interval',
+		'wal_receiver_timeout') ORDER BY lower(name), seqno DESC;
+SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', 'max_worker_processes', 'max_wal_senders',
+	'max_prepared_transactions', 'max_locks_per_transaction', 'data_checksums');
+SELECT 'pg_hba.conf', ROW(type, database, user_name, address, netmask, auth_method, options)::text
+	FROM pg_hba_file_rules WHERE options IS DISTINCT FROM '{map=aiondb_ha}' ORDER BY line_number;
+SELECT 'pg_ident.conf', ROW(map_name, sys_name, pg_username)::text FROM pg_ident_file_mappings
+	WHERE map_name <> 'aiondb_ha' ORDER BY line_number`
+
+// Compare returns the names of the settings and files that differ on the primary. If a server does not answer, there
+// are none. Values may be secret.
+func (r *Reviewer) Compare(t role.Target) []string {
+	ctx, cancel := context.WithTimeout(t.Current, pace.Patience)
+	defer cancel()
+	own, err := r.Chores.Query(ctx, pace.Patience, ownConfiguration)
+	if err != nil {
+		return nil
+	}
+	theirs, err := r.Peers.Ask(ctx, t.Peer(), ownConfiguration)
+	if err != nil {
+		return nil
+	}
+	values := map[string][2][]string{}
+	for side, rows := range [2][][]string{own, theirs} {
+		for _, row := range rows {
+			if len(row) == 2 && row[0] != "" { // a line with a syntax error has no name
+				both := values[row[0]]
+				both[side] = append(both[side], row[1])
+				values[row[0]] = both
+			}
+		}
+	}
+	maps.DeleteFunc(values, func(_ string, both [2][]string) bool { return slices.Equal(both[0], both[1]) })
+	return slices.Sorted(maps.Keys(values))
+}
+
+// endWaitingCommits closes the sessions whose commits wait for a quorum when the guard would not answer them anyway.
+func (r *Reviewer) endWaitingCommits(ctx context.Context, now role.Standing) {
+	const end = "SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL) WHERE wait_event = 'SyncRep'"
+	if r.Server.InUse().Guard != "" && now.LeaseIsOver() {
+		_, _ = r.Quick.Query(ctx, session.QuickPatience, end) // the next review tries again
+	}
+}

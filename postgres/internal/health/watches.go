@@ -1,0 +1,166 @@
+package health
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// walWriters has a row if a process writes or syncs WAL, or waits for one that does.
+	walWriters = `SELECT 1 FROM pg_stat_get_activity(NULL) WHERE wait_event ~* '^wal(init)?(write|sync)$' LIMIT 1`
+	// samplesPerLook is the number of samples from one look for such processes to the next: a second.
+	samplesPerLook = int(pace.PollSlow / pace.Poll)
+	// maxHungLooks is how many looks in a row may find one while no WAL is flushed. A busy disk can stall for
+	// seconds. Looks are counted, not timed, because a node that was suspended has not asked.
+	maxHungLooks = 5
+)
+
+// flushWatch tells a primary whose WAL does not reach its disk from an idle one. In both, the replicas have all
+// flushed WAL.
+type flushWatch struct {
+	flushed     protocol.LSN
+	still, hung int // samples with that position, and looks that found a writer
+}
+
+// observe takes how far the primary has flushed. It calls writing to ask whether a process waits for a write of WAL.
+func (w *flushWatch) observe(flushed protocol.LSN, writing func() bool) {
+	if flushed != w.flushed {
+		*w = flushWatch{flushed: flushed}
+		return
+	}
+	if w.still++; w.still%samplesPerLook != 0 {
+		return
+	}
+	if w.hung++; !writing() {
+		w.hung = 0
+	}
+}
+
+func (w *flushWatch) hangs() bool { return w.hung >= maxHungLooks }
+
+// ReplayPatience is how long the replay may stand still without a known cause before that is a fault. Tests change it.
+var ReplayPatience = pace.Patience
+
+// replayCause has a row if the replay waits for something that an operator or a client has chosen.
+const replayCause = `SELECT 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup'
+	AND (wait_event IN ('RecoveryPause', 'RecoveryApplyDelay') OR ` + ReplayWaits + `)`
+
+// ReplayWatch notices a replay that has WAL and does nothing with it. One record can take hours, as for the copy of a
+// database. So the watch counts the work of the process that replays, not records.
+type ReplayWatch struct {
+	replayed protocol.LSN
+	work     string // see process.ReplayWork
+	Looked   time.Time
+	Still    time.Duration
+}
+
+// Observe takes how far the server has replayed, and whether it has more WAL. It calls work and excused only while the
+// replay lags and does not move.
+func (w *ReplayWatch) Observe(now time.Time, replayed protocol.LSN, lags bool, work func() string,
+	excused func() bool) {
+	if !lags || replayed != w.replayed {
+		*w = ReplayWatch{replayed: replayed, Looked: now}
+		return
+	}
+	since := now.Sub(w.Looked)
+	if since < pace.PollSlow {
+		return
+	}
+	before := w.work
+	w.work, w.Looked = work(), now
+	if w.Still += min(since, 2*pace.PollSlow); w.work == "" || w.work != before || excused() { // the node may have slept
+		w.Still = 0
+	}
+}
+
+// maxMissedPorts is how many connections to the primary's port may fail in a row before a warning appears.
+const maxMissedPorts = 2
+
+// PortWatch notices a firewall in front of a primary that works. WAL does not use the port for clients, and the
+// primary's own node uses the Unix socket. Some networks never let nodes reach each other's port, so only a port that
+// has accepted a connection before counts.
+type PortWatch struct {
+	Role     *role.State
+	Monitor  *Monitor
+	Warnings role.Shared[[]string]
+
+	opened  map[string]bool // by address
+	address string          // of the last attempt
+	missed  int
+}
+
+// observe takes the result of an attempt to connect, and reports whether the port has been closed.
+func (w *PortWatch) observe(address string, err error) (closed bool) {
+	if err == nil {
+		if w.opened == nil {
+			w.opened = map[string]bool{}
+		}
+		w.opened[address] = true
+	}
+	if err == nil || address != w.address {
+		w.address, w.missed = address, 0
+	}
+	if err != nil && w.opened[address] {
+		w.missed++
+	}
+	return w.missed >= maxMissedPorts
+}
+
+// Check connects to the primary's port while WAL arrives from that primary. It sends nothing, so PostgreSQL logs
+// no error. The result is only a warning, because a rule that keeps out nodes but not clients looks the same.
+func (w *PortWatch) Check(ctx context.Context) {
+	now, warnings := w.Role.Look(), []string(nil)
+	if t := now.Target; now.Primacy == nil && t.Named() && w.Monitor.Condition().Fault == "" {
+		conn, err := (&net.Dialer{Timeout: faultAfter}).DialContext(ctx, "tcp", t.Address)
+		if err == nil {
+			conn.Close()
+		}
+		if w.observe(t.Address, err) {
+			warnings = []string{fmt.Sprintf("the primary's port for clients, %s, no longer accepts connections from this node: "+
+				"if clients are locked out too, correct the firewall, or run `aiondb-ha switchover`", t.Address)}
+		}
+	} else {
+		w.missed = 0
+	}
+	w.Warnings.Set(warnings)
+}
+
+// minFreeBytes is the free space below which a disk counts as full. PostgreSQL extends a table by up to 512 kB.
+const minFreeBytes = 1 << 20
+
+// CheckRoom notes whether a disk of the server is full. PostgreSQL recycles its WAL files, so it runs on while no
+// table can grow.
+func (m *Monitor) CheckRoom(context.Context) {
+	m.full.Set(cmp.Or(fullDirectory(m.Server.Dir, syscall.Statfs), fullDirectory(m.Server.Data(), syscall.Statfs)))
+}
+
+// fullDirectory returns the data directory, its WAL directory or a tablespace if that has no room, otherwise "".
+func fullDirectory(data string, statfs func(string, *syscall.Statfs_t) error) string {
+	tablespaces, _ := files.List(filepath.Join(data, "pg_tblspc"), "", "") // a server without data has none
+	for _, dir := range append([]string{data, filepath.Join(data, "pg_wal")}, tablespaces...) {
+		var fs syscall.Statfs_t
+		if statfs(dir, &fs) != nil || fs.Blocks == 0 { // some file systems report no size
+			continue
+		}
+		if float64(fs.Bavail)*float64(fs.Bsize) < minFreeBytes || fs.Files > 0 && fs.Ffree == 0 {
+			return dir
+		}
+	}
+	return ""
+}
+
+// ReplayWaits is an SQL condition: the replay of WAL waits for a client. Locks and pinned buffers are
+// ordinary kinds of waiting, but the process that replays WAL waits for them only because of a client.
+// The view pg_stat_activity would itself wait for a lock on pg_authid.
+const ReplayWaits = `EXISTS (SELECT 1 FROM pg_stat_get_activity(NULL) WHERE backend_type = 'startup' AND
+	(wait_event LIKE 'RecoveryConflict%' OR wait_event_type IN ('Lock', 'BufferPin')))`

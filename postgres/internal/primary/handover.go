@@ -1,0 +1,160 @@
+package primary
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// StopWritesLimit is how long a shutdown for a switchover may take, replicas included.
+const StopWritesLimit = 2 * pace.PatienceShort
+
+// Handover stops the writes of a primary as planned, and resumes them if no other node takes over.
+type Handover struct {
+	Role          *role.State
+	Server        *process.Server
+	Starter       *data.Starter
+	Quick, Chores *session.Session
+	Owner         *Owner
+	Usher         *stream.Usher
+	Slots         *Slots
+}
+
+// Prepare writes checkpoints until they are quick or get no quicker, so that the one of the shutdown is short.
+func (h *Handover) Prepare(ctx context.Context, plan failover.Handover) error {
+	h.Role.Update(func(cur *role.Standing) { cur.Planned = role.Planned{To: plan.To, Stays: plan.To == protocol.NoNode} })
+	h.Slots.holdWAL(ctx)
+	plan.Progress("writing a checkpoint")
+	for last := session.Forever; ; {
+		began := time.Now()
+		_, err := h.Chores.Query(ctx, session.Forever, "CHECKPOINT")
+		took := time.Since(began)
+		if err != nil && ctx.Err() != nil && last == session.Forever {
+			return fmt.Errorf("PostgreSQL still writes a checkpoint after %v; it goes on, and `aiondb-ha node drain` "+
+				"would wait for it: %w", took.Round(time.Second/10), context.Cause(ctx))
+		}
+		// The checkpoints only shorten the shutdown, so a refusal does not matter.
+		if deadline, has := ctx.Deadline(); err != nil || took < pace.PatienceBrief || took > last/2 ||
+			has && time.Until(deadline) < took {
+			return nil
+		}
+		last = took
+		plan.Progress(fmt.Sprintf("writing another checkpoint, because the last one took %v", took.Round(time.Second/10)))
+	}
+}
+
+// StopWrites ends the sessions and shuts the server down, because PostgreSQL cannot hold back writes. The server
+// sends all WAL to the replicas first.
+func (h *Handover) StopWrites(ctx context.Context) error {
+	if err := h.Role.Lock(ctx); err != nil {
+		return err
+	}
+	defer h.Role.Unlock()
+	now := h.Role.Look()
+	if now.Primacy == nil || now.Phase != role.Serving {
+		return errors.New("PostgreSQL does not run as a primary")
+	}
+	h.Role.Update(func(cur *role.Standing) {
+		if cur.Phase, cur.Planned = role.HandingOver, (role.Planned{}); !now.Planned.Stays {
+			cur.Led = 0
+		}
+	})
+	h.Usher.AwaitHandover(ctx, now.Primacy.Epoch, now.Planned.To) // clients go on meanwhile
+	senders := drainer{h.Quick}.endSessions(ctx, now.Primacy.Quorum, now.Planned.DrainEnds)
+	watching, stop := context.WithCancel(h.Role.Life)
+	var watcher sync.WaitGroup
+	watcher.Go(func() { h.hurryShutdown(watching, now, senders) })
+	inTime := h.Server.Stop(process.FastShutdown, StopWritesLimit)
+	stop()
+	if watcher.Wait(); !inTime {
+		h.Server.Log.Warn("PostgreSQL did not shut down in time for the switchover, and was stopped at once")
+	}
+	if now.Primacy.Current.Err() != nil {
+		return errors.New("the primacy ended meanwhile")
+	}
+	return nil
+}
+
+// hurryShutdown keeps a shutdown from waiting for a receiver of WAL or an archive that has stalled, until ctx ends.
+func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders []backend) {
+	s, began := h.Server, time.Now()
+	var consumers []*os.Process // unlike an ID, a Process never means a later process
+	for _, b := range senders {
+		if s.Names().Node(now.Primacy.Quorum, b.name) != protocol.NoNode {
+			continue
+		}
+		if p, err := os.FindProcess(b.pid); err == nil {
+			consumers = append(consumers, p)
+		}
+	}
+	for sent, flowed := h.Usher.Taken(), began; role.Sleep(ctx, pace.Tick) == nil; {
+		if time.Since(began) >= pace.PatienceBrief { // for backups, logical consumers and other standbys
+			for _, p := range consumers { // again and again, because its farewell can block on the same full socket
+				_, _ = p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT) // an error means that it has ended
+			}
+		}
+		if more := h.Usher.Taken(); more != sent {
+			sent, flowed = more, time.Now()
+		}
+		// A server that starts again as primary waits for its checkpoint, because a recovery would take longer.
+		control, err := wal.ReadControlHead(s.Data())
+		if err == nil && time.Since(flowed) >= pace.Near.Answer() &&
+			(control.Clean() || control.State == wal.InProduction && !now.Planned.Stays) {
+			h.Server.Log.Warn("the shutdown of PostgreSQL has stalled, so it is stopped at once", "checkpoint", control.Clean())
+			s.Signal(process.ImmediateShutdown)
+			return
+		}
+	}
+}
+
+// ResumeWrites starts the server again. It waits until that accepts connections, because proxies are told so next.
+func (h *Handover) ResumeWrites() {
+	if h.Role.Lock(h.Role.Life) != nil {
+		return
+	}
+	defer h.Role.Unlock()
+	h.Role.Update(func(cur *role.Standing) { cur.Planned = role.Planned{} })
+	now := h.Role.Look()
+	p := now.Primacy
+	if p == nil || now.Phase != role.HandingOver {
+		return
+	}
+	err := h.Owner.during(p, func() error {
+		h.Role.Update(func(cur *role.Standing) { cur.Phase, cur.Led = role.Serving, p.Epoch })
+		return h.Starter.Start(p.Current, process.Launch{Quorum: p.Quorum, Primary: true})
+	})
+	if err != nil && p.Current.Err() == nil {
+		p.Fail(fmt.Errorf("start PostgreSQL again: %w", err))
+	}
+	ctx, cancel := context.WithTimeout(p.Current, pace.Patience)
+	defer cancel()
+	for err == nil && h.Server.Running() && !h.Server.Ready() {
+		err = role.Sleep(ctx, stepPoll)
+	}
+}
+
+// Restart restarts the server of a primacy, after a drain if a driver has promoted it.
+func (h *Handover) Restart(ctx context.Context, p *role.Primacy) error {
+	if p.Restart != nil {
+		return p.Restart(ctx)
+	}
+	if err := h.Prepare(ctx, failover.Handover{Progress: func(string) {}}); err != nil {
+		return err
+	}
+	defer h.ResumeWrites()
+	return h.StopWrites(ctx)
+}

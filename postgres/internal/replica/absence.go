@@ -1,0 +1,64 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+)
+
+// AskTurn returns nil if this replica may give up its stream from t now. With unguided, it may if the primary's node
+// gives no turns.
+func AskTurn(p *session.Peers, t role.Target, purpose decide.Purpose, unguided bool) error {
+	err := stream.ErrNoTurns
+	if p.Trusted {
+		ctx, cancel := context.WithTimeout(t.Current, pace.Near.Answer())
+		defer cancel()
+		usher, failed := p.Dial(ctx, t.Peer())
+		if failed != nil {
+			return failed
+		}
+		defer usher.Close()
+		_, err = stream.AskTurn(t.Current, usher, purpose, p.Home.Node, t.Epoch())
+	}
+	if errors.Is(err, stream.ErrNoTurns) && unguided {
+		return nil
+	}
+	return err
+}
+
+// Restart stops the server for an operator, and lets the follower start it. A replica with a stream that works needs
+// the turn for that.
+func (f *Follower) Restart(ctx context.Context) error {
+	_, _ = f.Chores.Query(ctx, session.Forever, "CHECKPOINT") // so that the one of the shutdown is short
+	for began := time.Now(); ; {
+		now := f.Role.Look()
+		if !now.Target.Named() || !f.Relay.Progress().Working {
+			break
+		}
+		refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true)
+		if refusal == nil {
+			break
+		}
+		if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*pace.Near.Work() {
+			return fmt.Errorf("PostgreSQL was not restarted: %w. See aiondb-ha status, and try again", refusal)
+		}
+	}
+	if err := f.Role.Lock(ctx); err != nil {
+		return err
+	}
+	defer f.Role.Unlock()
+	if f.Role.Look().Primacy != nil {
+		return errors.New("this node has become primary meanwhile: try again")
+	}
+	f.Server.Stop(process.FastShutdown, process.ShutdownLimit)
+	f.Role.Wake.Ring()
+	return nil
+}

@@ -1,0 +1,262 @@
+// Package replica makes the server follow a primary. It alone destroys data: by a rewind, or by a new copy.
+package replica
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// RenewAfter is how long a write quorum and a primary must have lasted before a replica asks for a restart in
+	// advance, and the time until it asks again.
+	RenewAfter = pace.PollSlow
+	// renewalTurn is how long each replica waits after the one before it, until it restarts without being spared.
+	renewalTurn = 2 * pace.Patience
+)
+
+// Follower runs the server as a replica of the primary that Demote has named. Each round observes,
+// decides, and takes one step.
+type Follower struct {
+	Role          *role.State
+	Server        *process.Server
+	Store         *data.Store
+	Starter       *data.Starter
+	Tenure        *data.Tenure
+	Archive       *data.Archive
+	Relay         *stream.Relay
+	RepairRelay   func() error
+	Peers         *session.Peers
+	Quick, Chores *session.Session
+	Vitals        *role.Shared[health.Vitals]
+	Delayed       *atomic.Bool // recovery_min_apply_delay is set
+
+	// Guarded by the lock of Role:
+	about        context.Context // of the target that the rest is about
+	worked       time.Time       // when the replica last worked, or got a remedy
+	tried        decide.Attempts
+	LimitedSince time.Time
+	Refused      time.Time // when the primary last did not allow a restart in advance
+	unblocker    Unblocker
+	following    bool
+	recorded     protocol.WriteQuorum
+	stuckAt      protocol.LSN
+	stuckBefore  int
+	reported     error // the last crash that was counted
+}
+
+// Round is an observation with the details that its step needs.
+type Round struct {
+	decide.ReplicaState
+	standing role.Standing
+	end      wal.End          // zero unless the data is usable and counts
+	unwanted []protocol.Epoch // see Misled
+	ownTurn  bool             // see renewalTurn
+}
+
+// Run takes steps until the node closes.
+func (f *Follower) Run() {
+	for backoff, logged := pace.Retry.First, ""; f.Role.Lock(f.Role.Life) == nil; {
+		next, err := f.TakeStep()
+		f.Role.Unlock()
+		var pause time.Duration
+		switch {
+		case f.Role.Life.Err() != nil:
+			return
+		case err != nil:
+			if err.Error() != logged {
+				logged = err.Error()
+				f.Server.Log.Warn("PostgreSQL does not follow the primary yet; retrying", "step", next, "reason", logged)
+			}
+			f.Role.Update(func(cur *role.Standing) { cur.Trouble = err })
+			pause, backoff = backoff, pace.Retry.After(backoff)
+		case next == decide.Rest || next == decide.Keep:
+			f.Role.Update(func(cur *role.Standing) { cur.Trouble = nil })
+			pause, backoff, logged = pace.Next(f.Server.Node, pace.Poll), pace.Retry.First, ""
+		case next == decide.Await && !f.Relay.Progress().Open: // each look searches the files for the end of the WAL
+			pause = pace.Next(f.Server.Node, 2*pace.Tick)
+		case next == decide.Await || next == decide.Unblock:
+			pause = pace.PollBusy
+		}
+		_ = f.Role.Wake.Wait(f.Role.Life, pause)
+	}
+}
+
+// recordQuorum keeps the QuorumFile current. With an old one, a node that starts again would have to restart its server
+// for a promotion, and take that much longer.
+func (f *Follower) recordQuorum() {
+	q := f.Role.Look().Quorum
+	if q.Copies == f.recorded.Copies && slices.Equal(q.Nodes, f.recorded.Nodes) {
+		return
+	}
+	if f.recorded = q; len(q.Nodes) > 0 {
+		if err := f.Server.Save(process.QuorumFile, q); err != nil {
+			f.Server.Log.Warn("cannot record the write quorum", "error", err)
+		}
+	}
+}
+
+// TakeStep makes one round. The caller holds the lock of Role.
+func (f *Follower) TakeStep() (decide.Step, error) {
+	f.recordQuorum()
+	if f.Role.Look().Primacy != nil {
+		return decide.Rest, nil
+	}
+	r, err := f.Observe()
+	if err != nil {
+		return decide.Await, err
+	}
+	next := decide.Replica(r.ReplicaState)
+	released := f.Tenure.Withhold(decide.ReadState{ReplicaState: r.ReplicaState}, r.end)
+	if err := errors.Join(f.act(next, r), released); err != nil && (!r.Named || r.standing.Target.Named()) {
+		return next, err
+	}
+	return next, nil // or it has failed because there is another primary
+}
+
+// Observe looks at the files, the process and the relay. It sends no query.
+func (f *Follower) Observe() (r Round, err error) {
+	f.Store.NotePromotionByHand()
+	r.standing = f.Role.Look()
+	t := r.standing.Target
+	if t.Current != f.about {
+		f.about, f.worked, f.tried, f.following = t.Current, time.Now(), decide.Attempts{}, false
+	}
+	if err := f.Store.Finish(); err != nil {
+		return r, err
+	}
+	held := f.Store.Look()
+	r.Named, r.Established = t.Named(), t.Established
+	r.Usable, r.Rejoining = held.State == data.HasData, held.Rejoin != nil
+	r.Rewound, r.Restored = r.Rejoining && held.Rejoin.Source != 0, held.Restored()
+	if r.Named {
+		r.Ordered = r.standing.Recopy == t.Epoch()
+		r.Orphaned = r.Rewound && held.Rejoin.Source != t.Epoch()
+		if r.Connected = f.Relay.Follows(t.Epoch(), t.Peer(), !r.Rejoining); !r.Connected {
+			f.disconnect()
+		}
+	}
+	r.Progress = f.Relay.Progress()
+	if r.Usable && !r.Rejoining && held.Origin.Foreign == "" {
+		if err := f.observeWAL(&r, held.Origin); err != nil && !r.Ordered {
+			return r, err
+		}
+	}
+	r.Foreign = cmp.Or(f.Store.Look().Origin.Foreign, f.Role.Look().Foreign) != ""
+	f.observeServer(&r)
+	if r.Working {
+		f.worked, f.tried, f.unblocker = time.Now(), decide.Attempts{}, Unblocker{}
+	}
+	if r.Open && r.OnTimeline && r.Flushed != 0 && r.Fruitless == 0 && !f.following {
+		f.following = true
+		if err := f.Server.Save(data.FollowedFile, t.Epoch()); err != nil {
+			f.Server.Log.Warn("cannot record the epoch of the primary", "error", err)
+		}
+		f.Server.Log.Info("follows the primary", "primary", t.Primary, "epoch", t.Epoch(), "took", time.Since(t.Since))
+	}
+	r.Stalled, r.Tried = time.Since(f.worked), f.tried
+	return r, nil
+}
+
+// disconnect ends the stream from an earlier primary. If the receiver is slow, a later round finds it open.
+func (f *Follower) disconnect() {
+	ctx, cancel := context.WithTimeout(f.Role.Life, session.QuickPatience)
+	defer cancel()
+	_ = f.Relay.Stop(ctx)
+}
+
+// observeWAL compares the WAL with the lineage of the primary.
+func (f *Follower) observeWAL(r *Round, o data.Origin) (err error) {
+	if r.Open && !r.Connected {
+		r.Named = false // the WAL may still grow
+		return nil
+	}
+	if r.end, err = f.Store.ReceivedEnd(f.Relay.Progress()); err != nil {
+		return f.Server.Damaged(err)
+	}
+	if !r.Named {
+		return nil
+	}
+	t := r.standing.Target
+	if o.Unused && r.end.Timeline == 1 {
+		r.Usable = false
+		return nil
+	}
+	r.OnTimeline, r.MayReplace = r.end.Timeline == t.Epoch(), t.MayReplace(r.end.Timeline)
+	if r.Connected {
+		return nil
+	}
+	f.object(o.ObjectToFollowing(r.end, t.Lineage))
+	r.Diverged = t.Lineage.CommonPrefix(r.end.Own()) < r.end.LSN
+	r.Shared = r.Diverged && data.SharesPlaces(f.Server.Home)
+	// A primary can die after a replica has learned of its timeline, and before it has received a
+	// record of it. PostgreSQL would wait for that timeline for ever.
+	r.unwanted, err = f.Server.WAL().TimelinesAfter(r.end.Timeline)
+	r.unwanted = slices.DeleteFunc(r.unwanted, func(id protocol.Epoch) bool {
+		return slices.ContainsFunc(t.Lineage, func(s protocol.Segment) bool { return s.Epoch == id })
+	})
+	r.Misled = len(r.unwanted) > 0
+	return err
+}
+
+func (f *Follower) observeServer(r *Round) {
+	s, p := f.Server, f.Server.Current()
+	if r.Running = p != nil; !r.Running {
+		return
+	}
+	r.Hangs, r.Delayed = health.Hangs(p), f.Delayed.Load() && !p.Launch.Undelayed
+	patience := health.ReplayPatience
+	if r.Asking { // the receiver still confirms commits
+		patience *= 4
+	}
+	if v := f.Vitals.Look(); v.Server == p && v.ReplayStill > patience {
+		if v.Replayed != f.stuckAt || v.Replayed == 0 {
+			f.stuckAt, f.stuckBefore = v.Replayed, 0
+		}
+		r.Stuck, r.StuckBefore = true, f.stuckBefore
+	}
+	if c := p.Launch.CatchUp; c != nil {
+		r.Misled = r.Named && c.Epoch != r.standing.Target.Epoch()
+		r.Complete = s.Ready() && r.Working && r.Epoch == c.Epoch && r.Flushed >= c.Until
+	} else if r.Rejoining {
+		r.Complete = s.Ready() || !r.Rewound && r.Asking || r.Rewound && f.Store.ConsistentAt(f.Role.Life, r.Replayed)
+	}
+	if !r.Named || time.Since(r.standing.Target.Since) < session.QuickPatience { // a failover starts no program
+		return
+	}
+	if r.Limited = p.Launch.Limited(f.Role.Life, s.Home); !r.Limited || f.LimitedSince.IsZero() {
+		f.LimitedSince = time.Now()
+	}
+	q, since := r.standing.Quorum, r.standing.Outdated
+	if r.Limited {
+		since = f.LimitedSince
+	}
+	// If a write needs all replicas, a restart would hold up writes now, and there may be no failover.
+	needed := r.Limited || !p.Launch.Counts(q) && decide.ToLeave(q) == decide.Spare
+	r.ownTurn = time.Since(since) >= time.Duration(1+slices.Index(q.Nodes, s.Node))*renewalTurn
+	r.RenewDue = needed && r.Established && min(time.Since(since), time.Since(r.standing.Target.Since),
+		time.Since(f.Refused)) >= RenewAfter
+}
+
+// object records why this node keeps its data, if there is a reason, and reports whether there is.
+func (f *Follower) object(reason string) bool {
+	if reason != "" && f.Role.Look().Foreign == "" {
+		f.Role.Update(func(cur *role.Standing) { cur.Foreign = reason })
+		f.Server.Log.Error(f.Server.Keeps(reason))
+	}
+	return reason != ""
+}

@@ -1,0 +1,80 @@
+package session
+
+import (
+	"context"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// AskConfirmed returns how far a write quorum has had the WAL of a primary, or NULL without the guard.
+	AskConfirmed = "current_setting('aiondb_guard.confirmed', true)"
+	// askSenders has a row for the primary and one for each WAL sender: the name, whether it counts, and how far the
+	// WAL is written, flushed and replayed. The view pg_stat_replication would wait for a lock on pg_authid.
+	askSenders = `SELECT '', true, l, l, l, ` + AskConfirmed + ` FROM pg_current_wal_flush_lsn() l;
+	SELECT a.application_name, s.state IN ('streaming', 'stopping'), s.write_lsn, s.flush_lsn, s.replay_lsn, NULL
+	FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a`
+)
+
+// Sender is a WAL sender of a primary.
+type Sender struct {
+	Name                       string
+	Node                       protocol.NodeID // NoNode: it does not count in the write quorum now
+	Written, Flushed, Replayed protocol.LSN
+	Confirmed                  protocol.LSN // only of the primary: see AskConfirmed
+}
+
+// Senders is how far a primary and its replicas have got. The first one stands for the primary.
+type Senders []Sender
+
+// Senders asks a primary how far it and its replicas have got.
+func (s *Session) Senders(ctx context.Context, q protocol.WriteQuorum) (all Senders, _ error) {
+	rows, err := s.Query(ctx, pace.Poll, askSenders)
+	if err != nil {
+		return nil, err
+	}
+	names := s.Server.Names()
+	for _, r := range rows {
+		one := Sender{Name: r[0], Written: wal.LSNOrZero(r[2]), Flushed: wal.LSNOrZero(r[3]), Replayed: wal.LSNOrZero(r[4]),
+			Confirmed: wal.LSNOrZero(r[5])}
+		if r[1] == "t" {
+			one.Node = names.Node(q, one.Name)
+		}
+		all = append(all, one)
+	}
+	all[0].Node = s.Server.Node
+	return all, nil
+}
+
+// Own returns how far the primary has flushed.
+func (all Senders) Own() protocol.LSN { return all[0].Flushed }
+
+// Flushed returns how far a node has flushed, or 0.
+func (all Senders) Flushed(id protocol.NodeID) protocol.LSN { return all.best(id).Flushed }
+
+// Replayed returns how far a node has replayed, or 0.
+func (all Senders) Replayed(id protocol.NodeID) protocol.LSN { return all.best(id).Replayed }
+
+// best returns the furthest positions among the senders of a node.
+func (all Senders) best(id protocol.NodeID) (most Sender) {
+	for _, s := range all {
+		if s.Node == id {
+			most.Flushed, most.Replayed = max(most.Flushed, s.Flushed), max(most.Replayed, s.Replayed)
+		}
+	}
+	return most
+}
+
+// Beat returns what the direct stream with a name is told.
+func (all Senders) Beat(name string) stream.Beat {
+	b := stream.Beat{Primary: all.Own()}
+	for _, s := range all {
+		if s.Name == name {
+			b.Written, b.Flushed = max(b.Written, s.Written), max(b.Flushed, s.Flushed)
+		}
+	}
+	return b
+}
