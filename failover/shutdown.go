@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"slices"
 	"sync"
 	"time"
 
@@ -117,9 +116,19 @@ func (s *handovers) whileAnotherStays(ctx context.Context) (_ context.Context, s
 	})
 }
 
-// anotherStays reports whether another voter answers and is not shutting down.
+// anotherStays reports whether another voter answers and is not shutting down. It waits for no second one.
 func (s *handovers) anotherStays(ctx context.Context) bool {
-	others := s.cfg.otherVoters()
-	t := s.surveyor.survey(ctx, others)
-	return slices.ContainsFunc(others, func(id protocol.NodeID) bool { return t.Nodes[id].Answered })
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	answered := errors.New("another voter has answered")
+	var asked sync.WaitGroup
+	for _, id := range s.cfg.otherVoters() {
+		asked.Go(func() {
+			if _, err := s.surveyor.positionOf(ctx, id); err == nil {
+				cancel(answered)
+			}
+		})
+	}
+	asked.Wait()
+	return errors.Is(context.Cause(ctx), answered)
 }

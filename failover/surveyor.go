@@ -94,8 +94,10 @@ func (s *surveyor) survey(ctx context.Context, nodes []protocol.NodeID) successi
 	}, len(nodes))
 	var asked sync.WaitGroup
 	for i, id := range nodes {
-		asked.Go(func() { answers[i].position, answers[i].silent = s.positionOf(ctx, id) })
-		asked.Go(func() { answers[i].unreported = s.cfg.Readiness.Refresh(ctx, id) })
+		asked.Go(func() { // in turn, because a second call at once needs a new connection, which a firewall may refuse
+			answers[i].position, answers[i].silent = s.positionOf(ctx, id)
+			answers[i].unreported = s.cfg.Readiness.Refresh(ctx, id)
+		})
 	}
 	asked.Wait()
 	t := s.table()

@@ -150,3 +150,52 @@ func TestFailedHandoverBacksOff(t *testing.T) {
 		})
 	}
 }
+
+// oneConnection is a network with one connection to each peer, and a firewall that refuses new ones.
+type oneConnection struct {
+	alwaysReady
+	busy [4]atomic.Bool
+}
+
+func (c *oneConnection) Refresh(ctx context.Context, id protocol.NodeID) error {
+	if !c.busy[id].CompareAndSwap(false, true) {
+		return errors.New("connection refused")
+	}
+	defer c.busy[id].Store(false)
+	pause(ctx, time.Millisecond)
+	return nil
+}
+
+func TestSurveyNeedsNoNewConnection(t *testing.T) {
+	withBench(t, func(b *bench) {
+		network := new(oneConnection)
+		b.driver.cfg.Readiness = network
+		b.call = func(ctx context.Context, to protocol.NodeID, _ protocol.Message) (protocol.Message, error) {
+			return protocol.HeartbeatAck{NodeID: to}, network.Refresh(ctx, to)
+		}
+		for id, n := range b.driver.surveyor.survey(b.t.Context(), []protocol.NodeID{2, 3}).Nodes {
+			if !n.Answered || n.Obstacle != "" {
+				t.Errorf("node %d: %+v", id, n)
+			}
+		}
+	})
+}
+
+func TestShutdownDoesNotWaitForAVoterThatHangs(t *testing.T) {
+	withBench(t, func(b *bench) {
+		answering := protocol.NodeID(3)
+		b.call = func(ctx context.Context, to protocol.NodeID, _ protocol.Message) (protocol.Message, error) {
+			if to != answering {
+				<-ctx.Done()
+				return nil, ctx.Err()
+			}
+			return protocol.HeartbeatAck{NodeID: to}, nil
+		}
+		if began := time.Now(); !b.driver.handovers.anotherStays(b.t.Context()) || time.Since(began) > 0 {
+			t.Errorf("node 3 has answered at once, and the shutdown has waited %v or missed it", time.Since(began))
+		}
+		if answering = protocol.NoNode; b.driver.handovers.anotherStays(b.t.Context()) {
+			t.Error("a node stays, although none answers")
+		}
+	})
+}
