@@ -19,7 +19,8 @@ func restartRisk(s survey) (risk string, of protocol.NodeID) {
 		return fmt.Sprintf("node %s cannot use its new secrets or certificates, and would not start", s.NodeID),
 			protocol.NoNode // the others have probably got the same files
 	}
-	t := succession.Table{Primary: s.Primary, Paused: s.Rules.Pause != nil, Nodes: map[protocol.NodeID]succession.Node{}}
+	t := succession.Table{Local: s.NodeID, Primary: s.Primary, Paused: s.Rules.Pause != nil,
+		Nodes: map[protocol.NodeID]succession.Node{}}
 	for _, n := range s.nodes {
 		if n.Voter {
 			t.Voters = append(t.Voters, n.NodeID)

@@ -118,6 +118,18 @@ func TestGossipWarnings(t *testing.T) {
 	}
 }
 
+func TestRestartRiskOfANodeWithoutAVote(t *testing.T) {
+	s := survey{readiness: []core.Readiness{{Heartbeat: protocol.Heartbeat{NodeID: 4},
+		Fitness: core.Fitness{Restart: "x"}}}}
+	s.NodeID, s.Primary = 4, 1
+	for id := protocol.NodeID(1); id <= 4; id++ {
+		s.nodes = append(s.nodes, NodeInfo{NodeID: id, Voter: id != 4, Alive: true})
+	}
+	if risk, _ := restartRisk(s); risk != "node 4 would not come back: x" {
+		t.Errorf("the risk is %q", risk)
+	}
+}
+
 func TestReadinessOfOthersShowsInStatus(t *testing.T) {
 	now := time.Now()
 	valid := api.CertificateStatus{NotAfter: now.Add(time.Hour), CAExpires: now.Add(time.Hour)}

@@ -30,15 +30,20 @@ type Planner struct {
 }
 
 // Best returns the first of some nodes in the order of succession, NoNode if there are none. Nodes that have not taken
-// an offer take turns, because what the table says of them may be wrong.
+// an offer take turns, because what the table says of them may be wrong. The target of a switchover gets no turn: one
+// that receives no WAL fails before its offer, and would be chosen again and again.
 func (p *Planner) Best(t Table, among []protocol.NodeID) protocol.NodeID {
 	if len(among) == 0 {
 		return protocol.NoNode
 	}
 	return slices.MinFunc(among, func(a, b protocol.NodeID) int {
 		prefer := func(is func(protocol.NodeID) bool) int { return count(is, b) - count(is, a) }
-		return cmp.Or(prefer(t.reachable), p.Last(t.Now, a, Offer).Compare(p.Last(t.Now, b, Offer)), prefer(t.ready),
-			prefer(t.able), prefer(func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) }),
+		turn := p.Last(t.Now, a, Offer).Compare(p.Last(t.Now, b, Offer))
+		if t.Surveyed && t.Primary == t.Local {
+			turn = 0
+		}
+		return cmp.Or(prefer(t.reachable), turn, prefer(t.ready), prefer(t.able),
+			prefer(func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) }),
 			t.Nodes[b].Position.Compare(t.Nodes[a].Position),
 			prefer(func(id protocol.NodeID) bool { return id == t.Freshest }), cmp.Compare(a, b))
 	})
@@ -165,7 +170,7 @@ func (p *Planner) Sooner(t Table) protocol.NodeID {
 // A restart is a short loss of one node. Writes go on if all others can replace it.
 func (t Table) RestartRisk() (risk string, of protocol.NodeID) {
 	var fault, caveat string
-	for _, id := range t.Voters {
+	for _, id := range append(slices.Clone(t.Voters), t.Local) { // a node without a vote knows its own caveat
 		fault, caveat = cmp.Or(fault, t.Nodes[id].Fault), cmp.Or(caveat, t.Nodes[id].Caveat)
 	}
 	t.Local = t.Primary // the successors are those of the primary, whichever node asks
