@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,8 +28,8 @@ type board struct {
 	progress  string            // see DriverStatus.Handover
 	resigned  time.Time         // see DriverStatus.Resigned
 	promoted  machine.EpochSeen // the latest completed promotion that another node reported
-	proxies   map[*byte]bool    // the loops of WatchPrimary that park sessions
-	announced *announcement     // nil: no drain
+	proxies   map[*byte]bool    // the loops of WatchPrimary that park sessions; true: it ran at the last announce
+	announced announcement      // zero: no drain
 }
 
 func newBoard(cfg *DriverConfig) *board {
@@ -133,10 +134,8 @@ type PrimaryState struct {
 
 // announcement is a drain that the watchers of the primary are told about. It lasts until the switch is over.
 type announcement struct {
-	epoch   protocol.Epoch
-	ends    time.Time
-	awaited map[*byte]bool // the proxies that have not parked yet
-	parked  chan struct{}  // closed when awaited is empty
+	epoch protocol.Epoch
+	ends  time.Time
 }
 
 // WatchPrimary returns the present state and then each change, until ctx ends or the driver is closed. A slow loop
@@ -148,8 +147,8 @@ func (d *Driver) WatchPrimary(ctx context.Context, parks bool) iter.Seq[PrimaryS
 	return func(yield func(PrimaryState) bool) {
 		proxy := new(byte) // its address identifies this loop
 		if parks {
-			d.board.addProxy(proxy)
-			defer d.board.removeProxy(proxy)
+			d.board.change(func() { d.board.proxies[proxy] = false })
+			defer d.board.change(func() { delete(d.board.proxies, proxy) })
 		}
 		ctx, cancel := within(ctx, d.ctx)
 		defer cancel()
@@ -172,41 +171,31 @@ func (b *board) primaryState(status DriverStatus, proxy *byte) (s PrimaryState) 
 	s = PrimaryState{Epoch: last.Epoch, Primary: last.NodeID, Address: b.cfg.Cluster.Address(last.NodeID)}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	switch a := b.announced; {
+	switch {
 	case s.Primary != b.cfg.Local: // the history has a primary before its database is promoted
 		s.Serving = status.Primary == s.Primary && max(b.promoted.Epoch, established) == s.Epoch
 	case !status.primaryOf(s.Epoch):
-	case a != nil && a.epoch == s.Epoch:
-		s.DrainEnds, s.Awaited = a.ends, a.awaited[proxy]
+	case b.announced.epoch == s.Epoch:
+		s.DrainEnds, s.Awaited = b.announced.ends, b.proxies[proxy]
 	default:
 		s.Serving = true
 	}
 	return s
 }
 
-func (b *board) addProxy(proxy *byte) { b.change(func() { b.proxies[proxy] = true }) }
-
-func (b *board) removeProxy(proxy *byte) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	delete(b.proxies, proxy)
-	if a := b.announced; a != nil && a.awaited[proxy] {
-		if delete(a.awaited, proxy); len(a.awaited) == 0 {
-			close(a.parked)
-		}
-	}
-}
-
-// announce tells the watchers about a drain. It returns a channel that is closed when all present proxies have parked.
-func (b *board) announce(epoch protocol.Epoch, ends time.Time) <-chan struct{} {
-	parked := make(chan struct{})
+// announce tells the watchers about a drain, which waits for all present proxies. The zero value ends it.
+func (b *board) announce(a announcement) {
 	b.change(func() {
-		b.announced = &announcement{epoch: epoch, ends: ends, awaited: maps.Clone(b.proxies), parked: parked}
-		if len(b.proxies) == 0 {
-			close(parked)
+		b.announced = a
+		for proxy := range b.proxies {
+			b.proxies[proxy] = true
 		}
 	})
-	return parked
 }
 
-func (b *board) endAnnouncement() { b.change(func() { b.announced = nil }) }
+// parked reports whether all proxies that the drain waits for have parked their sessions.
+func (b *board) parked(DriverStatus) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return !slices.Contains(slices.Collect(maps.Values(b.proxies)), true)
+}

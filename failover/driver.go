@@ -74,7 +74,7 @@ func NewDriver(cfg DriverConfig) (*Driver, error) {
 	d.handovers = &handovers{cfg: &d.cfg, times: &d.times, board: d.board, surveyor: d.surveyor, life: d.ctx,
 		post: d.post, record: d.record, turn: make(chan struct{}, 1)}
 	d.handovers.leaving, d.handovers.leave = context.WithCancel(context.Background())
-	d.databaseCalls = newDatabaseWorker(d)
+	d.databaseCalls = &databaseWorker{d: d, wake: make(chan struct{}, 1), cancel: func(error) {}}
 	return d, nil
 }
 

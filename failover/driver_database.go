@@ -43,10 +43,6 @@ var (
 	errDemoteHangs = errors.New("the database has not returned from Demote")
 )
 
-func newDatabaseWorker(d *Driver) *databaseWorker {
-	return &databaseWorker{d: d, wake: make(chan struct{}, 1), cancel: func(error) {}}
-}
-
 func (w *databaseWorker) demote(a machine.Demote) {
 	w.mu.Lock()
 	w.demotion, w.promotion = &a, nil

@@ -108,8 +108,8 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 	if s.cannotCommit() {
 		ends = time.Now()
 	}
-	parked := s.board.announce(h.epoch, ends)
-	defer s.board.endAnnouncement()
+	s.board.announce(announcement{h.epoch, ends})
+	defer s.board.announce(announcement{})
 	stopper, stops := s.cfg.Database.(WriteStopper)
 	_, holds := s.cfg.Database.(Drainer) // any other database expects no ResumeWrites without StopWrites
 	defer func() {
@@ -117,7 +117,7 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 			stopper.ResumeWrites()
 		}
 	}()
-	if err := s.drainSessions(serving, h, parked, ends); err != nil {
+	if err := s.drainSessions(serving, h, ends); err != nil {
 		return err
 	}
 
@@ -191,17 +191,17 @@ func (s *handovers) prepareDatabase(ctx context.Context, h handover) error {
 
 // drainSessions waits until the proxies have parked their sessions, and then until the open transactions have ended.
 // The database comes second, because it may hold back requests that a proxy needs to park.
-func (s *handovers) drainSessions(ctx context.Context, h handover, parked <-chan struct{}, ends time.Time) error {
+func (s *handovers) drainSessions(ctx context.Context, h handover, ends time.Time) error {
 	began := time.Now()
 	if !began.Before(ends) {
 		return context.Cause(ctx)
 	}
 	s.reportProgress(h, "draining: waiting for proxies to park their sessions")
-	select {
-	case <-parked:
-	case <-ctx.Done():
+	parking, cancel := context.WithDeadline(ctx, ends)
+	defer cancel()
+	if parked := s.board.await(parking, s.board.parked); ctx.Err() != nil {
 		return context.Cause(ctx)
-	case <-time.After(time.Until(ends)):
+	} else if !parked {
 		s.noteLate(h, "a proxy has not parked its sessions")
 	}
 	if drainer, drains := s.cfg.Database.(Drainer); drains {

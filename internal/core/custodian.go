@@ -69,9 +69,6 @@ func (c *Custodian) Trouble(id protocol.NodeID) string {
 	return ""
 }
 
-// awaitsLeader reports whether the trouble of this node is only that no leader sends it Raft's log.
-func (c *Custodian) awaitsLeader() bool { return c.lacksLog.Load() }
-
 // HasAnotherDatabase reports at once what Trouble reports only after the next round of introductions.
 func (c *Custodian) HasAnotherDatabase() bool {
 	f, own, _ := c.ledger.facts(allEpochs)

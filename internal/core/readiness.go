@@ -148,7 +148,7 @@ func (r *Reports) own() Readiness {
 		leaving = "it is being removed"
 	}
 	backlog, shutOut, status := r.backlog(own.Database), r.shutOut(r.cfg.Local), r.driver.Status()
-	own.AwaitsLeader = r.custodian.awaitsLeader() && own.Storage+starting+leaving+shutOut+backlog == "" &&
+	own.AwaitsLeader = r.custodian.lacksLog.Load() && own.Storage+starting+leaving+shutOut+backlog == "" &&
 		r.databaseWorks()
 
 	r.mu.Lock()
