@@ -58,8 +58,8 @@ func TestTorturePostgres(t *testing.T) {
 	if guard, err := postgres.FindGuard(bin); err != nil || guard == "" {
 		t.Skipf("without aiondb_guard a former primary may answer reads; see docs/postgresql.md to install it (%v)", err)
 	}
-	tortures(t, postgresHome(t), time.Minute, "isolate,wake-kill,switchover,backlog,strangers", "", "--engine", "postgres",
-		"--seed", "3", "--max-wrong-probe", (tortureGap / 2).String())
+	tortures(t, postgresHome(t), time.Minute, "isolate,wake-kill,switchover,backlog,strangers,login-storm", "",
+		"--engine", "postgres", "--seed", "3", "--max-wrong-probe", (tortureGap / 2).String())
 }
 
 // tortures runs a torture with its files in a directory, and checks the verdict. The required faults must happen.

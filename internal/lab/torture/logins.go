@@ -14,13 +14,20 @@ const (
 	stormRate = 200
 	// stormClients is the number of clients of each server. A client waits for its answer, as one in a pool does.
 	stormClients = 8
+	// stormAcks is the number of acknowledged writes that show a recovery. A few may be from before the blackout.
+	stormAcks = 20
 )
 
-// loginStorm kills every node, and starts all again while clients log in without a back-off. The storm goes on for the
-// time of the step, so it meets the recovery, the election and the first streams.
+// loginStorm kills every node, and starts all again while clients log in without a back-off. The storm lasts until a
+// write is acknowledged, and then for the time of the step. So a recovery that needs calm breaks the bound.
 func (j *injector) loginStorm(ctx context.Context, s Step) error {
 	calm := startLogins(ctx, j.cluster.Nodes())
 	err := j.blackout(ctx, Step{Pick: s.Pick})
+	if err == nil {
+		limited, cancel := context.WithTimeout(ctx, wholeTimeout)
+		_ = j.load.WaitAcks(limited, stormAcks) // the verdict judges the gap
+		cancel()
+	}
 	hold(ctx, s.For)
 	j.logins += calm()
 	return err
