@@ -3,12 +3,16 @@ package postgres
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -190,4 +194,35 @@ func TestReplicaThatCommitsNeedStays(t *testing.T) {
 	c.reopen(3)
 	c.demote(3, 2, 1)
 	c.untilWay(2, decide.RelayWay, decide.WaySetting)
+}
+
+// An update has taken the guard away, so the server would not start again.
+func TestReplicaThatCouldNotStartDoesNotRestartInAdvance(t *testing.T) {
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	guard, lease := buildGuard(t, c.bin, c.dir), filepath.Join(c.dir, "lease")
+	writer, _, err := leasefile.Create(lease, time.Minute)
+	check(t, errors.Join(err, c.nodes[1].Close()))
+	t.Cleanup(func() { _ = writer.Close() })
+	bin := filepath.Join(c.dir, "bin") // no guard is installed beside it
+	check(t, os.Mkdir(bin, 0o755))
+	for _, name := range process.ProgramNames {
+		check(t, os.Symlink(filepath.Join(c.bin, name), filepath.Join(bin, name)))
+	}
+	db := c.open(2, func(cfg *Config) { cfg.Bin, cfg.Guard, cfg.LeaseFile = bin, guard, lease })
+	c.nodes[1] = db
+	c.demote(2, 2, 1)
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
+	server := db.server.Current()
+	check(t, errors.Join(os.Remove(guard), db.role.Lock(c.within())))
+	defer db.role.Unlock()
+	c.outdate(2)
+	c.until("the step", func() error {
+		if next, err := db.follower.TakeStep(); next != decide.Renew || err != nil {
+			return errors.Join(errors.New(string(next)), err)
+		}
+		return nil
+	})
+	if db.server.Current() != server {
+		t.Error("the server has stopped")
+	}
 }

@@ -1,10 +1,13 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"runtime"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -160,4 +163,62 @@ func TestReceiverAtTheEndOfATimeline(t *testing.T) {
 	c.configure(3, "recovery_min_apply_delay = 0")
 	c.must(next, "INSERT INTO t VALUES (3)")
 	c.untilRows(3, "3")
+}
+
+// The server goes on showing the wait for the disk in which a receiver was suspended.
+func TestDirectReceiverSuspendedDuringAWrite(t *testing.T) {
+	c := directCluster(t, "")
+	pid := process.Number(c.must(2, receiverPID)[0][0])
+	t.Cleanup(func() { _ = syscall.Kill(pid, syscall.SIGCONT) })
+	writing, stop := context.WithCancel(t.Context())
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	defer stop()
+	conn := c.client()
+	writer.Go(func() {
+		for err := error(nil); err == nil; {
+			_, err = conn.Query(writing, "SELECT pg_logical_emit_message(true, 'test', repeat('x', 200000))")
+		}
+	})
+	c.until("a write of the receiver", func() error {
+		check(t, syscall.Kill(pid, syscall.SIGSTOP))
+		wait := c.must(2, "SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'walreceiver'")[0][0]
+		if wait == "IO" && process.Suspended(pid) {
+			return nil
+		}
+		return errors.Join(errors.New("it waits for "+wait), syscall.Kill(pid, syscall.SIGCONT))
+	})
+	stop()
+	c.kill(3)
+	c.must(1, "INSERT INTO t VALUES (2)")
+}
+
+// An ordered copy waits while commits need the replica, and then outlasts a suspension of pg_basebackup.
+func TestCopyTakesTheTurnAndContinuesItsProgram(t *testing.T) {
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	db := c.nodes[1]
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
+	c.kill(3)
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
+	resume := c.suspend(1, "backend_type = 'checkpointer'") // a copy begins with a checkpoint
+	check(t, db.orderRecopy())
+	c.until("the refusal", func() error {
+		if trouble := db.role.Look().Trouble; !strings.Contains(fmt.Sprint(trouble), decide.ErrNeeded.Error()) {
+			return fmt.Errorf("the trouble is %v", trouble)
+		}
+		return nil
+	})
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.reopen(3)
+	c.demote(3, 2, 1)
+	c.until("pg_basebackup", func() error {
+		pids := process.OfConnection("-D\x00" + filepath.Join(db.server.Dir, "data."))
+		if process.SignalAll(pids, syscall.SIGSTOP); len(pids) == 0 {
+			return errors.New("it does not run")
+		}
+		return nil
+	})
+	resume()
+	c.must(1, "INSERT INTO t VALUES (3)")
+	c.untilRows(2, "3")
 }

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -86,7 +87,9 @@ func (c *versionCache) ask(program string) ([]byte, error) {
 		old.Size() == file.Size() && old.Mode() == file.Mode() && (string(head) != "#!" || time.Since(c.at) < pace.Patience) {
 		return c.answer, nil
 	}
-	answer, err := exec.Command(program, "--version").Output()
+	ctx, cancel := context.WithTimeout(context.Background(), pace.Patience)
+	defer cancel()
+	answer, err := exec.CommandContext(ctx, program, "--version").Output()
 	if err == nil {
 		c.file, c.at, c.answer = file, time.Now(), answer
 	}

@@ -203,6 +203,9 @@ func (s *Server) Stop(how syscall.Signal, limit time.Duration) (inTime bool) {
 // The results of State for a process that waits for an event, for a disk, where no signal reaches it, and for a CPU.
 const Asleep, onDisk, runnable = "S", "D", "R"
 
+// Suspended reports whether a signal or a debugger has stopped a process.
+func Suspended(pid int) bool { return strings.EqualFold(State(pid), "T") }
+
 func SignalAll(pids []int, signal syscall.Signal) {
 	for _, pid := range pids {
 		_ = syscall.Kill(pid, signal) // it may have ended

@@ -37,21 +37,3 @@ func OfServer(dir string) []int {
 	}
 	return nil
 }
-
-// OfClients returns nothing, see OfServer.
-func OfClients(string) []int { return nil }
-
-// OfSlotSync returns nothing, see OfServer.
-func OfSlotSync(string) []int { return nil }
-
-// OfReceivers returns nothing, see OfServer.
-func OfReceivers(string, int) []int { return nil }
-
-// ReplayWork returns nothing, see OfServer.
-func ReplayWork(string) string { return "" }
-
-// Work does not know on this system.
-func Work(...int) string { return "" }
-
-// State does not know on this system.
-func State(int) string { return "" }

@@ -130,13 +130,14 @@ func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState 
 	}
 	if o.Behind >= decide.StandstillAfter {
 		rows, _ := m.Quick.Query(ctx, session.QuickPatience, receiverOnDisk) // without an answer, the relay is safer
-		o.OnDisk = len(rows) > 0
+		o.OnDisk = len(rows) > 0 && !process.Suspended(process.Number(rows[0][0]))
 	}
 	return o
 }
 
-// receiverOnDisk has a row while the WAL receiver waits for the disk, which no other stream would cure.
-const receiverOnDisk = `SELECT 1 FROM pg_stat_get_activity(NULL)
+// receiverOnDisk returns the WAL receiver while it waits for the disk, which no other stream would cure. A suspended
+// receiver goes on showing its last wait.
+const receiverOnDisk = `SELECT pid FROM pg_stat_get_activity(NULL)
 	WHERE backend_type = 'walreceiver' AND wait_event_type = 'IO'`
 
 // fail puts off the next move.

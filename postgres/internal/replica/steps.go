@@ -71,7 +71,9 @@ func (f *Follower) act(next decide.Step, r Round) error {
 // prepareRenewal returns nil if the server may restart in advance now.
 func (f *Follower) prepareRenewal(r Round) error {
 	t, purpose := r.standing.Target, decide.ToLeave(r.standing.Quorum)
-	if !r.Limited {
+	if _, err := f.Server.InstalledGuard(); err != nil { // the server would not start again
+		return err
+	} else if !r.Limited {
 		_, _ = f.Chores.Query(t.Current, process.ShutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
 	} else if r.ownTurn { // its replay has stopped, so its WAL would fill the disk
 		purpose = decide.Insist
@@ -124,6 +126,11 @@ func (f *Follower) continueReplay(r Round) {
 // replace rewinds or copies the data. It is the only place where this engine destroys any.
 func (f *Follower) replace(how decide.Step, r Round) error {
 	t, began := r.standing.Target, time.Now()
+	if r.Ordered && r.Working { // the stream ends for the whole copy
+		if err := AskTurn(f.Peers, t, decide.ToLeave(r.standing.Quorum), true); err != nil {
+			return err
+		}
+	}
 	_ = f.RepairRelay() // after an error, the source cannot be opened
 	source, err := f.Peers.OpenSource(t)
 	if err != nil {

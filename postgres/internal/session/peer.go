@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
@@ -72,10 +73,17 @@ func (p *Peers) OpenSource(t role.Target) (*Source, error) {
 	if err != nil {
 		return nil, err
 	}
+	open, stop := context.WithCancel(t.Current)
 	s := &Source{home: p.Home, Target: t, listener: l}
 	s.Conninfo = Conninfo("host", dir, "port", strconv.Itoa(sourcePort), "user", process.ReplicationRole,
 		"dbname", "postgres", "passfile", p.Home.Path(process.PassFile), "gssencmode", "disable", "connect_timeout", "10")
+	s.running.Go(func() { // a program that stands still may be waiting for a long checkpoint, so none is killed
+		for role.Sleep(open, pace.PollSlow) == nil {
+			process.SignalAll(process.OfConnection(s.Conninfo), syscall.SIGCONT)
+		}
+	})
 	s.running.Go(func() {
+		defer stop()
 		files.Serve(t.Current, l, func(program net.Conn) {
 			s.running.Go(func() {
 				defer program.Close()

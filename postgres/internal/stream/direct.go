@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -123,11 +122,6 @@ func isClosed(c <-chan struct{}) bool {
 	default:
 		return false
 	}
-}
-
-// wantsDirect reports whether a client has read the service file during a move.
-func wantsDirect(hello pgwire.Startup) bool {
-	return strings.HasPrefix(hello.Get("application_name"), MemberPrefix)
 }
 
 // directFlow is what only a direct stream has. The mutex of the relay guards it.

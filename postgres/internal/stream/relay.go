@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"regexp"
+	"strings"
 	"sync"
 	"time"
 
@@ -127,7 +128,7 @@ func (r *Relay) serve(down *net.UnixConn) {
 	if err != nil {
 		return
 	}
-	if wantsDirect(hello) {
+	if strings.HasPrefix(hello.Get("application_name"), MemberPrefix) { // it has read the service file during a move
 		r.redirect(down, hello)
 		return
 	}

@@ -109,13 +109,8 @@ func (u *Usher) run(ctx context.Context, l net.Listener) {
 // awaitServer reports whether the server accepts connections. It waits for one that starts as primary: the replicas
 // would try again at once, and their handshakes would take the processors from that server.
 func (u *Usher) awaitServer(ctx context.Context) bool {
-	for began := time.Now(); !u.host.Ready(); {
-		if u.host.Starting == nil || !u.host.Starting() || time.Since(began) >= holdLimit {
-			return false
-		}
-		select {
-		case <-time.After(pace.RetryUrgent.First):
-		case <-ctx.Done():
+	for began := time.Now(); !u.host.Ready(); time.Sleep(pace.RetryUrgent.First) {
+		if ctx.Err() != nil || u.host.Starting == nil || !u.host.Starting() || time.Since(began) >= holdLimit {
 			return false
 		}
 	}
