@@ -222,3 +222,13 @@ func TestCopyTakesTheTurnAndContinuesItsProgram(t *testing.T) {
 	c.must(1, "INSERT INTO t VALUES (3)")
 	c.untilRows(2, "3")
 }
+
+func TestRestartsContinueASuspendedCheckpointer(t *testing.T) {
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	for _, id := range []protocol.NodeID{2, 1} {
+		c.untilWay(3, decide.RelayWay, decide.WaySetting)
+		c.suspend(id, "backend_type = 'checkpointer'")
+		check(t, c.nodes[id-1].restartServer(c.within()))
+		c.untilRows(id, "1")
+	}
+}

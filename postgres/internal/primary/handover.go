@@ -39,6 +39,7 @@ func (h *Handover) Prepare(ctx context.Context, plan failover.Handover) error {
 	h.Role.Update(func(cur *role.Standing) { cur.Planned = role.Planned{To: plan.To, Stays: plan.To == protocol.NoNode} })
 	h.Slots.holdWAL(ctx)
 	plan.Progress("writing a checkpoint")
+	defer time.AfterFunc(pace.Patience, h.Server.Continue).Stop()
 	for last := session.Forever; ; {
 		began := time.Now()
 		_, err := h.Chores.Query(ctx, session.Forever, "CHECKPOINT")

@@ -190,7 +190,7 @@ func (s *Server) Stop(how syscall.Signal, limit time.Duration) (inTime bool) {
 			case <-p.done:
 				return step.signal == how
 			case <-time.After(min(left, pace.PollSlow)):
-				SignalAll(OfServer(s.Data()), syscall.SIGCONT) // the postmaster waits for a suspended child too
+				s.Continue() // the postmaster waits for a suspended child too
 			}
 		}
 	}
@@ -199,6 +199,9 @@ func (s *Server) Stop(how syscall.Signal, limit time.Duration) (inTime bool) {
 	<-p.done
 	return false
 }
+
+// Continue lets the suspended processes of the server go on.
+func (s *Server) Continue() { SignalAll(OfServer(s.Data()), syscall.SIGCONT) }
 
 // The results of State for a process that waits for an event, for a disk, where no signal reaches it, and for a CPU.
 const Asleep, onDisk, runnable = "S", "D", "R"

@@ -37,6 +37,7 @@ func AskTurn(p *session.Peers, t role.Target, purpose decide.Purpose, unguided b
 // Restart stops the server for an operator, and lets the follower start it. A replica with a stream that works needs
 // the turn for that.
 func (f *Follower) Restart(ctx context.Context) error {
+	defer time.AfterFunc(pace.Patience, f.Server.Continue).Stop()
 	_, _ = f.Chores.Query(ctx, session.Forever, "CHECKPOINT") // so that the one of the shutdown is short
 	for began := time.Now(); ; {
 		now := f.Role.Look()

@@ -34,15 +34,11 @@ func (u *Usher) AwaitHandover(ctx context.Context, epoch protocol.Epoch, to prot
 func (u *Usher) awaitTurn(ctx context.Context, purpose decide.Purpose, node protocol.NodeID, epoch protocol.Epoch,
 	patience, poll time.Duration) (string, error) {
 	var wanted protocol.LSN
-	for began := time.Now(); ; {
+	for began := time.Now(); ; time.Sleep(poll) {
 		name, err := u.tryTurn(ctx, purpose, node, epoch, &wanted)
-		if !errors.Is(err, decide.ErrNotItsTurn) && !errors.Is(err, decide.ErrNeeded) || time.Since(began) >= patience {
+		passes := errors.Is(err, decide.ErrNotItsTurn) || errors.Is(err, decide.ErrNeeded)
+		if !passes || ctx.Err() != nil || time.Since(began) >= patience {
 			return name, err
-		}
-		select {
-		case <-time.After(poll):
-		case <-ctx.Done():
-			return "", err
 		}
 	}
 }
