@@ -77,11 +77,6 @@ type configuration struct {
 	index  uint64 // once this is committed, so is the configuration
 }
 
-func newLease(h *host, guard *fencing.Guard) *lease {
-	return &lease{host: h, guard: guard, renewals: fencing.Renewals{Local: h.local},
-		support: fencing.NewSupport(h.clock()), moved: make(chan struct{})}
-}
-
 // Bar implements failover.Lease: from now on this node supports no leader of an epoch below
 // epoch.
 func (l *lease) Bar(epoch protocol.Epoch) {

@@ -78,7 +78,8 @@ var _ failover.Lease = (*Transport)(nil)
 func NewTransport(inner Inner, opts Options) *Transport {
 	t := &Transport{Inner: inner}
 	h := newHost(&t.Inner, opts)
-	t.lease = newLease(h, opts.Guard)
+	t.lease = &lease{host: h, guard: opts.Guard, renewals: fencing.Renewals{Local: h.local},
+		support: fencing.NewSupport(h.clock()), moved: make(chan struct{})}
 	if opts.WriteTime == nil {
 		opts.WriteTime = func() time.Duration { return 0 }
 	}

@@ -35,7 +35,7 @@ func (o *Orchestrator) primaryKnown(p Primary) {
 		o.emit(Event{Name: EventNewPrimaryDetected, Epoch: p.Epoch, Node: p.Node,
 			Detail: fmt.Sprintf("node %d is primary of epoch %d", p.Node, p.Epoch)})
 		o.timesIneligible = 0 // failed promotions still count: every one of them commits a fork, too
-		o.memory.Replaced()
+		o.memory.Replaced(o.now, p.Node)
 		o.followedAlive, o.followedLost = false, false
 		if o.phase == following {
 			o.account = account{}

@@ -222,7 +222,7 @@ func (p *player) succeed(verb string, t succession.Table) {
 	case "failed":
 		p.planner.Note(t.Now, to, succession.Handover)
 	case "replaced":
-		p.planner.Replaced()
+		p.planner.Replaced(t.Now, to)
 	case "target":
 		if targets, err := t.Targets(to); err != nil {
 			p.say("refuse: %v", err)

@@ -18,17 +18,21 @@ const (
 	Candidacy                  // it has taken an offer and held a ballot, and has not become primary
 	Handover                   // as the target or as the primary, it has made a switchover of Next fail
 	Resignation                // it has given up a primacy that could not commit
+	Lapse                      // this node has replaced it within priorityDelay of its promotion
 )
 
 const (
-	// Window is how long a failure counts, except that of a handover.
+	// Window is how long a failure counts, except that of a handover and a lapse.
 	Window = pace.MemoryLong
 	// maxRemembered bounds the failures of one kind and node. The longest back-off needs fewer.
 	maxRemembered = 10
 )
 
 // Memory is the record of the nodes that have failed. The zero value is empty.
-type Memory struct{ failures map[culprit][]time.Time }
+type Memory struct {
+	failures map[culprit][]time.Time
+	before   streak // the last other primary, until this node succeeds it
+}
 
 type culprit struct {
 	node protocol.NodeID
@@ -54,7 +58,8 @@ func (m *Memory) Stood(now time.Time, id protocol.NodeID) {
 }
 
 // Replaced forgets the offers, because another node has become primary.
-func (m *Memory) Replaced() {
+func (m *Memory) Replaced(now time.Time, by protocol.NodeID) {
+	m.before = streak{node: by, since: now}
 	maps.DeleteFunc(m.failures, func(c culprit, _ []time.Time) bool { return c.kind == Offer || c.kind == Candidacy })
 }
 
@@ -77,7 +82,7 @@ func latest(times []time.Time) time.Time {
 // recent returns the times of the failures that still count, oldest first.
 func (m *Memory) recent(now time.Time, id protocol.NodeID, kind Failure) []time.Time {
 	window := Window
-	if kind == Handover { // its back-off would otherwise shrink before it has reached its limit
+	if kind == Handover || kind == Lapse { // its back-off would otherwise shrink before it has reached its limit
 		window = maxRemembered * pace.RetryRare.Most
 	}
 	return slices.DeleteFunc(slices.Clone(m.failures[culprit{id, kind}]),

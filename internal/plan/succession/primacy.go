@@ -85,6 +85,10 @@ func (p *Planner) Next(t Table) Step {
 
 // handover plans the switchover that no operator has asked for, if one is due and no back-off holds it up.
 func (p *Planner) handover(t Table) Step {
+	if t.Now.Sub(p.before.since) < priorityDelay {
+		p.Note(t.Now, p.before.node, Lapse)
+		p.before = streak{}
+	}
 	preferred, highest := protocol.NoNode, t.Nodes[t.Local].Priority
 	for _, id := range t.Candidates() {
 		if priority := t.Nodes[id].Priority; priority > highest && !t.Paused && t.ready(id) && t.keepsLease(id) {
@@ -99,7 +103,7 @@ func (p *Planner) handover(t Table) Step {
 		return Step{Do: Vacate}
 	case t.Nodes[t.Local].Maintenance && len(ready) > 0:
 		return Step{Do: Vacate, To: p.Best(t, ready)}
-	case due && slices.Contains(rested, preferred):
+	case due && slices.Contains(rested, preferred) && !p.backsOff(t.Now, preferred, Lapse):
 		p.preferred = streak{}
 		return Step{Do: Prefer, To: preferred}
 	}

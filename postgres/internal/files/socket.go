@@ -17,11 +17,7 @@ func Serve(ctx context.Context, l net.Listener, take func(net.Conn)) {
 	for conn, err := l.Accept(); !errors.Is(err, net.ErrClosed); conn, err = l.Accept() {
 		if err == nil {
 			take(conn)
-			continue
-		}
-		select {
-		case <-time.After(pace.Tick):
-		case <-ctx.Done():
+		} else if time.Sleep(pace.Tick); ctx.Err() != nil {
 			return
 		}
 	}

@@ -92,9 +92,7 @@ func (r *Relay) endStrays(ctx context.Context) error {
 		_ = syscall.Kill(pid, syscall.SIGTERM) // it may have exited
 	}
 	for err == nil && len(left) > 0 {
-		select {
-		case <-time.After(pace.PollUrgent):
-		case <-ctx.Done():
+		if time.Sleep(pace.PollUrgent); ctx.Err() != nil {
 			return fmt.Errorf("the WAL receiver with the pid %d does not exit: %w", left[0], context.Cause(ctx))
 		}
 		var all []int
