@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 )
 
 // matching returns the processes of this machine that meet a condition. A system without Linux's /proc has none.
@@ -41,9 +42,13 @@ func OfSlotSync(dir string) []int { return titled(dir, slotSyncTitle) }
 // OfReceivers returns the WAL receivers on the data in dir. It knows those of a postmaster by their parent too, because
 // root in a container cannot see the working directory of another user's process.
 func OfReceivers(dir string, postmaster int) []int {
+	data, _ := os.Stat(dir) // nil is the same as no file
+	parent, _ := os.Stat("/proc/" + strconv.Itoa(postmaster) + "/cwd")
 	return matching(func(pid int) bool {
-		return (postmaster != 0 && isChild(pid, postmaster) || Serves(pid, dir)) &&
-			hasTitle(pid, receiverTitle) && !hasTitle(pid, clientTitle) // a role can have that name too
+		at, hidden := os.Stat("/proc/" + strconv.Itoa(pid) + "/cwd") // a failover waits, and a title takes longer to read
+		return (hidden != nil || os.SameFile(at, data) || os.SameFile(at, parent)) &&
+			hasTitle(pid, receiverTitle) && !hasTitle(pid, clientTitle) && // a role can have that name too
+			(postmaster != 0 && isChild(pid, postmaster) || Serves(pid, dir))
 	})
 }
 
@@ -93,10 +98,16 @@ func titled(dir string, title *regexp.Regexp) []int {
 
 func hasTitle(pid int, title *regexp.Regexp) bool { return title.MatchString(procFile(pid, "cmdline")) }
 
-// procFile returns a file of a process in /proc, or "" if the process has ended.
+// procFile returns up to 8 kB of a file in /proc/PID, or "" if the process has ended. os.ReadFile takes twice as long.
 func procFile(pid int, name string) string {
-	text, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/" + name)
-	return string(text)
+	fd, err := syscall.Open("/proc/"+strconv.Itoa(pid)+"/"+name, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+	if err != nil {
+		return ""
+	}
+	defer func() { _ = syscall.Close(fd) }()
+	var text [8 << 10]byte
+	n, _ := syscall.Read(fd, text[:])
+	return string(text[:max(n, 0)])
 }
 
 func isChild(pid, parent int) bool {

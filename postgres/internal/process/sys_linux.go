@@ -48,16 +48,12 @@ func (in Programs) SyncData(_ context.Context, dir string) error {
 // working directory. A zombie does not. An ID from a lock file may belong to another server by now.
 func Serves(pid int, dir string) bool {
 	proc := "/proc/" + strconv.Itoa(pid)
-	exe, err := os.Readlink(proc + "/exe")
-	if err != nil || filepath.Base(strings.TrimSuffix(exe, " (deleted)")) != "postgres" {
+	if exe, _ := os.Readlink(proc + "/exe"); filepath.Base(strings.TrimSuffix(exe, " (deleted)")) != "postgres" {
 		return false
 	}
-	working, err := os.Stat(proc + "/cwd")
-	if err != nil {
-		return false
-	}
-	data, err := os.Stat(dir)
-	return err == nil && os.SameFile(working, data)
+	working, _ := os.Stat(proc + "/cwd") // after an error it is nil, which is the same as no file
+	data, _ := os.Stat(dir)
+	return os.SameFile(working, data)
 }
 
 // OfServer returns the processes of PostgreSQL on the data in dir.

@@ -39,16 +39,10 @@ func AskTurn(p *session.Peers, t role.Target, purpose decide.Purpose, unguided b
 func (f *Follower) Restart(ctx context.Context) error {
 	defer time.AfterFunc(pace.Patience, f.Server.Continue).Stop()
 	_, _ = f.Chores.Query(ctx, session.Forever, "CHECKPOINT") // so that the one of the shutdown is short
-	for began := time.Now(); ; {
-		now := f.Role.Look()
-		if !now.Target.Named() || !f.Relay.Progress().Working {
+	for began, now := time.Now(), f.Role.Look(); now.Target.Named() && f.Relay.Progress().Working; now = f.Role.Look() {
+		if refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true); refusal == nil {
 			break
-		}
-		refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true)
-		if refusal == nil {
-			break
-		}
-		if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*pace.Near.Work() {
+		} else if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*pace.Near.Work() {
 			return fmt.Errorf("PostgreSQL was not restarted: %w. See aiondb-ha status, and try again", refusal)
 		}
 	}
