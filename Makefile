@@ -309,7 +309,7 @@ upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commi
 		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade(Postgres)?$$' ./internal/lab/e2e
 
 .PHONY: bench-release
-bench-release: ## compare writes and failovers with those of the last release (OLD=commit); takes about two minutes
+bench-release: ## compare writes, failovers and idle CPU with the last release (OLD=commit); takes four minutes
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
 		$(GO) -C $$dir build ./cmd/aiondb-ha && \
 		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GO) test -run '^$$' -bench AgainstRelease -benchtime 41x ./internal/lab/e2e
