@@ -12,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -27,7 +28,7 @@ type stage struct {
 	refused         [4]atomic.Int64 // probes of /primary, by node
 }
 
-func newStage(t *testing.T) *stage {
+func newStage(t *testing.T, edits ...string) *stage {
 	s := &stage{T: t}
 	var servers []Server
 	for id := int64(1); id <= 3; id++ {
@@ -35,17 +36,24 @@ func newStage(t *testing.T) *stage {
 		t.Cleanup(node.Close)
 		servers = append(servers, Server{Data: node.Listener.Addr().String(), Probe: node.Listener.Addr().String()})
 	}
-	s.start(servers)
+	s.start(servers, edits...)
 	s.await("HAProxy has asked all nodes", func() bool { // until then it takes them for healthy
 		return min(s.refused[1].Load(), s.refused[2].Load(), s.refused[3].Load()) > 2
 	})
 	return s
 }
 
-func (s *stage) start(servers []Server) {
-	t := s.T
-	var err error
-	if s.Balancer, err = Start("../../../deploy/haproxy/haproxy.cfg", t.TempDir(), servers); err != nil {
+// start runs HAProxy with the example, in which edits replace old texts by new ones.
+func (s *stage) start(servers []Server, edits ...string) {
+	t, example := s.T, s.TempDir()+"/example.cfg"
+	text, err := os.ReadFile("../../../deploy/haproxy/haproxy.cfg")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(example, []byte(strings.NewReplacer(edits...).Replace(string(text))), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if s.Balancer, err = Start(example, t.TempDir(), servers); err != nil {
 		if errors.Is(err, ErrNotInstalled) {
 			t.Skip(err)
 		}
@@ -167,4 +175,24 @@ func TestSessionsEndWithANewPrimary(t *testing.T) {
 		}
 	}
 	s.session(s.Replicas, 3)
+}
+
+// One thread of HAProxy can choose the backend of the new primary before another has told that backend that the old
+// primary is down. A rule that always chooses the backend holds that moment.
+func TestNoSessionReachesAServerThatOnlySignals(t *testing.T) {
+	t.Parallel()
+	for node := int64(1); node <= 3; node++ {
+		s := newStage(t, "listen primary\n", fmt.Sprintf("listen primary\n    use_backend sessions%d\n", node))
+		old, before := node%3+1, s.refused[node].Load()
+		s.primary.Store(old)
+		s.await("HAProxy has asked again", func() bool { return s.refused[node].Load() > before+3 })
+		conn, err := net.Dial("tcp", s.Primary)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if reached := ask(conn); reached != node {
+			t.Errorf("the backend of node %d leads to node %d", node, reached)
+		}
+		conn.Close()
+	}
 }
