@@ -12,6 +12,7 @@ import (
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/hosts"
+	"github.com/aiondb/aiondb-ha/internal/priority"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 )
 
@@ -76,6 +77,12 @@ func (s *server) openData(ctx context.Context, cfg ha.Config) (err error) {
 	}
 	if s.process.Adapt != nil {
 		s.engine = s.process.Adapt(s.engine)
+	}
+	if s.engine.Forks {
+		if err := priority.Raise(); err != nil {
+			s.log.Info("this node cannot run ahead of its server, so many busy sessions can delay it; "+
+				"LimitNICE=-15 or CAP_SYS_NICE allows that", "reason", err)
+		}
 	}
 	cfg.Engine = string(s.engine.Name)
 	node := engines.Node{Settings: s.settings, Config: cfg, Environ: s.process.Environ, Prepare: s.prepare}

@@ -12,6 +12,7 @@ import (
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/priority"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -39,6 +40,7 @@ func (c roleCommand) follow(node *ha.Node, log hclog.Logger) (wait func()) {
 	events := node.Events(context.Background()) // until the node is closed
 	go func() {
 		defer close(done)
+		priority.LockOrdinaryThread()
 		look := time.NewTicker(pace.PollSlow) // not every change of the role is an event
 		defer look.Stop()
 		var last protocol.NodeRole

@@ -34,6 +34,8 @@ type Engine struct {
 	OtherUser bool
 	// Heavy means that even an empty database takes seconds and much disk space to create and to copy.
 	Heavy bool
+	// Forks means that the server has a process for each client, so the node needs a higher priority.
+	Forks bool
 	// Cold means that only the primary answers queries.
 	Cold bool
 

@@ -19,7 +19,7 @@ import (
 // Postgres is a PostgreSQL server beside the node.
 var Postgres = Engine{
 	Name: settings.EnginePostgres, Dir: "postgres",
-	Server: "PostgreSQL", PIDFile: "data/postmaster.pid", OtherUser: true, Heavy: true,
+	Server: "PostgreSQL", PIDFile: "data/postmaster.pid", OtherUser: true, Heavy: true, Forks: true,
 	Installed: func() error { _, err := postgres.FindBin(); return err }, Open: openPostgres, End: postgres.End,
 	Check: checkPostgres, Inspect: inspectPostgres,
 }

@@ -46,6 +46,7 @@ var layers = map[string][]string{
 	"internal/failstop": {"logstore", "internal/durable", "github.com/hashicorp/raft"},
 	"internal/pace":     {"protocol"},
 	"internal/pgwire":   {},
+	"internal/priority": {"golang.org/x/sys/unix"},
 	"postgres/guard":    {},
 	"internal/custody":  {"protocol"},
 	"internal/proxy": {"protocol", "api", "internal/logonce", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5",

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/internal/priority"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
@@ -85,7 +85,7 @@ func (s *Server) Spawn(l Launch, args, env []string) error {
 	go func() {
 		// The server gets a signal when the thread that started it ends. This goroutine
 		// occupies the thread for as long as the server runs.
-		runtime.LockOSThread()
+		priority.LockOrdinaryThread()
 		s.mu.Lock()
 		err := cmd.Start()
 		if err == nil {

@@ -1,0 +1,11 @@
+//go:build !linux
+
+package priority
+
+import "runtime"
+
+// Raise does nothing, because only Linux has a priority for each thread.
+func Raise() error { return nil }
+
+// LockOrdinaryThread binds the calling goroutine to its thread for good.
+func LockOrdinaryThread() { runtime.LockOSThread() }
