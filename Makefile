@@ -215,6 +215,10 @@ prove: ## run the long searches for a release, in stages that can be resumed (ST
 sim-day: ## simulate 24 hours of five nodes with mixed faults; takes about ten minutes
 	$(GO) test $(REPLAY) -count=1 -timeout 3h -v -run TestDay ./internal/lab/sim $(TESTFLAGS) -sim.day=24h
 
+.PHONY: sim-distance
+sim-distance: ## check how a simulated cluster serves in each layout, and in a day of changing links
+	$(GO) test $(REPLAY) -count=1 -timeout 3h -v -run '^TestDistance' ./internal/lab/sim $(TESTFLAGS) -sim.distance
+
 SEEDS ?= 10000
 
 .PHONY: sim-operator

@@ -29,7 +29,7 @@ func (db *database) Condition() failover.Condition {
 // deserted reports whether too few replicas for a write quorum have pulled lately. The caller holds mu.
 func (db *database) deserted() bool {
 	return db.promotion.Quorum.Durable(func(id protocol.NodeID) protocol.LSN {
-		if id == db.p.id || time.Since(later(db.promoted, db.pulled[id])) < pullTimeout {
+		if id == db.p.id || time.Since(later(db.promoted, db.pulled[id])) < db.p.c.patience(pullTimeout) {
 			return 1
 		}
 		return 0

@@ -377,9 +377,8 @@ func (db *database) pullOnce(d failover.Demotion) error {
 	cuts := db.cuts
 	db.mu.Unlock()
 	over, stop := db.watch(func() bool { return !db.follows(d) })
-	news, err := callUntil(over, db.p, d.Primary, databaseService, pullTimeout, func(there *process) ([]record, error) {
-		return there.db.serve(w)
-	})
+	news, err := callUntil(over, db.p, d.Primary, databaseService, db.p.c.patience(pullTimeout), parcelOf(w),
+		func(there *process) ([]record, error) { return there.db.serve(w) })
 	stop()
 	if err = cmp.Or(err, db.p.m.dataVolume.room()); err != nil {
 		return err
@@ -510,7 +509,7 @@ func (db *database) write(what uint64) error {
 // ackTimeout.
 func (db *database) awaitQuorum(p *failover.Promotion, lsn int) error {
 	there := false
-	db.await(ackTimeout, func() bool {
+	db.await(db.p.c.patience(ackTimeout), func() bool {
 		there = db.promotion == p && db.durable() >= lsn
 		return there || db.promotion != p
 	})
@@ -532,7 +531,7 @@ func (db *database) awaitGuard(p *failover.Promotion) error {
 	}
 	err := db.check(p)
 	if errors.Is(err, fencing.ErrLeaseExpired) {
-		ctx, cancel := context.WithTimeout(context.Background(), ackTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), db.p.c.patience(ackTimeout))
 		_ = p.Guard.Wait(ctx, p.Epoch)
 		cancel()
 		if err := db.p.pass(); err != nil {

@@ -20,6 +20,10 @@
 // command for it. At most one node is without a vote at a time, because the model database
 // counts a quorum of all nodes.
 //
+// With Script.Layout the network has distance. links delays each message as its link and TCP would, and a call pays
+// for a dial unless its pool has an idle connection. A probe then records the Service of the cluster. Runs without a
+// layout use none of this.
+//
 // With Script.Replog the databases are the real internal/replog; see replogDatabase.
 //
 // # What is checked

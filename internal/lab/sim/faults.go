@@ -38,6 +38,10 @@ func (c *cluster) who(w Who) *host {
 // inject injects a fault. It does not wait for its end.
 func (c *cluster) inject(f Fault) {
 	m, other := c.who(f.A), c.who(f.B)
+	if f.changesLinks() {
+		c.changeLinks(f, m, other)
+		return
+	}
 	if f.Kind == "rough" {
 		r := roughness{f.N, f.M, f.D}
 		c.fault(f, f.E, func() { c.net.roughen(r, 1) }, func() { c.net.roughen(r, -1) })
@@ -52,7 +56,7 @@ func (c *cluster) inject(f Fault) {
 		return
 	case "timing":
 		c.fault(f, f.D, func() { c.setTiming(time.Duration(f.N) * time.Millisecond) },
-			func() { c.setTiming(settings.CheckTimeout) })
+			func() { c.setTiming(c.timeout) })
 		return
 	}
 	victims := []*host{m}
@@ -139,7 +143,7 @@ func (c *cluster) inject(f Fault) {
 			})
 		}
 		c.fault(f, f.D, func() { restart(time.Duration(f.N) * time.Millisecond) },
-			func() { restart(settings.CheckTimeout) })
+			func() { restart(c.timeout) })
 	case "demote":
 		c.takeVote(f, m, (*raft.Raft).DemoteVoter)
 	case "remove":
@@ -187,6 +191,7 @@ func (c *cluster) down(f Fault, m *host, end func(*process)) {
 		return
 	}
 	c.ledger.logf("%v (node %d)", f, m.id)
+	c.service.note(func(s *Service, now time.Duration) { s.Downs = append(s.Downs, Down{now, m.id}) })
 	c.tasks.Go(func() {
 		end(p)
 		c.outlast(f.D)
@@ -245,7 +250,7 @@ func (c *cluster) setTiming(timeout time.Duration) {
 		defer func() { <-c.retiming }()
 		for !c.over.Load() && c.timings.Load() == order {
 			for _, p := range c.all() {
-				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+				ctx, cancel := context.WithTimeout(context.Background(), c.patience(time.Second))
 				done := p.CommitRule(ctx, write, err)
 				cancel()
 				if done == nil || c.timings.Load() != order {

@@ -5,9 +5,11 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 )
 
 // Mix configures Generate.
@@ -20,6 +22,7 @@ type Mix struct {
 	Ailing  bool          // databases fail, recover for long, hang, or restart
 	Witness bool          // the last node has no data
 	Replog  bool          // the databases are the real internal/replog
+	Far     bool          // the nodes have a layout, whose links change; see spread
 	Only    []string      // kinds of faults; nil: all
 	// Permanent has the kinds of faults that may last forever, and "absence"; see drawPermanent. With nil there is
 	// no liveness phase.
@@ -105,8 +108,54 @@ func Generate(seed uint64, mix Mix) Script {
 		s.Faults = append(s.Faults, drawPermanent(rng, at, mix)...)
 		s.Joining = true
 	}
+	if mix.Far {
+		s.spread(rng, at, mix)
+	}
 	slices.SortStableFunc(s.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 	return s
+}
+
+// spread gives a script a named or a drawn layout, and adds changes of the links to the faults, which go on until end.
+//
+// The timeout is the default, or two to eight round trips. Only safety is judged, because a lease is most at risk when
+// it barely suffices. The script is slowed down, so that its faults still last about as long as a lease.
+func (s *Script) spread(rng *rand.Rand, end time.Duration, mix Mix) {
+	s.Layout, s.Safety = drawLayout(s.Seed).Name, true
+	if names := layout.Names(); rng.IntN(2) == 0 {
+		s.Layout = names[rng.IntN(len(names))]
+	}
+	roundTrip := s.layout().RoundTrip()
+	if timeout := roundTrip * time.Duration(2+rng.IntN(7)); rng.IntN(4) > 0 && timeout > settings.CheckTimeout {
+		s.Timeout = timeout.Round(time.Millisecond)
+	}
+	ms := func(below time.Duration) time.Duration {
+		return time.Duration(rng.Int64N(int64(below) + 1)).Round(time.Millisecond)
+	}
+	for range 1 + mix.Faults/5 {
+		f := Fault{At: ms(end), Kind: linkKinds[rng.IntN(len(linkKinds))]}
+		if strings.HasPrefix(kinds[f.Kind].args, "ww") {
+			f.A, f.B = Primary, Who(strconv.Itoa(1+rng.IntN(mix.Nodes)))
+		}
+		switch f.Kind {
+		case "far", "link":
+			f.D = ms(300 * time.Millisecond)
+		case "lossy":
+			f.N = 1 + rng.IntN(200)
+		case "narrow":
+			f.N, f.M = 64+rng.IntN(2000), rng.IntN(1000)
+		case "redraw":
+			f.N = rng.IntN(1 << 20)
+		}
+		*f.length() = ms(5 * time.Second)
+		s.Faults = append(s.Faults, f)
+	}
+	slower := max(1, (s.Timeout+5*roundTrip)/(2*settings.CheckTimeout))
+	for i := range s.Faults {
+		f := &s.Faults[i]
+		if f.At *= slower; !f.permanent() {
+			*f.length() *= slower
+		}
+	}
 }
 
 // drawPermanent returns the faults that last forever. They begin among the other faults, which go on until end, or

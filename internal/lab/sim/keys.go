@@ -47,7 +47,7 @@ func (c *cluster) writeKeys(m *host, client int, done chan struct{}) {
 			continue
 		}
 		key := fmt.Sprintf("%d/%d/%d", m.id, client, i%keySlots)
-		ctx, cancel := context.WithTimeout(context.Background(), keyPatience)
+		ctx, cancel := context.WithTimeout(context.Background(), c.patience(keyPatience))
 		_, err := p.Propose(ctx, command.KvWrite{Key: []byte(key), Value: binary.BigEndian.AppendUint64(nil, i)})
 		cancel()
 		if err == nil && !p.isDead() { // a crash ends the syncs that a commit waits for

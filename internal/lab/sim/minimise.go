@@ -55,6 +55,9 @@ func simpler(s Script, try func(Script) bool) Script {
 	change(func(c *Script) { c.Rates = nil })
 	change(func(c *Script) { c.Snapshots = false })
 	change(func(c *Script) { c.Limited = false })
+	if !slices.ContainsFunc(s.Faults, Fault.changesLinks) {
+		change(func(c *Script) { c.Layout, c.Safety = "", false })
+	}
 	for i := range s.Faults {
 		if s.Faults[i].D != Forever {
 			change(func(c *Script) { c.Faults[i].D = c.Faults[i].D.Round(100 * time.Millisecond) })

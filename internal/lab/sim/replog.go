@@ -114,7 +114,7 @@ func (db *replogDatabase) write(what uint64) error {
 	if db.p.paused() {
 		return errHeld
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), ackTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), db.p.c.patience(ackTimeout))
 	defer cancel()
 	ack, _, err := db.Append(ctx, binary.LittleEndian.AppendUint64(nil, what))
 	if err != nil || db.p.isDead() {
@@ -132,7 +132,7 @@ func (db *replogDatabase) write(what uint64) error {
 // read is a linearizable read.
 func (db *replogDatabase) read() error {
 	since := db.p.c.ledger.readBegins()
-	ctx, cancel := context.WithTimeout(context.Background(), ackTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), db.p.c.patience(ackTimeout))
 	defer cancel()
 	var seen wal
 	_, err := db.Current(ctx, func() error {

@@ -27,7 +27,17 @@ type Script struct {
 	Replog    bool   // the databases are the real internal/replog, not the model
 	Early     bool   // with Replog: primaries send records before they have flushed them
 	Joining   bool   // the settings list only the founders, or for a new node one member
-	Faults    []Fault
+
+	// Layout places the nodes: a name of package layout, a round trip between all sites such as "150ms", or
+	// "drawn-SEED". With "" the network has no distance and no connections.
+	Layout string
+	// Timeout is the health check timeout in the settings of the nodes. 0: nobody sets one.
+	Timeout time.Duration
+	// Safety allows gaps of any length between writes, for a layout that the timeout does not suit. The distance ends
+	// with the last fault, and the cluster must then recover.
+	Safety bool
+
+	Faults []Fault
 }
 
 // Forever is the length of a permanent fault, which ends only after the liveness phase.
@@ -85,6 +95,12 @@ var kinds = map[string]struct{ args, what string }{
 	"replica": {"wd", "the same, but the new node has no vote for a while"},
 	"drain":   {"wd", "a node is in maintenance for a while"},
 	"rogue":   {"ww", "a follower tells another node to stand for election"},
+	"far":     {"dd", "all round trips are this much longer for a while"},
+	"link":    {"wwdd", "the round trip between two nodes is this much longer for a while"},
+	"lossy":   {"wwnd", "the link between two nodes loses this many ‰ of its packets"},
+	"narrow":  {"wwnnd", "the link between two nodes has this many kbit/s, and a queue of this many ms"},
+	"redraw":  {"nd", "the links are those of the layout that is drawn from this seed"},
+	"bulk":    {"d", "the primary, whichever node that is, fills the queues of its links"},
 }
 
 // permanentKinds lists the kinds of faults that can last forever.
@@ -138,6 +154,15 @@ func ParseScript(text string) (Script, error) {
 			s.Early = true
 		case "joining":
 			s.Joining = true
+		case "layout":
+			s.Layout = value
+			_, err = layoutNamed(value)
+		case "timeout":
+			if s.Timeout, err = time.ParseDuration(value); err == nil && s.Timeout <= 0 {
+				err = fmt.Errorf("want a positive duration")
+			}
+		case "safety":
+			s.Safety = true
 		default:
 			err = fmt.Errorf("unknown")
 		}
@@ -147,6 +172,9 @@ func ParseScript(text string) (Script, error) {
 	}
 	if s.Nodes < 1 || s.Nodes > 9 {
 		return s, fmt.Errorf("script: %d nodes, want 1 to 9", s.Nodes)
+	}
+	if s.Safety && s.Layout == "" {
+		return s, fmt.Errorf("script: safety needs a layout, such as layout=regions")
 	}
 	for _, part := range parts[1:] {
 		if strings.TrimSpace(part) == "" {
@@ -173,6 +201,9 @@ func (s Script) parseFault(words []string) (f Fault, err error) {
 	kind, there := kinds[f.Kind]
 	if args := words[2:]; !there || len(args) != len(kind.args) {
 		return f, fmt.Errorf("unknown fault or wrong number of arguments")
+	}
+	if f.changesLinks() && s.Layout == "" {
+		return f, fmt.Errorf("this fault needs a layout, such as layout=zones")
 	}
 	for i, arg := range words[2:] {
 		repeated := strings.Count(kind.args[:i], kind.args[i:i+1]) > 0
@@ -296,6 +327,15 @@ func (s Script) String() string {
 	}
 	if s.Joining {
 		text += " joining"
+	}
+	if s.Layout != "" {
+		text += " layout=" + s.Layout
+	}
+	if s.Timeout > 0 {
+		text += " timeout=" + s.Timeout.String()
+	}
+	if s.Safety {
+		text += " safety"
 	}
 	for _, f := range s.Faults {
 		text += "; " + f.String()

@@ -11,7 +11,7 @@ import (
 func TestScriptsReadAsTheyAreWritten(t *testing.T) {
 	for seed := range uint64(200) {
 		s := Generate(seed, Mix{Nodes: 3 + 2*int(seed%3), Faults: 40, Pace: time.Second, Drift: DriftAllowed,
-			Permanent: append([]string{"absence"}, permanentKinds...)})
+			Far: seed%2 == 0, Permanent: append([]string{"absence"}, permanentKinds...)})
 		again, err := ParseScript(s.String())
 		if err != nil || again.String() != s.String() {
 			t.Fatalf("%s\nis read as\n%s\n%v", s, again, err)
@@ -21,7 +21,8 @@ func TestScriptsReadAsTheyAreWritten(t *testing.T) {
 		"nodes=3; 1s", "nodes=3; x crash p 1s",
 		"nodes=3; 1s fall p 1s", "nodes=3; 1s crash", "nodes=3; 1s crash 4 1s", "nodes=3; 1s crash q 1s",
 		"nodes=3; 1s crash p -1s", "nodes=3; 1s rough a 1 1s 1s", "nodes=3; 1s wipe p forever",
-		"nodes=3; 1s slow p forever 1s"} {
+		"nodes=3; 1s slow p forever 1s", "nodes=3 layout=moon", "nodes=3 layout=drawn-x", "nodes=3 layout=-1s",
+		"nodes=3 timeout=0s", "nodes=3 safety", "nodes=3; 1s far 1s 1s", "nodes=3 layout=zones; 1s bulk forever"} {
 		if s, err := ParseScript(text); err == nil {
 			t.Errorf("%q is read as %q", text, s)
 		}

@@ -62,8 +62,7 @@ func (p *process) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if at < 0 {
 		return nil, errUnreachable
 	}
-	return callUntil(ctx.Done(), p, p.c.machines[at].id, databaseService, time.Hour, func(there *process) (net.Conn,
-		error) {
+	return open(ctx, p, p.c.machines[at].id, databaseService, func(there *process) (net.Conn, error) {
 		if there.replog == nil {
 			return nil, syscall.ECONNREFUSED
 		}
@@ -100,7 +99,7 @@ var _ net.Conn = (*stream)(nil)
 // segment is the data of one Write, or with nil the end of the stream.
 type segment struct {
 	data []byte
-	sent time.Time
+	sent time.Time // plus its time on the link
 }
 
 func newStream(p *process) *stream {
@@ -147,9 +146,10 @@ func (s *stream) Write(data []byte) (int, error) {
 }
 
 func (s *stream) send(data []byte) {
+	transit := s.p.c.links.transit(s.p.id, s.peer.p.id, parcel{bytes: len(data), streamed: true})
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.sending = append(s.sending, segment{data, time.Now()}); len(s.sending) == 1 {
+	if s.sending = append(s.sending, segment{data, time.Now().Add(transit)}); len(s.sending) == 1 {
 		s.p.c.tasks.Go(s.carry)
 	}
 }
