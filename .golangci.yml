@@ -60,7 +60,7 @@ linters:
       - path: ^(cmd/aiondb-ha/log_entry|internal/daemon/rolecommand|bench/etcd/clusters|bench/postgres/.*)\.go
         text: "G204"
       # These packages run our own binary.
-      - path: ^internal/lab/(localcluster|torture)/
+      - path: ^internal/lab/(localcluster|network|torture)/
         text: "G204|G702"
       # Random numbers for delays and reproducible tests, not for secrets.
       - path: ^(api/stream|failover/consensus/detect|internal/lab/(localcluster|torture)/|jsonlstore/vfs/memfs/|bench/)

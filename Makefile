@@ -269,11 +269,12 @@ pin: ## require the current commits of the stores, tidy all modules, and commit 
 MINUTES ?= 1
 PROFILE ?=
 ENGINE ?= demo
+LAYOUT ?=
 TRIALS  = $(BIN) torture --minutes 60 --target primary --profile "$(PROFILE)"
 
 .PHONY: torture
-torture: build ## run real nodes with every kind of fault for MINUTES=1 (ENGINE=postgres or aiondb), with a report
-	@$(BIN) torture --minutes $(MINUTES) --engine $(ENGINE) --report bin/torture.html
+torture: build ## run real nodes with every kind of fault for MINUTES=1 (ENGINE=postgres or aiondb, LAYOUT=regions)
+	@$(BIN) torture --minutes $(MINUTES) --engine $(ENGINE) --layout "$(LAYOUT)" --report bin/torture.html
 
 FAULTS ?= kill switchover terminate
 STEPS  ?= 50
@@ -289,6 +290,14 @@ pause-trials:
 flap-test: build ## run ten minutes with six busy processes per core (PROFILE=calm); fail if the primary changes
 	@$(BIN) torture --faults calm --minutes 10 --profile $(or $(PROFILE),calm) \
 		--busy $$((6 * $(CORES)))
+
+PERCENT ?= 100
+DISTANCE ?= Layouts|RoundTripsOfFailovers|WritesFollowTheDelay
+
+.PHONY: distance-test
+distance-test: ## run SQL servers in each layout without set timeouts, for an hour (PERCENT=10, DISTANCE=Layouts/far)
+	AIONDB_E2E_DISTANCE=$(PERCENT) $(GO) test -count=1 -timeout 3h -v -run 'Test$(subst |,|Test,$(DISTANCE))' \
+		./internal/lab/e2e
 
 .PHONY: flood
 flood: ## open 10,000 hostile connections during writes; fail if the p99 of writes more than doubles

@@ -13,6 +13,7 @@ import (
 
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/lab/torture"
 	"github.com/aiondb/aiondb-ha/internal/settings"
@@ -25,8 +26,8 @@ func (a *app) demoCommands() []*cobra.Command {
 			Use: "demo", Short: "start three nodes on this machine, kill the primary, and watch",
 			Long: "The nodes are real processes. The demo kills the primary with SIGKILL, and shows that another\n" +
 				"node takes over and that no acknowledged write is lost. On a terminal the cluster then keeps\n" +
-				"running until Ctrl-C, so that you can try to break it.",
-			Example: "aiondb-ha demo\naiondb-ha demo --engine postgres\n" +
+				"running until Ctrl-C, so that you can try to break it.\n\n" + layoutHelp(),
+			Example: "aiondb-ha demo\naiondb-ha demo --engine postgres\naiondb-ha demo --layout regions\n" +
 				"aiondb-ha demo --once --json | tail -1 | jq .lost_writes",
 		}, setupDemo),
 		a.data(&cobra.Command{
@@ -39,9 +40,13 @@ func (a *app) demoCommands() []*cobra.Command {
 					"On Linux, as root or with user namespaces, networks are cut and a disk is filled too. Ctrl-C ends\n"+
 					"the faults, and the result covers the time until then.\n"+
 					"\n"+
-					"Faults: %s.",
+					"Faults: %s.\n"+
+					"\n"+
+					"%s\n"+
+					"The default bounds grow by %d times the longest round trip of the layout.",
 				localcluster.MaxWithoutPrimary,
 				wrap(strings.Join(torture.FaultNames(), ", "), 90),
+				layoutHelp(), torture.BoundRoundTrips,
 			),
 			Example: "aiondb-ha torture --minutes 10 --report run.html\naiondb-ha torture --seed 7 --faults kill,pause",
 		}, setupTorture),
@@ -116,6 +121,32 @@ func profileEnv(profile string) ([]string, error) {
 	}, nil
 }
 
+// layoutFlag adds the flag for the distances between the nodes.
+func layoutFlag(fs *pflag.FlagSet) *string {
+	return fs.String("layout", "", "place the nodes as in the layout `NAME`, from the list above")
+}
+
+// layoutHelp describes the values of layoutFlag.
+func layoutHelp() string {
+	text := "Layouts, with round trips. Distance needs Linux, and root or user namespaces:"
+	for _, l := range layout.All() {
+		text += fmt.Sprintf("\n  %-8s %s", l.Name, l.Description)
+	}
+	return text
+}
+
+// namedLayout checks the value of layoutFlag; "" means loopback.
+func namedLayout(name string) (layout.Layout, error) {
+	if name == "" {
+		return layout.Layout{}, nil
+	}
+	l, err := layout.Named(name)
+	if err != nil {
+		return l, misused("%v", err)
+	}
+	return l, nil
+}
+
 // engineFlag adds the flags for the database of the nodes.
 func engineFlag(fs *pflag.FlagSet) *string {
 	fs.Func("aiondb-bin", "`PROGRAM` of AionDB's server (default: AIONDB_BIN, or aiondb on the PATH)",
@@ -143,6 +174,7 @@ func setupDemo(fs *pflag.FlagSet) runner {
 	keep := fs.String("keep", "", "keep data and logs in `DIR`, which must be new or empty")
 	engine := engineFlag(fs)
 	profile := profileFlag(fs)
+	layoutName := layoutFlag(fs)
 	return func(a *app, in *input) error {
 		chosen, err := installedEngine(*engine)
 		if err != nil {
@@ -152,9 +184,13 @@ func setupDemo(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
+		placed, err := namedLayout(*layoutName)
+		if err != nil {
+			return err
+		}
 		cfg := torture.DemoConfig{
 			Cluster: localcluster.Config{Nodes: *nodes, Dir: *keep, Env: env,
-				Engine: chosen},
+				Engine: chosen, Layout: placed},
 			Program: os.Args[0],
 			Version: version,
 			Play:    !*once && !in.json && (*play || term.IsTerminal(a.stdout)),
@@ -167,6 +203,11 @@ func setupDemo(fs *pflag.FlagSet) runner {
 		}
 		if err := cfg.Validate(); err != nil {
 			return misused("%v", err)
+		}
+		if done, err := isolated("demo", func(signals <-chan os.Signal) (int, string, bool) {
+			return torture.IsolateDemo(signals, cfg)
+		}); done {
+			return err
 		}
 		ctx, stop := untilEnded(a.ctx)
 		defer stop()

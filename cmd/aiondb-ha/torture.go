@@ -35,7 +35,7 @@ func setupTorture(fs *pflag.FlagSet) runner {
 	fs.IntVar(&cfg.Busy, "busy", 0, "run `N` busy processes meanwhile; every third writes and syncs")
 	fs.StringVar(&cfg.Report, "report", "", "write a report of the run to `FILE`, as HTML")
 	fs.StringVar(&cfg.Keep, "keep", "", "keep data, logs and records in `DIR`, which must be new or empty")
-	engine, profile := engineFlag(fs), profileFlag(fs)
+	engine, profile, placed := engineFlag(fs), profileFlag(fs), layoutFlag(fs)
 	return func(a *app, in *input) error {
 		if !(*minutes > 0) || *minutes > torture.MaxDuration.Minutes() { // also NaN
 			return misused("--minutes %v: want more than 0 and at most %v", *minutes, torture.MaxDuration.Minutes())
@@ -52,6 +52,14 @@ func setupTorture(fs *pflag.FlagSet) runner {
 		}
 		if cfg.Env, err = profileEnv(*profile); err != nil {
 			return err
+		}
+		if cfg.Layout, err = namedLayout(*placed); err != nil {
+			return err
+		}
+		for name, bound := range map[string]*time.Duration{"max-gap": &cfg.MaxGap, "max-wrong-probe": &cfg.MaxWrongProbe} {
+			if !fs.Changed(name) {
+				*bound = 0 // the default grows with the layout
+			}
 		}
 		cfg.Out = a.narration(in)
 		cfg.Style, cfg.Live = term.For(cfg.Out, a.getenv), term.IsTerminal(cfg.Out)
@@ -72,18 +80,26 @@ func parseFaults(list string) (faults []torture.Fault) {
 	return faults
 }
 
-// torture runs cfg, if possible in namespaces of its own.
-func (a *app) torture(in *input, cfg torture.Config) error {
+// isolated calls isolate with the signals that end a local cluster. If that has run a copy of this program, done is
+// true, and err is the result of the command.
+func isolated(command string, isolate func(<-chan os.Signal) (int, string, bool)) (done bool, err error) {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, endingSignals...)
 	defer signal.Stop(signals)
-	if code, killed, done := torture.Isolate(signals, cfg.Engine); done {
-		if killed != "" {
-			return fmt.Errorf("torture: ended by a signal: %s", killed)
-		}
-		return exitCode(code)
+	code, killed, done := isolate(signals)
+	if killed != "" {
+		return done, fmt.Errorf("%s: ended by a signal: %s", command, killed)
 	}
-	signal.Stop(signals)
+	return done, exitCode(code)
+}
+
+// torture runs cfg, if possible in namespaces of its own.
+func (a *app) torture(in *input, cfg torture.Config) error {
+	if done, err := isolated("torture", func(signals <-chan os.Signal) (int, string, bool) {
+		return torture.Isolate(signals, cfg.Engine)
+	}); done {
+		return err
+	}
 	ctx, stop := untilEnded(a.ctx)
 	defer stop()
 	context.AfterFunc(ctx, stop) // the second signal ends the program at once, and the nodes with it

@@ -256,6 +256,7 @@ func TestDemoUsage(t *testing.T) {
 		{[]string{"--nodes", "0"}, 2, "0 nodes: want 3 to 9"},
 		{[]string{"--nodes", "2"}, 2, "a failover takes at least 3"},
 		{[]string{"--nodes", "10"}, 2, "10 nodes"},
+		{[]string{"--layout", "moon"}, 2, `unknown layout "moon"`},
 		{[]string{"--nonsense"}, 2, "nonsense"},
 		{[]string{"more"}, 2, "more"},
 		{[]string{"--once", "--keep", full}, 1, "directory is not empty"},

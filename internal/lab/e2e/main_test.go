@@ -14,11 +14,15 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/network"
 )
 
 // binary is the program under test. TestMain builds it, with the race detector if the tests use
 // that.
 var binary string
+
+// binaryEnv names that program to a copy of the tests in namespaces.
+const binaryEnv = "AIONDB_E2E_BINARY"
 
 // logTail is how many bytes of a node's log are shown when a test has failed.
 const logTail = 12000
@@ -38,6 +42,9 @@ func TestMain(m *testing.M) {
 		}
 		return
 	}
+	if binary = os.Getenv(binaryEnv); binary != "" && network.Isolated() {
+		os.Exit(m.Run())
+	}
 	os.Exit(buildAndRun(m))
 }
 
@@ -51,6 +58,7 @@ func buildAndRun(m *testing.M) int {
 	}
 	defer os.RemoveAll(dir)
 	binary = filepath.Join(dir, "aiondb-ha")
+	_ = os.Setenv(binaryEnv, binary)
 	args := []string{"build", "-o", binary}
 	if raceDetector {
 		args = append(args, "-race")

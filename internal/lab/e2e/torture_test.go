@@ -163,6 +163,7 @@ func TestTortureUsage(t *testing.T) {
 		{[]string{"--require", "earthquake"}, 2, `unknown fault "earthquake"`},
 		{[]string{"--faults", "kill", "--require", "pause"}, 2, `"pause" is not among`},
 		{[]string{"--target", "leader"}, 2, `target "leader"`},
+		{[]string{"--layout", "moon"}, 2, `unknown layout "moon"`},
 		{[]string{"--busy", "-1"}, 2, "busy"},
 		{[]string{"--nonsense"}, 2, "nonsense"},
 		{[]string{"more"}, 2, "more"},

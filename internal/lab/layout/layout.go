@@ -42,7 +42,7 @@ type Layout struct {
 	Between [3]Link
 	// Witness is the node that votes and has no database. Zero means none.
 	Witness int
-	// BusyPerCore is the number of processes on each core that only compute.
+	// BusyPerCore is the number of processes on each core that compete with the nodes.
 	BusyPerCore int
 }
 
@@ -54,6 +54,9 @@ func (l Layout) Link(from, to int) Link {
 	}
 	return l.Between[a+b-3]
 }
+
+// Distant reports whether any link of the layout delays, limits or drops packets.
+func (l Layout) Distant() bool { return l.Between != [3]Link{} }
 
 // RoundTrip returns the longest round trip between two sites, with the most jitter and empty queues.
 func (l Layout) RoundTrip() time.Duration {

@@ -56,7 +56,8 @@ func (l *Load) write(ctx context.Context, id int) {
 			o.Key = fmt.Sprintf("%s%d-%d", againPrefix, id, n%l.cfg.Keys)
 		}
 		l.tried.Add(1)
-		o, ok := l.ask(request{node: node, path: databasePath, op: o}, l.cfg.Timeout)
+		o, ok := l.ask(request{node: node, path: databasePath, op: o, patience: max(patience, l.cfg.Timeout)},
+			l.cfg.Timeout)
 		if ok && o.Outcome == OK {
 			continue
 		}

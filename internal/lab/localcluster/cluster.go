@@ -1,6 +1,7 @@
 package localcluster
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -18,6 +19,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -95,6 +97,9 @@ type Config struct {
 	Spares int
 	// Host returns the address that the nodes of a machine listen on; nil means 127.0.0.1 for all.
 	Host func(machine int) string
+	// Layout names the witness, and tells the clients how long a write takes. With a layout, the nodes get no timeouts
+	// but those in Env. The caller provides the distance, through Host and Around.
+	Layout layout.Layout
 	// OwnSessions starts each node in a session of its own, as a service manager does. Linux divides processor time
 	// among sessions first, and each PostgreSQL backend has one: in one session, all nodes get the share of one backend.
 	OwnSessions bool
@@ -128,6 +133,7 @@ type Node struct {
 	APIAddr string // of the HTTP port: API, data, dashboard
 	WALAddr string // of the port for replicas of the database
 	OwnPort bool   // see Config
+	Witness bool   // it has no database
 	DataDir string
 	LogPath string
 }
@@ -268,9 +274,11 @@ func (c *Cluster) transport(plain *http.Transport) http.RoundTripper {
 	return plain
 }
 
-// NewLoad is like the function NewLoad, for all nodes of the cluster and their database.
+// NewLoad is like the function NewLoad, for the database of the cluster and the nodes that have it.
 func (c *Cluster) NewLoad(cfg LoadConfig) (*Load, error) {
-	cfg.Nodes, cfg.transport = c.Nodes(), c.transport
+	cfg.Nodes, cfg.transport = c.DataNodes(), c.transport
+	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout+2*c.cfg.Layout.RoundTrip())
+	cfg.slowCommits = c.cfg.Engine.Server != "" && c.cfg.Layout != layout.Layout{}
 	return NewLoad(cfg)
 }
 
@@ -308,7 +316,10 @@ func (c *Cluster) Environ(id protocol.NodeID) []string {
 	if environ := c.dialect().environ; environ != nil {
 		env = append(env, environ(c)...)
 	}
-	if c.cfg.Engine.Heavy {
+	if n.Witness {
+		env = append(env, "AIONDB_HA_WITNESS=true")
+	}
+	if c.cfg.Engine.Heavy && c.cfg.Layout == (layout.Layout{}) {
 		// All servers share a disk and its delays, above all while data is created and copied.
 		env = append(env, "AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=100",
 			"AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=500", "AIONDB_HA_ELECTION_TIMEOUT_MS=1200")

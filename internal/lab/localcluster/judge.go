@@ -272,6 +272,7 @@ type Verdict struct {
 	OK              bool       `json:"ok"`
 	Reason          string     `json:"reason,omitempty"` // why OK is false
 	Nodes           int        `json:"nodes"`
+	Layout          string     `json:"layout,omitempty"`
 	Failovers       []Failover `json:"failovers"`
 	AckedWrites     int        `json:"acked_writes"`
 	LostWrites      int        `json:"lost_writes"`       // acknowledged, and missing at the end

@@ -58,6 +58,9 @@ type LoadConfig struct {
 	Log string
 
 	transport func(*http.Transport) http.RoundTripper // nil: all requests go to the nodes
+	// slowCommits means that an ordinary commit may outlast sqlValid. A late answer then counts, unless it was overtaken:
+	// a later epoch acknowledged its first write while the client waited.
+	slowCommits bool
 }
 
 // Load is a number of clients that send requests to a cluster and record what they see,
@@ -83,6 +86,8 @@ type Load struct {
 	late    chan struct{}      // semaphore
 
 	requests context.Context // of all requests
+
+	ending sync.Mutex // with slowCommits, keeps the record in the order of Op.End
 
 	mu      sync.Mutex
 	ops     []Op

@@ -39,6 +39,7 @@ func (c *Cluster) newNode(machine int) (Node, error) {
 		APIAddr: addr(1),
 		WALAddr: addr(2),
 		OwnPort: c.cfg.OwnPort,
+		Witness: int(id) == c.cfg.Layout.Witness,
 		DataDir: filepath.Join(c.dir, "node-"+strconv.Itoa(machine)), // named after the first node on the machine
 		LogPath: filepath.Join(c.dir, "node-"+id.String()+".log"),
 	}
@@ -60,6 +61,11 @@ func (c *Cluster) newNode(machine int) (Node, error) {
 
 // Nodes returns the nodes by ID, without those that have left. The caller must not change the slice.
 func (c *Cluster) Nodes() []Node { return c.roster.Load().nodes }
+
+// DataNodes returns the nodes without the witness.
+func (c *Cluster) DataNodes() []Node {
+	return slices.DeleteFunc(slices.Clone(c.Nodes()), func(n Node) bool { return n.Witness })
+}
 
 // Node returns the node with that ID, which must exist, or have existed.
 func (c *Cluster) Node(id protocol.NodeID) Node { return c.roster.Load().all[id-1] }

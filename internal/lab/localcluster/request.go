@@ -84,8 +84,19 @@ func (l *Load) ask(r request, wait time.Duration) (o Op, ok bool) {
 // do sends a request, waits for the answer, and records both.
 func (l *Load) do(ctx context.Context, r request) Op {
 	o := r.op
+	var known protocol.Epoch // when the request began
+	if l.cfg.slowCommits {
+		known = l.Epoch()
+	}
 	o.Node, o.Start = r.node.ID, l.Now()
 	a, sent, err := l.send(ctx, r)
+	if l.cfg.slowCommits {
+		l.ending.Lock()
+		defer l.ending.Unlock()
+		if overtaken := known <= a.Epoch && a.Epoch < l.Epoch(); !overtaken {
+			a.valid = 0
+		}
+	}
 	o.End = l.Now()
 	o.Outcome, o.Code = outcome(a, sent, err, o.Kind)
 	if o.Outcome == OK && o.Kind != OpGet && a.valid > 0 && o.End-o.Start > a.valid {

@@ -2,10 +2,15 @@ package localcluster
 
 import (
 	"errors"
+	"io"
+	"net/http"
+	"strings"
 	"testing"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/demodb"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 func TestOutcome(t *testing.T) {
@@ -34,6 +39,39 @@ func TestOutcome(t *testing.T) {
 	} {
 		if got, _ := outcome(tt.a, tt.sent, tt.err, tt.kind); got != tt.want {
 			t.Errorf("%s: %s, want %s", tt.name, got, tt.want)
+		}
+	}
+}
+
+// lateServer acknowledges a write in epoch 1, after the answer has ceased to be valid.
+type lateServer struct{ meanwhile func() }
+
+func (s lateServer) RoundTrip(*http.Request) (*http.Response, error) {
+	s.meanwhile()
+	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{demodb.HeaderValid: {"1"}},
+		Body: io.NopCloser(strings.NewReader(`{"epoch":1}`))}, nil
+}
+
+// At distance, a slow commit counts. It is unknown only if it may be the old answer of a server that was stopped.
+func TestSlowCommits(t *testing.T) {
+	for name, tt := range map[string]struct {
+		slowCommits       bool
+		before, meanwhile protocol.Epoch // the latest that has acknowledged
+		want              Outcome
+	}{
+		"on loopback":                     {false, 1, 1, Unknown},
+		"at distance":                     {true, 1, 1, OK},
+		"overtaken":                       {true, 1, 2, Unknown},
+		"sent after a successor's answer": {true, 2, 2, OK}, // for DualPrimaryAcks to find
+	} {
+		l := &Load{cfg: LoadConfig{slowCommits: tt.slowCommits}, epoch: tt.before, change: make(chan struct{})}
+		l.http = &http.Client{Transport: lateServer{func() {
+			l.epoch = tt.meanwhile
+			l.start -= time.Second // moves the clock of the load ahead
+		}}}
+		o := l.do(t.Context(), request{node: Node{APIAddr: "node"}, path: databasePath, op: Op{Kind: OpPut}})
+		if o.Outcome != tt.want {
+			t.Errorf("%s: %s, want %s", name, o.Outcome, tt.want)
 		}
 	}
 }

@@ -62,7 +62,7 @@ const ServiceName = "demo"
 // its path.
 func (c *Cluster) WriteService() (string, error) {
 	var hosts, ports []string
-	for _, n := range c.Nodes() {
+	for _, n := range c.DataNodes() {
 		hosts, ports = append(hosts, c.dialect().host(n)), append(ports, strconv.Itoa(n.PostgresPort()))
 	}
 	path := filepath.Join(c.dir, "psql")

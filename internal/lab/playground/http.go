@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/http/httputil"
 	"net/url"
 	"slices"
 	"strconv"
@@ -38,15 +39,40 @@ type demo struct {
 	Faults  []fault                    `json:"faults"`
 }
 
-// Serve serves the dashboard on a listener of the loopback interface, and counts lost writes,
-// until ctx ends.
+// Serve serves the dashboard on a listener of the loopback interface, or on the socket of Forward. It counts lost
+// writes, until ctx ends.
 func (p *Playground) Serve(ctx context.Context, l net.Listener) {
-	server := httpapi.NewServer(p.handler(), hclog.NewNullLogger())
+	handler := p.handler()
+	if _, forwarded := l.(*net.UnixListener); !forwarded {
+		handler = guard(handler)
+	}
+	defer serve(l, handler)()
+	p.check(ctx)
+}
+
+// Forward serves the dashboard of a demo in other namespaces, until stop is called. It checks the callers, which that
+// demo cannot see. So no other user may have access to the socket.
+func Forward(l net.Listener, socket string) (stop func()) {
+	return serve(l, guard(&httputil.ReverseProxy{
+		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "demo" },
+		Transport: &http.Transport{DisableKeepAlives: true,
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return new(net.Dialer).DialContext(ctx, "unix", socket)
+			}},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) {
+			http.Error(w, "the demo is starting or has ended: see its terminal", http.StatusBadGateway)
+		},
+	}))
+}
+
+func serve(l net.Listener, handler http.Handler) (stop func()) {
+	server := httpapi.NewServer(handler, hclog.NewNullLogger())
 	var serving sync.WaitGroup
 	serving.Go(func() { _ = server.Serve(l) }) // it ends with Close
-	p.check(ctx)
-	_ = server.Close()
-	serving.Wait()
+	return func() {
+		_ = server.Close()
+		serving.Wait()
+	}
 }
 
 func (p *Playground) handler() http.Handler {
@@ -68,8 +94,13 @@ func (p *Playground) handler() http.Handler {
 			_ = json.NewEncoder(w).Encode(body) // the browser has gone
 		})
 	}
+	return mux
+}
+
+// guard passes on only the requests of a local browser, and actions only of the demo's user.
+func guard(next http.Handler) http.Handler {
 	// A page of another site must not kill nodes, not even under a name that leads to loopback.
-	sameOrigin := http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(mux, maxBodyBytes))
+	sameOrigin := http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(next, maxBodyBytes))
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if !api.Loopback((&url.URL{Host: r.Host}).Hostname()) {
 			http.Error(w, "open the demo at 127.0.0.1 or localhost", http.StatusForbidden)

@@ -15,9 +15,9 @@ const (
 	diskShare = 3
 )
 
-// startBusy starts n busy processes, and returns a function that ends them. At the latest they end
+// StartBusy starts n busy processes, and returns a function that ends them. At the latest they end
 // with this process. They write files in dir.
-func startBusy(n int, dir string) (stop func(), err error) {
+func StartBusy(n int, dir string) (stop func(), err error) {
 	var stops []func()
 	stop = func() {
 		for _, stop := range stops {

@@ -26,6 +26,8 @@ const (
 	// The demo counts writes and not seconds, so that it shows the same on any machine.
 	writesBefore  = 300
 	writesBetween = 150
+	// distantWriters is the number of clients at distance, where each write waits for a round trip.
+	distantWriters = 12
 
 	// gapLead is the time before the kill of a replica at which the search for gaps
 	// begins.
@@ -105,14 +107,22 @@ func Demo(ctx context.Context, cfg DemoConfig) (DemoVerdict, error) {
 	if cfg.Out == nil {
 		cfg.Out = io.Discard
 	}
+	var box sandbox = noSandbox{why: "the demo needs none"}
+	if cfg.Cluster.Layout.Distant() {
+		box = newSandbox(cfg.Cluster.Nodes)
+		cfg.Cluster.Host, cfg.Cluster.Around = box.Host, box.Around
+	}
+	cfg.Cluster.OwnSessions = cfg.Cluster.OwnSessions || cfg.Cluster.Layout.BusyPerCore > 0 // as busy processes have
 	d := &demo{
-		injector: newInjector(term.NewStory(cfg.Out, cfg.Style, cfg.Live), noSandbox{why: "the demo needs none"}),
+		injector: newInjector(term.NewStory(cfg.Out, cfg.Style, cfg.Live), box),
 		cfg:      cfg, began: time.Now(),
 		verdict: DemoVerdict{Verdict: localcluster.Verdict{
 			Nodes: cfg.Cluster.Nodes, Failovers: []localcluster.Failover{}, Version: cfg.Version,
+			Layout: cfg.Cluster.Layout.Name,
 		}},
 	}
-	err := d.run(ctx)
+	d.layout = cfg.Cluster.Layout
+	err := errors.Join(d.run(ctx), box.Close())
 	d.verdict.OK, d.verdict.Notes = err == nil, d.notes
 	if err != nil {
 		d.verdict.Reason = err.Error()
@@ -121,6 +131,9 @@ func Demo(ctx context.Context, cfg DemoConfig) (DemoVerdict, error) {
 }
 
 func (d *demo) run(ctx context.Context) (err error) {
+	if err := d.place(); err != nil {
+		return err
+	}
 	if d.cluster, err = localcluster.New(d.cfg.Cluster); err != nil {
 		return err
 	}
@@ -133,7 +146,13 @@ func (d *demo) run(ctx context.Context) (err error) {
 			d.verdict.Dir = d.cluster.Dir()
 		}
 	}()
+	stopBusy, err := StartBusy(BusyIn(d.layout), d.cluster.Dir())
+	if err != nil {
+		return err
+	}
+	defer stopBusy()
 	err = d.steps(ctx)
+	d.noteLateness()
 	d.verdict.DurationMS = localcluster.Milliseconds(time.Since(d.began))
 	if err == nil && d.cfg.Play {
 		err = d.play(ctx)
@@ -154,7 +173,7 @@ func (d *demo) steps(ctx context.Context) error {
 	for _, step := range []func(context.Context) error{
 		d.startNodes, d.elect, d.write, d.killPrimary, d.rejoin, d.killReplica, d.handOverWithProxy, d.prove,
 	} {
-		limited, cancel := context.WithTimeout(ctx, timeout)
+		limited, cancel := context.WithTimeout(ctx, d.scaled(timeout))
 		err := step(limited)
 		cancel()
 		if ctx.Err() != nil {
@@ -174,17 +193,19 @@ func (d *demo) startNodes(context.Context) error {
 	if d.cfg.Cluster.Engine.Server != "" {
 		what = "nodes, each with its " + d.cfg.Cluster.Engine.Server + " server,"
 	}
-	d.wrapped("  "+d.Bold("aiondb-ha demo")+"  ",
-		d.Dim(fmt.Sprintf("%d %s on this machine: one primary, %d replicas", n, what, n-1)))
+	roles := fmt.Sprintf("one primary, %d replicas", n-1)
+	if d.layout.Witness != 0 {
+		roles = fmt.Sprintf("%d with data, and a witness", n-1)
+	}
+	d.wrapped("  "+d.Bold("aiondb-ha demo")+"  ", d.Dim(fmt.Sprintf("%d %s on this machine: %s", n, what, roles)))
+	if d.layout.Name != "" {
+		d.wrapped("  "+d.Bold("layout")+"  ", d.layout.Description)
+	}
 	d.Line("")
 	if err := d.cluster.StartAll(); err != nil {
 		return err
 	}
-	table := term.NewTable("node", "pid", "cluster port", "dashboard")
-	for _, node := range d.cluster.Nodes() {
-		table.Row(d.Bold(node.ID.String()), fmt.Sprint(d.cluster.PID(node.ID)), node.Addr, d.Cyan("http://"+node.APIAddr+"/"))
-	}
-	d.Table(table)
+	d.Table(d.nodeTable())
 	d.wrapped("  ", d.Dim("data and logs in "+d.cluster.Dir()))
 	d.Line("")
 	return nil
@@ -215,8 +236,11 @@ func (d *demo) printTimeout(timeout time.Duration) {
 }
 
 func (d *demo) write(ctx context.Context) (err error) {
-	d.load, err = d.cluster.NewLoad(localcluster.LoadConfig{Log: filepath.Join(d.cluster.Dir(), "requests.jsonl")})
-	if err != nil {
+	cfg := localcluster.LoadConfig{Log: filepath.Join(d.cluster.Dir(), "requests.jsonl")}
+	if d.layout.Distant() {
+		cfg.Writers = distantWriters
+	}
+	if d.load, err = d.cluster.NewLoad(cfg); err != nil {
 		return err
 	}
 	if err := d.waitWrites(ctx, writesBefore); err != nil {
@@ -247,6 +271,9 @@ func (d *demo) fault(name, label string, node protocol.NodeID) time.Duration {
 func (d *demo) faultOver() { d.faults[len(d.faults)-1].To = d.load.Now() }
 
 func (d *demo) killPrimary(ctx context.Context) error {
+	if err := d.waitEligible(ctx); err != nil {
+		return err
+	}
 	old, err := d.primary(ctx)
 	if err != nil {
 		return err
@@ -315,6 +342,9 @@ func (d *demo) restart(ctx context.Context, id protocol.NodeID) (time.Duration, 
 		return 0, err
 	}
 	_, err := d.cluster.WaitWhole(ctx)
+	if err == nil {
+		err = d.waitEligible(ctx)
+	}
 	return time.Since(started), err
 }
 
@@ -325,7 +355,11 @@ func (d *demo) killReplica(ctx context.Context) error {
 		return err
 	}
 	victim := d.other(primary.NodeID, d.killed)
-	from := d.fault(faultKillReplica, "kill -9 a replica", victim)
+	role, back := "a replica", "has all data"
+	if d.cluster.Node(victim).Witness {
+		role, back = "the witness", "follows the primary"
+	}
+	from := d.fault(faultKillReplica, "kill -9 "+role, victim)
 	if err := d.kill(victim); err != nil {
 		return err
 	}
@@ -334,14 +368,14 @@ func (d *demo) killReplica(ctx context.Context) error {
 	}
 	gap := localcluster.LongestGap(d.load.Acks(), localcluster.Interval{From: from - gapLead, To: d.load.Now()}).Length()
 	d.verdict.ReplicaKillGapMS = localcluster.Milliseconds(gap)
-	d.heading("kill -9", "node %s, a replica: writes go on, the longest gap is %s",
-		d.Red(victim.String()), d.Bold(term.Millis(gap)))
+	d.heading("kill -9", "node %s, %s: writes go on, the longest gap is %s",
+		d.Red(victim.String()), role, d.Bold(term.Millis(gap)))
 	took, err := d.restart(ctx, victim)
 	if err != nil {
 		return err
 	}
 	d.faultOver()
-	d.detail("", "%s", d.Dim(fmt.Sprintf("node %d started again and has all data, after %s", victim, term.Millis(took))))
+	d.detail("", "%s", d.Dim(fmt.Sprintf("node %d started again and %s, after %s", victim, back, term.Millis(took))))
 	return nil
 }
 

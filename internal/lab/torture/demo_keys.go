@@ -3,7 +3,6 @@ package torture
 import (
 	"bytes"
 	"context"
-	"net"
 	"unicode"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/playground"
@@ -14,10 +13,10 @@ import (
 var keyActions = map[rune]playground.Action{'k': playground.Kill, 'f': playground.Freeze, 'r': playground.Revive}
 
 // printControls names the dashboard and the keys.
-func (d *demo) printControls(page net.Addr) {
+func (d *demo) printControls(page string) {
 	d.Line("  %s  the cluster keeps running under a light load, until %s", d.Bold("your turn"), d.Bold("Ctrl-C"))
 	d.Line("")
-	d.Line("    %s  the live timeline, with buttons for each node", d.Cyan("http://"+page.String()+"/"))
+	d.Line("    %s  the live timeline, with buttons for each node", d.Cyan("http://"+page+"/"))
 	if term.IsTerminal(d.cfg.Keys) {
 		d.Line("    %s kills the primary, %s freezes it, %s revives all; %s kills node 2", d.Bold("k"), d.Bold("f"),
 			d.Bold("r"), d.Bold("2k"))

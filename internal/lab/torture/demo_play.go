@@ -3,12 +3,12 @@ package torture
 import (
 	"context"
 	"fmt"
-	"net"
 	"strings"
 	"sync"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/network"
 	"github.com/aiondb/aiondb-ha/internal/lab/playground"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -33,7 +33,7 @@ func (d *demo) play(ctx context.Context) error {
 	var controls sync.WaitGroup
 	defer controls.Wait()
 	defer quit()
-	page, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	page, pageAddr, err := openPage(ctx)
 	if err != nil {
 		return fmt.Errorf("open a port for the dashboard: %w", err)
 	}
@@ -42,7 +42,7 @@ func (d *demo) play(ctx context.Context) error {
 	})
 	controls.Go(func() { ground.Serve(ctx, page) })
 	controls.Go(func() { term.ReadKeys(ctx, d.cfg.Keys, d.keys(ctx, ground, quit)) })
-	d.printControls(page.Addr())
+	d.printControls(pageAddr)
 	d.printSuggestions(ctx)
 	epoch := d.load.Epoch()
 	downSince := map[protocol.NodeID]time.Time{}
@@ -83,7 +83,7 @@ func (d *demo) play(ctx context.Context) error {
 // proveAgain repeats the proof for everything written so far. Without a primary there is
 // no data to compare with, which is not a failure.
 func (d *demo) proveAgain() error {
-	ctx, cancel := context.WithTimeout(context.Background(), lastProofTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), d.scaled(lastProofTimeout))
 	defer cancel()
 	primary, failure, err := d.judge(ctx)
 	if err != nil {
@@ -101,7 +101,7 @@ func (d *demo) news(format string, args ...any) {
 
 // printSuggestions lists commands to try.
 func (d *demo) printSuggestions(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, lastProofTimeout)
+	ctx, cancel := context.WithTimeout(ctx, d.scaled(lastProofTimeout))
 	defer cancel()
 	primary, err := d.primary(ctx)
 	if err != nil {
@@ -109,6 +109,13 @@ func (d *demo) printSuggestions(ctx context.Context) {
 	}
 	replica := d.other(primary.NodeID)
 	pid, api := d.cluster.PID(primary.NodeID), d.cluster.Node(replica).APIAddr
+	enter := "" // what precedes a command that uses the network
+	if d.layout.Distant() {
+		enter = fmt.Sprintf("nsenter -t %d -n ", d.cluster.PID(replica))
+		if network.InUserNamespace() {
+			enter += "-U --preserve-credentials "
+		}
+	}
 	database := [2]string{fmt.Sprintf("%s log tail -f %s", d.cfg.Program, d.cluster.Node(replica).WALDir()),
 		"the log of its database"}
 	if d.cfg.Cluster.Engine.Server != "" {
@@ -116,14 +123,14 @@ func (d *demo) printSuggestions(ctx context.Context) {
 		if err != nil {
 			return
 		}
-		database = [2]string{fmt.Sprintf("PGSERVICEFILE=%s psql service=%s", service, localcluster.ServiceName),
+		database = [2]string{fmt.Sprintf("PGSERVICEFILE=%s %spsql service=%s", service, enter, localcluster.ServiceName),
 			"SQL on the primary, wherever it is; the clients write to the table demo"}
 	}
 	for _, s := range [][2]string{
 		database,
 		{fmt.Sprintf("kill -9 %d", pid), "kills the primary; it is restarted after a while"},
-		{fmt.Sprintf("%s status --api http://%s", d.cfg.Program, api), "the cluster, from any node"},
-		{fmt.Sprintf("%s switchover --to %d --api http://%s", d.cfg.Program, replica, api),
+		{enter + fmt.Sprintf("%s status --api http://%s", d.cfg.Program, api), "the cluster, from any node"},
+		{enter + fmt.Sprintf("%s switchover --to %d --api http://%s", d.cfg.Program, replica, api),
 			"a planned change of the primary"},
 	} {
 		d.wrapped("    ", d.Dim("# "+s[1]))

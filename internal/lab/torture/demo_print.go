@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -38,6 +39,27 @@ func (d *demo) heading(title, format string, args ...any) {
 // detail writes another line of the step.
 func (d *demo) detail(title, format string, args ...any) {
 	d.wrapped("      "+pad(title, titleWidth)+"  ", fmt.Sprintf(format, args...))
+}
+
+// nodeTable lists the nodes. At distance, their own dashboards are out of a browser's reach.
+func (d *demo) nodeTable() *term.Table {
+	nodes := d.cluster.Nodes()
+	if !d.layout.Distant() {
+		table := term.NewTable("node", "pid", "cluster port", "dashboard")
+		for _, n := range nodes {
+			table.Row(d.Bold(n.ID.String()), fmt.Sprint(d.cluster.PID(n.ID)), n.Addr, d.Cyan("http://"+n.APIAddr+"/"))
+		}
+		return table
+	}
+	table := term.NewTable("node", "pid", "site", "round trip to site 1", "to site 2", "to site 3").Right(3, 4, 5)
+	for _, n := range nodes {
+		row := []string{d.Bold(n.ID.String()), fmt.Sprint(d.cluster.PID(n.ID)), fmt.Sprint(layout.Site(n.Machine))}
+		for site := 1; site <= layout.Sites; site++ {
+			row = append(row, fmt.Sprintf("%d ms", (2*d.layout.Link(n.Machine, site).Delay).Milliseconds()))
+		}
+		table.Row(row...)
+	}
+	return table
 }
 
 // printProof writes the result of the comparison.

@@ -22,8 +22,6 @@ const (
 	switchoverTimeout = 20 * time.Second
 	// afterResume is how long a combination lasts after its paused node was resumed.
 	afterResume = 300 * time.Millisecond
-
-	slowDelay, slowJitter, slowLoss = 15 * time.Millisecond, 10 * time.Millisecond, 2.0
 )
 
 // inject executes the fault of a step. All disruptions are over when it returns, even
@@ -52,20 +50,14 @@ func (j *injector) inject(ctx context.Context, s Step, node, other protocol.Node
 	case FaultFlap:
 		return repeat(ctx, s, func() error { return j.cutFor(ctx, s.For, j.pathsOf(node, true, true, s.Variant)...) })
 	case FaultSlowNet:
-		if err := j.sandbox.Slow(j.machine(node), slowDelay, slowJitter, slowLoss); err != nil {
-			return err
-		}
-		end := j.disrupt(Slow, node, protocol.NoNode)
-		hold(ctx, s.For)
-		end()
-		return j.sandbox.Fast(j.machine(node))
+		return j.slowFor(ctx, node, s.For)
 	case FaultDiskFull:
 		return j.fillDisk(ctx, s, node)
 	case FaultReadOnly:
 		return j.breakDisk(ctx, s, node)
 	case FaultSwitchover:
 		to := other
-		if s.Variant {
+		if s.Variant || j.cluster.Node(to).Witness {
 			to = protocol.NoNode // the best replica
 		}
 		j.switchover(ctx, node, to)
@@ -161,7 +153,7 @@ func (j *injector) pauseAll(ctx context.Context, s Step) error {
 // switchover requests a switchover through a third node, because any node must be able to
 // do that. A refusal is not a violation, because only the view of the clients counts.
 func (j *injector) switchover(ctx context.Context, from, to protocol.NodeID) bool {
-	ctx, cancel := context.WithTimeout(ctx, switchoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, j.scaled(switchoverTimeout))
 	defer cancel()
 	via := from
 	for _, n := range j.cluster.Nodes() {
@@ -179,7 +171,7 @@ func (j *injector) switchover(ctx context.Context, from, to protocol.NodeID) boo
 // storm requests a switchover from all nodes at the same time, each to its neighbour.
 // Most requests are refused.
 func (j *injector) storm(ctx context.Context, s Step) {
-	ctx, cancel := context.WithTimeout(ctx, switchoverTimeout)
+	ctx, cancel := context.WithTimeout(ctx, j.scaled(switchoverTimeout))
 	defer cancel()
 	nodes := j.cluster.Nodes()
 	for range s.Turns {
@@ -254,7 +246,7 @@ func (j *injector) wipe(ctx context.Context, s Step, id protocol.NodeID) error {
 // awaitOthers waits until the running nodes are well. If the primary was killed, they need a
 // primary of an epoch after the given one first.
 func (j *injector) awaitOthers(ctx context.Context, s Step, epoch protocol.Epoch) error {
-	limited, cancel := context.WithTimeout(ctx, wholeTimeout)
+	limited, cancel := context.WithTimeout(ctx, j.scaled(wholeTimeout))
 	defer cancel()
 	if s.Target == OnPrimary {
 		if _, err := j.load.WaitEpoch(limited, epoch); err != nil {
@@ -278,10 +270,10 @@ func removeContents(dir string) error {
 
 // aim makes a node primary if the step is to hit the primary.
 func (j *injector) aim(ctx context.Context, s Step, id protocol.NodeID) {
-	if s.Target != OnPrimary {
+	if s.Target != OnPrimary || j.cluster.Node(id).Witness {
 		return
 	}
-	limited, cancel := context.WithTimeout(ctx, successorTimeout)
+	limited, cancel := context.WithTimeout(ctx, j.scaled(successorTimeout))
 	defer cancel()
 	if p, err := j.cluster.WaitPrimary(limited, 0); err == nil && p.NodeID != id {
 		j.switchover(limited, p.NodeID, id)
@@ -300,7 +292,7 @@ func (j *injector) fillDisk(ctx context.Context, s Step, id protocol.NodeID) err
 	if err := j.sandbox.Free(n.DataDir); err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, diskPatience)
+	limited, cancel := context.WithTimeout(ctx, j.scaled(diskPatience))
 	defer cancel()
 	_, err := j.waitWhole(limited)
 	if err == nil || ctx.Err() != nil {
@@ -311,8 +303,9 @@ func (j *injector) fillDisk(ctx context.Context, s Step, id protocol.NodeID) err
 		j.cluster.Excuse(n.ID)
 		j.note("node %d ended while its disk was full; it was started again", n.ID)
 	} else {
-		j.note("node %d did not recover within %v after its disk had space again; it was restarted", n.ID, diskPatience)
-		if _, err := j.cluster.Terminate(n.ID, endGrace); err != nil {
+		j.note("node %d did not recover within %v after its disk had space again; it was restarted", n.ID,
+			j.scaled(diskPatience))
+		if _, err := j.cluster.Terminate(n.ID, j.scaled(endGrace)); err != nil {
 			return err
 		}
 	}
@@ -328,7 +321,7 @@ func (j *injector) resumeAndKill(ctx context.Context, s Step, id protocol.NodeID
 	if err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, successorTimeout)
+	limited, cancel := context.WithTimeout(ctx, j.scaled(successorTimeout))
 	defer cancel()
 	first, err := j.load.WaitEpoch(limited, epoch)
 	for err == nil && first.Node == id {

@@ -10,7 +10,9 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
+	"github.com/aiondb/aiondb-ha/internal/lab/network"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -32,6 +34,7 @@ type injector struct {
 	cluster *localcluster.Cluster
 	load    *localcluster.Load
 	sandbox sandbox
+	layout  layout.Layout
 	step    Step                       // under way
 	down    map[protocol.NodeID]func() // by stopped node: the function that ends its disruption
 	leaving protocol.NodeID            // is being removed, and does not start again
@@ -119,13 +122,13 @@ func (j *injector) kill(id protocol.NodeID) error {
 
 // terminate sends SIGTERM. The node is down until start.
 func (j *injector) terminate(id protocol.NodeID) error {
-	clean, err := j.cluster.Terminate(id, endGrace)
+	clean, err := j.cluster.Terminate(id, j.scaled(endGrace))
 	if err != nil {
 		return err
 	}
 	j.down[id] = j.disrupt(Down, id, protocol.NoNode)
 	if !clean {
-		j.violation("node %d did not end with status 0 within %v of SIGTERM", id, endGrace)
+		j.violation("node %d did not end with status 0 within %v of SIGTERM", id, j.scaled(endGrace))
 	}
 	return nil
 }
@@ -173,7 +176,7 @@ func (j *injector) pauseFor(ctx context.Context, id protocol.NodeID, d time.Dura
 // machine returns the machine of a node, or that of the clients for NoNode.
 func (j *injector) machine(id protocol.NodeID) int {
 	if id == protocol.NoNode {
-		return clientMachine
+		return network.Clients
 	}
 	return j.cluster.Node(id).Machine
 }
@@ -261,7 +264,7 @@ func (j *injector) other(not ...protocol.NodeID) protocol.NodeID {
 
 // choose returns the node that a step hits, and another one.
 func (j *injector) choose(ctx context.Context, s Step) (node, other protocol.NodeID, err error) {
-	ctx, cancel := context.WithTimeout(ctx, wholeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, j.scaled(wholeTimeout))
 	defer cancel()
 	primary, err := j.primary(ctx)
 	if err != nil {
@@ -298,6 +301,9 @@ func (j *injector) waitWhole(ctx context.Context) (localcluster.Status, error) {
 // writes.
 func (j *injector) waitRunning(ctx context.Context) (localcluster.Status, error) {
 	primary, err := j.cluster.WaitWhole(ctx)
+	if err == nil {
+		err = j.waitEligible(ctx)
+	}
 	if err == nil {
 		err = j.load.WaitAcks(ctx, 2)
 	}

@@ -21,7 +21,7 @@ const (
 // loginStorm kills every node, and starts all again while clients log in without a back-off. The storm lasts until a
 // write is acknowledged, and then for the time of the step. So a recovery that needs calm breaks the bound.
 func (j *injector) loginStorm(ctx context.Context, s Step) error {
-	calm := startLogins(ctx, j.cluster.Nodes())
+	calm := startLogins(ctx, j.cluster.DataNodes())
 	err := j.blackout(ctx, Step{Pick: s.Pick})
 	if err == nil {
 		limited, cancel := context.WithTimeout(ctx, wholeTimeout)

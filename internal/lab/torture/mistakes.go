@@ -48,7 +48,7 @@ func (j *injector) changeSettings(ctx context.Context, s Step, first protocol.No
 			return err
 		}
 	}
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), wholeTimeout)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.scaled(wholeTimeout))
 	defer cancel()
 	primary, err := j.primary(limited)
 	if err == nil {
@@ -63,7 +63,7 @@ func (j *injector) changeSettings(ctx context.Context, s Step, first protocol.No
 // changeTiming changes the timeouts of the cluster, and pauses the primary while the nodes adopt
 // them. Then it changes them back.
 func (j *injector) changeTiming(ctx context.Context, s Step, via protocol.NodeID) error {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), wholeTimeout)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.scaled(wholeTimeout))
 	defer cancel()
 	client := j.cluster.API(via)
 	usual, err := client.Timing(limited)
@@ -121,7 +121,7 @@ func (j *injector) restartWith(ctx context.Context, id protocol.NodeID, settings
 	if err := j.start(id); err != nil {
 		return err
 	}
-	limited, cancel := context.WithTimeout(ctx, wholeTimeout)
+	limited, cancel := context.WithTimeout(ctx, j.scaled(wholeTimeout))
 	defer cancel()
 	_, err := j.waitWhole(limited)
 	if ctx.Err() != nil {
@@ -177,7 +177,7 @@ func (j *injector) backlog(ctx context.Context, s Step, primary, replica protoco
 	}
 	value := []byte(strings.Repeat("\x01", api.MaxValueLen)) // takes six times as much in JSON
 	for i := range backlogValues {
-		limited, cancel := context.WithTimeout(ctx, successorTimeout)
+		limited, cancel := context.WithTimeout(ctx, j.scaled(successorTimeout))
 		_, err := j.cluster.API(primary).Put(limited, "backlog/"+protocol.NodeID(i).String(), value)
 		cancel()
 		if err != nil && ctx.Err() == nil {

@@ -50,7 +50,7 @@ func (r *run) watchProbes() (judge func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for ; ctx.Err() == nil; hold(ctx, trialEvery) {
-			for _, n := range r.cluster.Nodes() {
+			for _, n := range r.cluster.DataNodes() {
 				if w.nodes[n.ID] == nil {
 					seen := &nodeWatch{answers: map[string][]answer{}}
 					w.nodes[n.ID] = seen

@@ -113,14 +113,14 @@ func (r *run) configureServers(ctx context.Context) error {
 		return fmt.Errorf("draw the settings: %w", err)
 	}
 	quoted := strings.NewReplacer(`\`, `\\`, "'", "''").Replace(path)
-	for _, n := range r.cluster.Nodes() {
+	for _, n := range r.cluster.DataNodes() {
 		if err := errors.Join(appendLine(pgFile(n, "postgresql.conf"), "include '"+quoted+"'"),
 			appendLine(pgFile(n, "pg_ident.conf"), "aiondb_ha /. "+crowdRole)); err != nil {
 			return err
 		}
 	}
 	for _, n := range r.cluster.Nodes() {
-		if _, err := r.cluster.Terminate(n.ID, endGrace); err != nil {
+		if _, err := r.cluster.Terminate(n.ID, r.scaled(endGrace)); err != nil {
 			return err
 		}
 	}
@@ -149,7 +149,7 @@ func (r *run) redraw(ctx context.Context, s Step) error {
 		return fmt.Errorf("draw new settings: %w", err)
 	}
 	r.printSettings()
-	ctx, cancel := context.WithTimeout(ctx, successorTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.scaled(successorTimeout))
 	defer cancel()
 	for _, n := range r.cluster.Nodes() {
 		_ = execute(ctx, n, "SELECT pg_reload_conf()") // one that is starting keeps other settings, as happens to users

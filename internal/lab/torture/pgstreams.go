@@ -37,7 +37,7 @@ func (r *run) prepareStreams(ctx context.Context, s Step) {
 	if kind < 3 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, directTimeout+moveSpan)
+	ctx, cancel := context.WithTimeout(ctx, r.scaled(directTimeout+moveSpan))
 	defer cancel()
 	if err := r.awaitDirect(ctx); err != nil {
 		r.note("not all replicas stream directly: %v", err)
@@ -57,7 +57,7 @@ func (r *run) damageRelays(s Step) {
 		return
 	}
 	random := drawing(r.cfg.Seed, "relays", s.N)
-	for _, n := range r.cluster.Nodes() {
+	for _, n := range r.cluster.DataNodes() {
 		dir := filepath.Join(n.PostgresDir(), "r")
 		socket, service := pgwire.SocketPath(dir, 1), filepath.Join(dir, "service")
 		damages := []func() error{
@@ -75,7 +75,7 @@ func (r *run) damageRelays(s Step) {
 
 // awaitDirect undoes what earlier steps have done to the direct streams, and waits for them.
 func (r *run) awaitDirect(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, directTimeout)
+	ctx, cancel := context.WithTimeout(ctx, r.scaled(directTimeout))
 	defer cancel()
 	primary, err := r.primary(ctx)
 	if err != nil {
@@ -113,9 +113,9 @@ func (r *run) awaitDirect(ctx context.Context) error {
 func (r *run) causeMoves(ctx context.Context, random *rand.Rand) {
 	var err error
 	if random.IntN(3) == 0 {
-		_, err = r.cluster.API(r.cluster.Nodes()[0].ID).SetSetting(ctx, waySetting, "relay")
+		_, err = r.cluster.API(r.cluster.DataNodes()[0].ID).SetSetting(ctx, waySetting, "relay")
 	} else {
-		for _, n := range r.cluster.Nodes() {
+		for _, n := range r.cluster.DataNodes() {
 			err = errors.Join(err, execute(ctx, n, "SELECT pg_terminate_backend(pid) FROM pg_stat_replication "+
 				"WHERE application_name LIKE 'aiondb_ha_node%'"))
 		}
@@ -133,7 +133,7 @@ func (r *run) countDirect(ctx context.Context) {
 	if !r.drawsForPostgres() {
 		return
 	}
-	if slices.ContainsFunc(r.cluster.Nodes(), func(n localcluster.Node) bool {
+	if slices.ContainsFunc(r.cluster.DataNodes(), func(n localcluster.Node) bool {
 		s, err := r.cluster.Status(ctx, n.ID)
 		return err == nil && s.Condition != nil && s.Condition.Stream == "direct"
 	}) {

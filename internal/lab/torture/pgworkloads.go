@@ -92,9 +92,9 @@ func (r *run) startWorkload(ctx context.Context, s Step) (name string, stop func
 		return "", func() {}
 	}
 	life, end := context.WithCancel(ctx)
-	setup, cancel := context.WithTimeout(life, workloadTimeout)
+	setup, cancel := context.WithTimeout(life, r.scaled(workloadTimeout))
 	defer cancel()
-	w := &workload{step: s.N, nodes: r.cluster.Nodes(), life: life, setup: setup}
+	w := &workload{step: s.N, nodes: r.cluster.DataNodes(), life: life, setup: setup}
 	stop = func() { end(); w.running.Wait() }
 	drawn := pgWorkloads[drawing(r.cfg.Seed, "workload", s.N).IntN(len(pgWorkloads))]
 	primary, err := r.primary(setup)

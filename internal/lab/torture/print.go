@@ -17,6 +17,9 @@ func (r *run) printIntro() {
 	r.Line("")
 	r.Line("  %s  %d nodes, %v, seed %d", r.Bold("torture"), v.Nodes, r.cfg.Duration, v.Seed)
 	r.Line("  network  %s", v.Network)
+	if v.Layout != "" {
+		r.Line("  layout   %s; at most %v without a primary", r.layout.Description, r.cfg.MaxGap)
+	}
 	r.Line("  disk     %s", v.Disk)
 	r.printSettings()
 	if len(v.LeftOut) > 0 {
@@ -145,7 +148,11 @@ func (r *run) printVerdict() {
 		r.Line("  data, logs and records: %s", v.Dir)
 	}
 	if !v.OK {
-		r.Line("  to repeat this script: --seed %d", v.Seed)
+		flags := fmt.Sprintf("--seed %d", v.Seed)
+		if v.Layout != "" {
+			flags += " --layout " + v.Layout
+		}
+		r.Line("  to repeat this script: %s", flags)
 	}
 }
 

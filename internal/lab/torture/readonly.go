@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/lab/network"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -51,7 +52,7 @@ func (j *injector) failOn(ctx context.Context, s Step, id protocol.NodeID, disk 
 	if err := j.start(id); err != nil {
 		return err
 	}
-	whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), wholeTimeout)
+	whole, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.scaled(wholeTimeout))
 	defer cancel()
 	if _, err := j.waitWhole(whole); err != nil {
 		return err
@@ -70,7 +71,7 @@ func (j *injector) failOn(ctx context.Context, s Step, id protocol.NodeID, disk 
 		return err
 	}
 	j.down[id] = j.disrupt(Down, id, protocol.NoNode)
-	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), failureTimeout)
+	ending, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.scaled(failureTimeout))
 	defer cancel()
 	ended := j.cluster.WaitExit(ending, id)
 	output, err := os.ReadFile(log)
@@ -155,7 +156,7 @@ func (d loopDisk) run(script string) error {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "sh", "-ec", script)
 	cmd.Env = append(os.Environ(), "DIR="+d.dir, "IMAGE="+d.image(), "ASIDE="+d.dir+".aside", "SIZE="+loopDiskSize,
-		"MKFS="+tool("mkfs.ext4"))
+		"MKFS="+network.Tool("mkfs.ext4"))
 	if said, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("the loop disk at %s: %w: %s", d.dir, err, strings.TrimSpace(string(said)))
 	}

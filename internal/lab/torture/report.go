@@ -63,21 +63,21 @@ type timeline struct {
 	Ticks         []label
 }
 
-// layout builds a timeline.
-type layout struct {
+// drafter builds a timeline.
+type drafter struct {
 	from, until time.Duration
 	scale       float64 // pixels per second
 	timeline
 }
 
-func (l *layout) x(at time.Duration) float64 {
+func (l *drafter) x(at time.Duration) float64 {
 	at = min(max(at, l.from), l.until)
 	return math.Round((at-l.from).Seconds()*l.scale*10) / 10
 }
 
 // add adds a bar for something that lasted from one time to another. It does nothing if
 // that is outside the timeline.
-func (l *layout) add(from, to time.Duration, y, h float64, class, text, title string) {
+func (l *drafter) add(from, to time.Duration, y, h float64, class, text, title string) {
 	if to < l.from || from > l.until {
 		return
 	}
@@ -95,7 +95,7 @@ func seconds(d time.Duration) string { return fmt.Sprintf("%.2f s", d.Seconds())
 // draw makes the timeline of a run: the faults, the primaries, the disruptions of each
 // node, and the acknowledged writes.
 func draw(rec record, f localcluster.Finding) timeline {
-	l := &layout{from: rec.from, until: max(rec.until, rec.from+time.Second)}
+	l := &drafter{from: rec.from, until: max(rec.until, rec.from+time.Second)}
 	span := (l.until - l.from).Seconds()
 	l.Width = min(max(span*pixelsPerSecond, minWidth), maxWidth)
 	l.scale = l.Width / span
@@ -163,7 +163,7 @@ func draw(rec record, f localcluster.Finding) timeline {
 const maxColours = 7
 
 // disruption adds a disruption to the lane of a node, if it concerns that node.
-func (l *layout) disruption(d Disruption, node protocol.NodeID, top float64) {
+func (l *drafter) disruption(d Disruption, node protocol.NodeID, top float64) {
 	text, peer := string(d.Kind), d.Peer
 	switch {
 	case d.Kind == Cut && d.Peer == node:
@@ -191,7 +191,7 @@ func (l *layout) disruption(d Disruption, node protocol.NodeID, top float64) {
 }
 
 // writes draws the rate of acknowledged writes.
-func (l *layout) writes(acks []localcluster.Op, top float64) {
+func (l *drafter) writes(acks []localcluster.Op, top float64) {
 	span := l.until - l.from
 	bucket := max(minBucket, time.Duration(float64(span)*2/l.Width))
 	counts := make([]int, int(span/bucket)+1)
@@ -219,7 +219,7 @@ func (l *layout) writes(acks []localcluster.Op, top float64) {
 }
 
 // gaps marks the times without an acknowledged write.
-func (l *layout) gaps(f localcluster.Finding, h localcluster.History, top float64) {
+func (l *drafter) gaps(f localcluster.Finding, h localcluster.History, top float64) {
 	last := l.from
 	note := func(to time.Duration) {
 		if to-last < gapShown {
@@ -250,7 +250,7 @@ func (l *layout) gaps(f localcluster.Finding, h localcluster.History, top float6
 }
 
 // ticks adds the time axis.
-func (l *layout) ticks() {
+func (l *drafter) ticks() {
 	every := time.Second
 	for _, nice := range []time.Duration{time.Second, 2 * time.Second, 5 * time.Second, 10 * time.Second,
 		30 * time.Second, time.Minute,

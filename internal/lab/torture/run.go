@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -75,10 +76,13 @@ type Config struct {
 	Steps int
 	// Target restricts the faults that could hit any node to one target; "": any.
 	Target Target
+	// Layout places the machines; the zero value means loopback.
+	Layout layout.Layout
 	// MaxGap is the longest permitted time without an acknowledged write while a quorum is
-	// connected; 0 means localcluster.MaxWithoutPrimary.
+	// connected; 0 means localcluster.MaxWithoutPrimary and BoundRoundTrips.
 	MaxGap time.Duration
-	// MaxWrongProbe is how long a probe may contradict what a client of PostgreSQL finds; 0 means the constant.
+	// MaxWrongProbe is how long a probe may contradict what a client of PostgreSQL finds; 0 means the constant
+	// and BoundRoundTrips.
 	MaxWrongProbe time.Duration
 	// Plain leaves PostgreSQL with its default settings, without other workloads, and its probes unchecked.
 	Plain bool
@@ -209,7 +213,10 @@ func Run(ctx context.Context, cfg Config) (Verdict, error) {
 		},
 	}
 	r.binary, r.diskMachine, r.voters = cfg.Binary, cfg.Nodes, []electorate{firstVoters(cfg.Nodes)}
-	r.engine = cfg.Engine
+	r.engine, r.layout = cfg.Engine, cfg.Layout
+	r.cfg.MaxGap = cmp.Or(cfg.MaxGap, r.scaled(localcluster.MaxWithoutPrimary))
+	r.cfg.MaxWrongProbe = cmp.Or(cfg.MaxWrongProbe, r.scaled(MaxWrongProbe))
+	r.verdict.Layout, r.verdict.MaxGapMS = cfg.Layout.Name, localcluster.Milliseconds(r.cfg.MaxGap)
 	err := errors.Join(r.run(ctx), box.Close())
 	if err != nil {
 		r.verdict.Reason = err.Error()
@@ -222,6 +229,9 @@ func Run(ctx context.Context, cfg Config) (Verdict, error) {
 }
 
 func (r *run) run(ctx context.Context) (err error) {
+	if err := r.place(); err != nil {
+		return err
+	}
 	if r.dir, err = newRunDir(r.cfg.Keep); err != nil {
 		return err
 	}
@@ -231,6 +241,7 @@ func (r *run) run(ctx context.Context) (err error) {
 		}
 	}
 	failure := r.torture(ctx)
+	r.noteLateness()
 	if r.cluster != nil {
 		done := r.Waiting(func() string { return "stopping the nodes" })
 		r.cluster.Shutdown(true)
@@ -258,7 +269,7 @@ func (r *run) torture(ctx context.Context) error {
 		return err
 	}
 	r.printIntro()
-	stopBusy, err := startBusy(r.cfg.Busy, r.dir.path)
+	stopBusy, err := StartBusy(r.cfg.Busy+BusyIn(r.layout), r.dir.path)
 	if err != nil {
 		return err
 	}
@@ -288,7 +299,7 @@ func (r *run) newScheduler() (*Scheduler, error) {
 			asked = asked || f == spec.fault
 		}
 		possible := map[need]bool{
-			needsNothing: true, needsNetwork: r.sandbox.CanCut(), needsNetem: r.sandbox.CanSlow(),
+			needsNothing: true, needsNetwork: r.sandbox.CanCut(), needsLine: r.sandbox.CheckDistance() == nil,
 			needsDisk:     r.sandbox.CanFill() && !r.engine.Heavy,       // the disk is too small for its data
 			needsLoop:     r.sandbox.CanBreak() && r.cfg.Database == "", // another program need not end with its node
 			needsPostgres: r.engine.Name == engines.Postgres.Name,
@@ -322,7 +333,7 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	cfg := localcluster.Config{
 		Nodes: r.cfg.Nodes, Spares: spareMachines, Binary: r.cfg.Binary, Args: []string{NodeCommand},
 		Dir: filepath.Join(r.dir.path, "cluster"), Env: slices.Concat(r.engine.Stress, r.cfg.Env), Engine: r.engine,
-		Host: r.sandbox.Host, Around: r.sandbox.Around, OwnSessions: true,
+		Host: r.sandbox.Host, Around: r.sandbox.Around, OwnSessions: true, Layout: r.layout,
 		NodeEnv: func(n localcluster.Node) []string { return r.settings[n.ID] },
 	}
 	if r.cfg.Database != "" {
@@ -372,7 +383,7 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 func (r *run) steps(ctx context.Context, scheduler *Scheduler) error {
 	timed, cancel := context.WithTimeout(ctx, r.cfg.Duration)
 	defer cancel()
-	required := scheduler.require(r.cfg.Required, cmp.Or(r.cfg.MaxGap, localcluster.MaxWithoutPrimary))
+	required := scheduler.require(r.cfg.Required, r.cfg.MaxGap)
 	for n := 0; r.cfg.Steps == 0 || n < r.cfg.Steps; n++ {
 		if n == required {
 			ctx = timed
@@ -449,7 +460,7 @@ func (r *run) doStep(ctx context.Context, s Step) error {
 // recovered waits until the cluster has recovered, even if the run is interrupted, so
 // that the last step is complete.
 func (r *run) recovered(when string) error {
-	ctx, cancel := context.WithTimeout(context.Background(), wholeTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), r.scaled(wholeTimeout))
 	defer cancel()
 	for _, n := range r.cluster.Nodes() {
 		if r.down[n.ID] != nil && !r.cluster.Running(n.ID) {
@@ -467,7 +478,7 @@ func (r *run) recovered(when string) error {
 // serving waits until clients can use every database. A replica that has all WAL may still refuse them: PostgreSQL
 // does so for up to 15 s after a start beside a transaction with many subtransactions.
 func (r *run) serving() error {
-	ctx, cancel := context.WithTimeout(context.Background(), wholeTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), r.scaled(wholeTimeout))
 	defer cancel()
 	if err := r.cluster.Wait(ctx, "every database to serve", func(all []localcluster.Status) bool {
 		return !slices.ContainsFunc(all, func(s localcluster.Status) bool {

@@ -2,19 +2,20 @@ package torture
 
 import (
 	"errors"
-	"os/exec"
-	"path/filepath"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 )
 
 // sandbox injects the faults that signals cannot cause: it cuts links and fills disks. It
-// is safe for concurrent use. Machines are those of a localcluster.Cluster, and clientMachine.
+// is safe for concurrent use. Machines are those of a localcluster.Cluster, and network.Clients.
 type sandbox interface {
 	// Network and Disk briefly describe the method in use, or why there is none.
 	Network() string
 	Disk() string
 	CanCut() bool
-	CanSlow() bool
+	// CheckDistance returns the reason why SetLink and Place cannot work, or nil.
+	CheckDistance() error
 	CanFill() bool
 	// CanBreak reports whether a loopDisk can be mounted.
 	CanBreak() bool
@@ -26,9 +27,11 @@ type sandbox interface {
 	// Cut drops everything that one machine sends to another, until Mend.
 	Cut(from, to int) error
 	Mend(from, to int) error
-	// Slow delays the packets that a machine sends, and drops some of them, until Fast.
-	Slow(machine int, delay, jitter time.Duration, lossPercent float64) error
-	Fast(machine int) error
+	// SetLink changes one direction between two machines, and Place all links.
+	SetLink(from, to int, link layout.Link) error
+	Place(layout.Layout) error
+	// Lateness is the most that a packet took longer than its link demands.
+	Lateness() time.Duration
 	// OwnDisk mounts a separate disk at the empty directory dir. It returns false if the
 	// sandbox has none.
 	OwnDisk(dir string) (bool, error)
@@ -40,22 +43,6 @@ type sandbox interface {
 	Close() error
 }
 
-// tool finds a program, including those in directories that are only in root's PATH.
-func tool(name string) string {
-	if path, err := exec.LookPath(name); err == nil {
-		return path
-	}
-	for _, dir := range []string{"/usr/sbin", "/sbin", "/usr/local/sbin"} {
-		if path, err := exec.LookPath(filepath.Join(dir, name)); err == nil {
-			return path
-		}
-	}
-	return ""
-}
-
-// clientMachine is where the clients run.
-const clientMachine = 0
-
 // errUnsupported is returned by operations that the sandbox does not support.
 var errUnsupported = errors.New("not possible on this machine")
 
@@ -65,19 +52,18 @@ type noSandbox struct{ why string }
 func (n noSandbox) Network() string                      { return "none: " + n.why }
 func (n noSandbox) Disk() string                         { return "none to fill: " + n.why }
 func (noSandbox) CanCut() bool                           { return false }
-func (noSandbox) CanSlow() bool                          { return false }
+func (n noSandbox) CheckDistance() error                 { return errors.New(n.why) }
 func (noSandbox) CanFill() bool                          { return false }
 func (noSandbox) CanBreak() bool                         { return false }
 func (noSandbox) Host(int) string                        { return "127.0.0.1" }
 func (noSandbox) Around(_ int, start func() error) error { return start() }
 func (noSandbox) Cut(_, _ int) error                     { return errUnsupported }
 func (noSandbox) Mend(_, _ int) error                    { return errUnsupported }
-func (noSandbox) Fast(int) error                         { return errUnsupported }
+func (noSandbox) SetLink(_, _ int, _ layout.Link) error  { return errUnsupported }
+func (noSandbox) Place(layout.Layout) error              { return errUnsupported }
+func (noSandbox) Lateness() time.Duration                { return 0 }
 func (noSandbox) OwnDisk(string) (bool, error)           { return false, nil }
 func (noSandbox) Fill(string) error                      { return errUnsupported }
 func (noSandbox) Free(string) error                      { return errUnsupported }
 func (noSandbox) Unmount(string, bool) error             { return nil }
 func (noSandbox) Close() error                           { return nil }
-func (noSandbox) Slow(int, time.Duration, time.Duration, float64) error {
-	return errUnsupported
-}

@@ -57,7 +57,7 @@ type need int
 const (
 	needsNothing  need = iota
 	needsNetwork       // links that can be cut
-	needsNetem         // links that can be slowed down
+	needsLine          // links that can be slowed down
 	needsDisk          // a disk that can be filled
 	needsLoop          // a file system that can become read-only
 	needsPostgres      // servers that start a process for each login
@@ -83,7 +83,7 @@ func faultSpecs() []faultSpec {
 		{FaultOneWay, needsNetwork, 3, 300 * time.Millisecond, 6 * time.Second, 0},
 		{FaultPartial, needsNetwork, 3, 300 * time.Millisecond, 6 * time.Second, 0},
 		{FaultFlap, needsNetwork, 1, 50 * time.Millisecond, 700 * time.Millisecond, 8},
-		{FaultSlowNet, needsNetem, 2, time.Second, 8 * time.Second, 0},
+		{FaultSlowNet, needsLine, 2, time.Second, 8 * time.Second, 0},
 		{FaultDiskFull, needsDisk, 2, 300 * time.Millisecond, 12 * time.Second, 0},
 		{FaultReadOnly, needsLoop, 1, 0, 2 * time.Second, 0},
 		{FaultSwitchover, needsNothing, 3, 0, 0, 0},

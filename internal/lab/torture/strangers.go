@@ -100,7 +100,7 @@ func (j *injector) askPrimary(n localcluster.Node) probe {
 		return p
 	}
 	p.answered = true
-	ctx, cancel := context.WithTimeout(context.Background(), writeTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), j.scaled(writeTimeout))
 	defer cancel()
 	if err := j.bystanderWrites(ctx, n.ID); err != nil {
 		if _, again := knock(n.APIAddr); again == epoch {

@@ -31,6 +31,7 @@ type Verdict struct {
 	SharedKeys              int               `json:"shared_keys"` // keys that they used
 	LongestWithoutPrimaryMS float64           `json:"longest_without_primary_ms"`
 	LongestWithoutAtMS      float64           `json:"longest_without_primary_at_ms"`
+	MaxGapMS                float64           `json:"max_gap_ms"`          // the bound for that time
 	ConnectedMS             float64           `json:"quorum_connected_ms"` // of the time in which faults were injected
 	// of a rewind, while every connected quorum had a node that needed one; no part of the time without a primary
 	LongestWithoutDataMS float64 `json:"longest_without_data_ms"`
@@ -272,7 +273,7 @@ var errDiffers = errors.New("the data differs from that of the primary")
 // compareReplicas waits until every node has the same data as the primary. After the next
 // failover, a difference would mean lost writes.
 func (r *run) compareReplicas(ctx context.Context) error {
-	for _, n := range r.cluster.Nodes() {
+	for _, n := range r.cluster.DataNodes() {
 		var data, theirs map[string]string
 		var primary localcluster.Status
 		err := again(ctx, func() (err error) {

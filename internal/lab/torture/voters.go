@@ -48,7 +48,7 @@ func (j *injector) add(ctx context.Context, s Step) error {
 		return err
 	}
 	j.voting(j.members())
-	j.load.SetNodes(j.cluster.Nodes())
+	j.load.SetNodes(j.cluster.DataNodes())
 	return nil
 }
 
@@ -75,7 +75,7 @@ func (j *injector) remove(ctx context.Context, s Step, id protocol.NodeID) error
 		delete(j.down, id)
 	}
 	j.cluster.Leave(id)
-	j.load.SetNodes(j.cluster.Nodes())
+	j.load.SetNodes(j.cluster.DataNodes())
 	j.checkOutput(node)
 	return removeContents(node.DataDir)
 }
@@ -84,7 +84,7 @@ func (j *injector) remove(ctx context.Context, s Step, id protocol.NodeID) error
 // not interrupt the change, because the data of all nodes is compared then.
 func (j *injector) change(ctx context.Context, s Step, id protocol.NodeID,
 	order func(context.Context, protocol.NodeID) error) error {
-	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), changeTimeout)
+	limited, cancel := context.WithTimeout(context.WithoutCancel(ctx), j.scaled(changeTimeout))
 	defer cancel()
 	var changed error
 	var under sync.WaitGroup
@@ -103,7 +103,7 @@ func (j *injector) change(ctx context.Context, s Step, id protocol.NodeID,
 func (j *injector) disturb(ctx context.Context, s Step, id protocol.NodeID) error {
 	node := id
 	if !s.Variant {
-		limited, cancel := context.WithTimeout(ctx, successorTimeout)
+		limited, cancel := context.WithTimeout(ctx, j.scaled(successorTimeout))
 		defer cancel()
 		primary, err := j.primary(limited)
 		if err != nil {
