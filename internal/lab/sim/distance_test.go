@@ -116,7 +116,7 @@ func demand(t *testing.T, name string, timeout time.Duration, faults string,
 			if *pinned {
 				head += " timeout=" + timeout.String()
 			}
-			r := runText(t, head+faults, Options{})
+			r := runText(t, head+faults, Options{Limit: time.Hour})
 			if missed := judge(t, &r.Service); len(missed) > 0 {
 				t.Errorf("%s\n%s", strings.Join(missed, "\n"), r.Command)
 			}
