@@ -42,6 +42,7 @@ type Prepared struct {
 	mux      *transport.Mux
 	files    *statedir.Files
 	nodes    *addressBook
+	meter    pace.Meter
 	timed    bool // the caller has chosen timeouts or a profile
 }
 
@@ -373,6 +374,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Wire:           wire,
 		Peers:          n.messenger,
 		Dial:           n.messenger.Dial,
+		Meter:          &p.meter,
 		Database:       db,
 		Clock:          clock.Boot,
 		Quick:          clock.Quick,

@@ -31,6 +31,8 @@ type DriverConfig struct {
 	Inspector Inspector
 	// Readiness tells which nodes could serve soon as primary. nil: all that answer.
 	Readiness Readiness
+	// RoundTrip returns the recent round trip to a node, and for NoNode the longest. nil: all nodes are near.
+	RoundTrip func(protocol.NodeID) time.Duration
 
 	// Timing holds the times of the machine's decisions. SetTiming changes it, Timeouts.Stall
 	// and PollInterval.

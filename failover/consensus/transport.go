@@ -65,6 +65,8 @@ type Options struct {
 	StallLimit time.Duration
 	// WriteTime returns how long a write takes at present, at worst. nil: no time worth mentioning.
 	WriteTime func() time.Duration
+	// RoundTrip returns the recent round trip to a node, and for NoNode the longest. nil: all nodes are near.
+	RoundTrip func(protocol.NodeID) time.Duration
 
 	// Failed is called once if the stores fail so that Raft cannot go on. Raft and the transport end after it has
 	// returned. It must not wait for Raft. nil: only Consensus.Err reports the failure.

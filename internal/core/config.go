@@ -16,7 +16,7 @@ import (
 )
 
 // Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, Locate,
-// DrainTimeout and MaxFailoverLag.
+// Meter, DrainTimeout and MaxFailoverLag.
 // The caller has validated the settings. It closes what it passes here after the node; the
 // node closes only Wire.
 type Config struct {
@@ -52,6 +52,9 @@ type Config struct {
 
 	// Dial opens a new connection for Peers to a node, and closes it. nil: firewalls are not looked for.
 	Dial func(context.Context, protocol.NodeID) error
+
+	// Meter gets the round trips that the node measures. The caller may add its own. nil: a new one.
+	Meter *pace.Meter
 
 	Clock func() time.Duration // elapsed time that includes suspension; see fencing.NewGuard
 	Quick fencing.QuickClock   // nil: the guard always asks Clock

@@ -2,6 +2,7 @@ package core
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -68,6 +69,10 @@ func New(cfg Config) (*Node, error) { return Construct(cfg).Connect() }
 
 // Construct makes the parts of a node.
 func Construct(cfg Config) *Parts {
+	cfg.Meter = cmp.Or(cfg.Meter, new(pace.Meter))
+	if db, waits := cfg.Database.(failover.DistanceAware); waits {
+		db.UseRoundTrips(cfg.Meter.Trip)
+	}
 	e := &env{cfg: cfg, fsm: fsm.New(cfg.Logger.Named("fsm"))}
 	n := &Node{Guard: fencing.NewQuickGuard(cfg.Clock, cfg.Quick), FSM: e.fsm, env: e}
 	n.Disk = &Disk{env: e, Store: cfg.Log, cancel: func() {}}
@@ -106,6 +111,7 @@ func Construct(cfg Config) *Parts {
 		StallLimit:    now.Stall,
 		WriteTime:     n.Disk.writeTime,
 		Failed:        n.fail,
+		RoundTrip:     cfg.Meter.Trip,
 	})
 	n.Consensus = consensus.New(transport)
 	e.raft, e.guard, e.health, e.leader = n.Consensus, n.Guard, n.Health, router{e, newSharedReads()}
@@ -125,6 +131,7 @@ func Construct(cfg Config) *Parts {
 		Timing:         now.driver(),
 		Timeouts:       failover.Timeouts{Stall: now.Stall, Drain: cfg.DrainTimeout, Resign: resignTimeout},
 		PollInterval:   now.Poll,
+		RoundTrip:      cfg.Meter.Trip,
 		MaxFailoverLag: cfg.MaxFailoverLag,
 	}}
 }

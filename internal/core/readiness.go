@@ -55,6 +55,8 @@ type Readiness struct {
 	Candidates []protocol.NodeID `json:"candidates,omitempty"`
 	// Slow has those Peers whose round trips take over half of the health check timeout.
 	Slow []protocol.NodeID `json:"slow,omitempty"`
+	// RoundTrips has what it has measured to other nodes, without queues. It is nil in older versions.
+	RoundTrips map[protocol.NodeID]time.Duration `json:"round_trips,omitempty"`
 	// Closed has the voters that live but accept no new connection from it.
 	Closed []protocol.NodeID `json:"closed,omitempty"`
 	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
@@ -132,7 +134,7 @@ func describeCopy(p failover.CopyProgress) string {
 func (r *Reports) own() Readiness {
 	now := time.Now()
 	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
-		NeededTimeout: r.neededTimeout(), At: now}
+		NeededTimeout: r.neededTimeout(), RoundTrips: r.cfg.Meter.Paths(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}

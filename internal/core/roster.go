@@ -124,6 +124,7 @@ func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduct
 	asked := time.Now()
 	other, err := askIdentity(ctx, r.cfg.Peers, id)
 	if err = r.admit(id, other, err); err == nil {
+		r.cfg.Meter.Observe(id, time.Since(asked))
 		r.reported(id, other.Readiness, asked)
 	}
 	return other, err

@@ -1,0 +1,87 @@
+package pace
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// samples is how many round trips to a peer are kept. A node asks each peer twice a second.
+	samples = 8
+	// longestTrip bounds what a wait takes for a round trip, because a longer wait lets a longer one be measured.
+	longestTrip = PatienceShort
+)
+
+// Trips returns the round trip that a wait for a peer has to allow for, and for NoNode that of the farthest peer. With
+// nil, all peers are Near.
+type Trips func(protocol.NodeID) time.Duration
+
+// To returns the distance of the farthest of some peers. Without arguments it returns that of the farthest of all.
+func (t Trips) To(peers ...protocol.NodeID) Distance {
+	switch {
+	case t == nil:
+		return Near
+	case len(peers) == 0:
+		return Distance(t(protocol.NoNode))
+	}
+	var longest time.Duration
+	for _, id := range peers {
+		longest = max(longest, t(id))
+	}
+	return Distance(longest)
+}
+
+// Meter keeps the recent round trips from a node to its peers. The zero value is ready, and safe for concurrent use.
+type Meter struct {
+	mu     sync.Mutex
+	recent map[protocol.NodeID][]time.Duration // the oldest first
+}
+
+// Observe notes how long a peer has taken to answer from memory.
+func (m *Meter) Observe(peer protocol.NodeID, took time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.recent == nil {
+		m.recent = map[protocol.NodeID][]time.Duration{}
+	}
+	kept := m.recent[peer]
+	m.recent[peer] = append(kept[max(len(kept)-samples+1, 0):], took)
+}
+
+// Keep forgets the peers that are not among the given ones.
+func (m *Meter) Keep(peers []protocol.NodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id := range m.recent {
+		if !slices.Contains(peers, id) {
+			delete(m.recent, id)
+		}
+	}
+}
+
+// Trip is a Trips. It returns the second longest recent round trip, which includes a queue, but not a single dial or
+// pause. It returns 0 for a peer that has never answered, and keeps its value for one that has fallen silent.
+func (m *Meter) Trip(peer protocol.NodeID) (trip time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for id, recent := range m.recent {
+		if id == peer || peer == protocol.NoNode {
+			trip = max(trip, slices.Sorted(slices.Values(recent))[max(len(recent)-2, 0)])
+		}
+	}
+	return min(trip, longestTrip)
+}
+
+// Paths returns the shortest recent round trip to each peer that has answered. Decisions and people go by that.
+func (m *Meter) Paths() map[protocol.NodeID]time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	paths := make(map[protocol.NodeID]time.Duration, len(m.recent))
+	for id, recent := range m.recent {
+		paths[id] = slices.Min(recent)
+	}
+	return paths
+}
