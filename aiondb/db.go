@@ -39,6 +39,7 @@ var (
 	_ failover.ConditionReporter = (*DB)(nil)
 	_ failover.Identifier        = (*DB)(nil)
 	_ failover.Discarder         = (*DB)(nil)
+	_ failover.DistanceAware     = (*DB)(nil)
 )
 
 // DB is the AionDB database of one node. It is safe for concurrent use.
@@ -225,7 +226,7 @@ func (db *DB) Demote(ctx context.Context, d failover.Demotion) error {
 	if d.Established {
 		db.restartHost(restartDelay)
 	} else {
-		db.restartHost(pace.Near.Work()) // its successor may need it for a quorum
+		db.restartHost(db.log.Distance().Work()) // its successor may need it for a quorum
 	}
 	return err
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -50,11 +51,16 @@ func (db *DB) Drain(ctx context.Context) {
 	}
 }
 
+// UseRoundTrips implements failover.DistanceAware.
+func (db *DB) UseRoundTrips(roundTrip func(protocol.NodeID) time.Duration) {
+	db.log.UseRoundTrips(roundTrip)
+}
+
 // StopWrites implements failover.WriteStopper. Transactions that are still open are rolled back.
 func (db *DB) StopWrites(ctx context.Context) error {
 	if t := db.tenure.Load(); t != nil && t.held.Load() == nil {
 		t.hold()
-		t.gate.AwaitIdle(ctx, stopGrace)
+		t.gate.AwaitIdle(ctx, stopGrace+2*time.Duration(db.log.Distance())) // a commit may wait for two rounds
 	}
 	return db.log.StopWrites(ctx)
 }

@@ -15,14 +15,15 @@ func (db *DB) Alert(ctx context.Context) error {
 	if f == nil {
 		return errNotFollowing
 	}
-	ctx, cancel := context.WithTimeout(ctx, db.cfg.PeerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, db.peerTimeout(f.primary))
 	defer cancel()
 	conn, err := db.cfg.Dial(ctx, f.address)
 	if err != nil {
 		return err
 	}
 	defer hangUp(conn)
-	if err := errors.Join(isNode(conn, f.primary), conn.SetDeadline(time.Now().Add(db.cfg.PeerTimeout))); err != nil {
+	deadline := time.Now().Add(db.peerTimeout(f.primary))
+	if err := errors.Join(isNode(conn, f.primary), conn.SetDeadline(deadline)); err != nil {
 		return err
 	}
 	if _, err = conn.Write(endFrame(frame(nil, frameAlert))); err == nil {

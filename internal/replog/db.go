@@ -53,7 +53,7 @@ type Config struct {
 	// longest time until a replica learns that a record is committed. Default 50 ms.
 	KeepAlive time.Duration
 	// PeerTimeout closes a connection on which nothing was transferred for that long.
-	// Default 1 s.
+	// Default 1 s. It grows with the round trips of UseRoundTrips.
 	PeerTimeout time.Duration
 	// CompactBytes is the least growth of the log between two compactions. Default 64 MiB.
 	CompactBytes int64
@@ -101,6 +101,8 @@ type DB struct {
 	cfg Config
 	log hclog.Logger
 	wal *wal
+
+	trips atomic.Pointer[pace.Trips] // nil: all nodes are near
 
 	// append is held while the log is written, flushed or cut, and by Fence for a
 	// moment. A writer checks under this lock that it may write. It is locked before

@@ -63,7 +63,7 @@ func (f *follower) run() {
 			f.db.log.Error("not following the primary", "primary", f.primary, "epoch", f.epoch, "error", err)
 			return
 		}
-		if time.Since(began) > f.db.cfg.PeerTimeout {
+		if time.Since(began) > f.db.peerTimeout(f.primary) {
 			wait = 0 // it worked for a while
 		}
 		if wait > 0 {
@@ -94,7 +94,8 @@ func (f *follower) note(connected bool, err error) {
 
 // failing reports whether db.blocked is more than a short interruption. The caller holds mu.
 func (f *follower) failing() bool {
-	return f.db.blocked != nil && (errors.Is(f.db.blocked, errGiveUp) || time.Since(f.worked) > f.db.cfg.PeerTimeout)
+	return f.db.blocked != nil &&
+		(errors.Is(f.db.blocked, errGiveUp) || time.Since(f.worked) > f.db.peerTimeout(f.primary))
 }
 
 // mayWrite returns nil if this follower is the current one and its epoch is not below the
@@ -116,7 +117,7 @@ func (f *follower) mayWrite() error {
 
 // session handles one connection to the primary, and returns why it ended.
 func (f *follower) session() error {
-	dialing, cancel := context.WithTimeout(f.ctx, f.db.cfg.PeerTimeout)
+	dialing, cancel := context.WithTimeout(f.ctx, f.db.peerTimeout(f.primary))
 	defer cancel()
 	conn, err := f.db.cfg.Dial(dialing, f.address)
 	if err != nil {
@@ -223,14 +224,14 @@ func (s *replicaStream) greet(position protocol.Position) error {
 }
 
 func (s *replicaStream) read(kind byte, limit int) ([]byte, error) {
-	if err := s.conn.SetReadDeadline(time.Now().Add(s.db.cfg.PeerTimeout)); err != nil {
+	if err := s.conn.SetReadDeadline(time.Now().Add(s.db.peerTimeout(s.primary))); err != nil {
 		return nil, err
 	}
 	return readFrame(s.in, kind, limit, &s.frame)
 }
 
 func (s *replicaStream) send() error {
-	if err := s.conn.SetWriteDeadline(time.Now().Add(s.db.cfg.PeerTimeout)); err != nil {
+	if err := s.conn.SetWriteDeadline(time.Now().Add(s.db.peerTimeout(s.primary))); err != nil {
 		return err
 	}
 	_, err := s.conn.Write(s.out)

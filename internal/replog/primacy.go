@@ -375,7 +375,7 @@ func (db *DB) StopWrites(ctx context.Context) error {
 	if err := p.waitIdle(ctx, func() bool { return p.unflushed == 0 }); err != nil {
 		return err
 	}
-	grace, cancel := context.WithTimeout(ctx, stopWritesGrace)
+	grace, cancel := context.WithTimeout(ctx, stopWritesGrace+2*time.Duration(db.Distance()))
 	defer cancel()
 	if err := p.waitIdle(grace, func() bool { return p.unended == 0 }); err != nil &&
 		!errors.Is(err, context.DeadlineExceeded) {

@@ -12,13 +12,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// maxConns limits accepted connections; others are closed immediately.
-	maxConns = 128
-	// streamWindow limits the batches of a stream that are not acknowledged yet. Records
-	// that are written meanwhile share the next batch.
-	streamWindow = 4
-)
+// maxConns limits accepted connections; others are closed immediately.
+const maxConns = 128
 
 // listen accepts replicas until the listener is closed.
 func (db *DB) listen() {
@@ -114,7 +109,7 @@ type session struct {
 
 // serve handles the connection of one replica.
 func (db *DB) serve(conn net.Conn) error {
-	deadline := time.Now().Add(db.cfg.PeerTimeout)
+	deadline := time.Now().Add(db.peerTimeout())
 	if err := conn.SetDeadline(deadline); err != nil {
 		return err
 	}
@@ -213,7 +208,7 @@ func (s *session) readAcks() error {
 	var buf []byte
 	db := s.primacy.db
 	for {
-		if err := s.conn.SetReadDeadline(time.Now().Add(db.cfg.PeerTimeout)); err != nil {
+		if err := s.conn.SetReadDeadline(time.Now().Add(db.peerTimeout(s.node))); err != nil {
 			return err
 		}
 		p, err := readFrame(s.in, frameAck, ackBytes, &buf)
@@ -272,7 +267,7 @@ func (s *session) stream() error {
 	idle := false // a keep-alive is due
 	for first := true; ; first = false {
 		flushed, answered := db.flushed.wait(), s.acked.wait()
-		room := s.open.Load() < streamWindow
+		room := int(s.open.Load()) < db.window(s.node)
 		var records []Record
 		if room {
 			var err error
@@ -324,7 +319,7 @@ func (s *session) send(records []Record) error {
 	}
 	s.open.Add(1)
 	s.out = appendBatch(s.out, m)
-	if err := s.conn.SetWriteDeadline(time.Now().Add(db.cfg.PeerTimeout)); err != nil {
+	if err := s.conn.SetWriteDeadline(time.Now().Add(db.peerTimeout(s.node))); err != nil {
 		return err
 	}
 	_, err := s.conn.Write(s.out)

@@ -99,7 +99,7 @@ func (db *DB) Condition() failover.Condition {
 	case db.follower != nil && c.Copy == nil && db.follower.failing():
 		c.Fault = "cannot follow the primary: " + db.blocked.Error()
 		c.Disconnected = !errors.Is(db.blocked, errGiveUp)
-	case db.primacy != nil && !db.primacy.isReady() && time.Since(db.primacy.began) > db.cfg.PeerTimeout:
+	case db.primacy != nil && !db.primacy.isReady() && time.Since(db.primacy.began) > db.peerTimeout():
 		c.Fault, c.CannotCommit = "no write quorum has the data of this primary yet", true
 	case db.primacy != nil && db.primacy.deserted():
 		c.Fault, c.CannotCommit = "commits wait, because too few replicas are connected: check that they can reach "+
@@ -123,5 +123,5 @@ func (p *primacy) deserted() bool {
 			connected++
 		}
 	}
-	return connected < p.quorum.Copies && !p.lostReplica.IsZero() && time.Since(p.lostReplica) > p.db.cfg.PeerTimeout
+	return connected < p.quorum.Copies && !p.lostReplica.IsZero() && time.Since(p.lostReplica) > p.db.peerTimeout()
 }

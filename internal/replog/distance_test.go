@@ -1,0 +1,41 @@
+package replog
+
+import (
+	"context"
+	"net"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func TestReplicaGivesAFarPrimaryTimeForADial(t *testing.T) {
+	const trip, dialTrips = time.Minute, 4
+	g, allowed := newGroup(t, 3), make(chan time.Duration, 1)
+	g.tune = func(c *Config) {
+		c.Dial = func(ctx context.Context, _ string) (net.Conn, error) {
+			deadline, _ := ctx.Deadline()
+			allowed <- time.Until(deadline)
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+	}
+	g.start(1, 2)
+	g.dbs[2].UseRoundTrips(func(id protocol.NodeID) time.Duration { return map[protocol.NodeID]time.Duration{1: trip}[id] })
+	g.promote(1, 1)
+	g.follow(1, 1, 2)
+	if got := <-allowed; got < dialTrips*trip {
+		t.Errorf("a dial over a round trip of %v gets %v", trip, got)
+	}
+}
+
+func TestFarReplicaGetsMoreBatchesBeforeItsFirstAck(t *testing.T) {
+	g := newGroup(t, 3)
+	g.preload(1)
+	g.dbs[1].UseRoundTrips(func(protocol.NodeID) time.Duration { return 150 * time.Millisecond })
+	g.promote(1, 1)
+	end, _ := dialNode(t, g, hello{node: 2, epoch: 1}, address(1))
+	for range 5 * nearWindow { // keep-alives are batches too
+		end.batch()
+	}
+}
