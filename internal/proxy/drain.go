@@ -6,12 +6,13 @@ import (
 )
 
 const (
-	// drainAttempt is how long a drain holds new transactions before it suspects a deadlock: a thread of the application
-	// may have a transaction open on one connection, and wait for an answer on another.
+	// drainAttempt is how long open transactions may wait for their clients before a drain suspects a deadlock: a thread
+	// of the application may have a transaction open on one connection, and wait for an answer on another.
 	drainAttempt = 500 * time.Millisecond
 	// drainRelease is how long all sessions run between two attempts.
 	drainRelease = 100 * time.Millisecond
-	// drainMargin is how long before the end of a drain the proxy stops sending requests.
+	// drainMargin is how long before the end of a drain the proxy stops sending requests. The round trip to the
+	// primary is added twice: for the way of the announcement and of the request, and for a far commit.
 	drainMargin = 100 * time.Millisecond
 	// drainPoll is the time between two counts of the sessions that are not parked.
 	drainPoll = time.Millisecond
@@ -20,7 +21,7 @@ const (
 // park holds new transactions until every session is idle and has its snapshot, or until the deadline.
 func (p *Proxy) park(ctx context.Context, deadline time.Time, admit func(admission), parked func()) {
 	began := time.Now()
-	deadline = deadline.Add(-drainMargin)
+	deadline = deadline.Add(-drainMargin - min(2*time.Duration(p.roundTrip.Load()), deadline.Sub(began)/2))
 	for attempt := began; ; {
 		busy, waitsForClient := p.census()
 		if busy == 0 {
@@ -37,7 +38,9 @@ func (p *Proxy) park(ctx context.Context, deadline time.Time, admit func(admissi
 			<-ctx.Done() // the primary's own limit ends its wait, and requests in flight may finish until then
 			return
 		}
-		if waitsForClient && time.Since(attempt) > drainAttempt && left > 2*drainAttempt {
+		if !waitsForClient {
+			attempt = time.Now()
+		} else if time.Since(attempt) > drainAttempt && left > 2*drainAttempt {
 			admit(admitSingly)
 			sleep(ctx, drainRelease)
 			admit(admitOpen)

@@ -100,6 +100,22 @@ func TestLateCommitIsNotSent(t *testing.T) {
 	r.direct().expect("select count(*) from "+table, "0")
 }
 
+func TestDrainEndsEarlierForAFarPrimary(t *testing.T) {
+	r := newRig(t)
+	r.connect("app").must("begin")
+	if r.roundTrip.Load() == 0 {
+		t.Error("a login has measured no round trip")
+	}
+	const drain, trip = 4 * time.Second, time.Second
+	r.roundTrip.Store(int64(trip))
+	began := time.Now()
+	r.drain(drain)
+	eventually(t, "the drain is over", func() bool { return r.feed.view.Load().admission == admitNone })
+	if took := time.Since(began); took > drain-drainMargin-trip/2 {
+		t.Errorf("requests went out for %v of %v, and need %v", took, drain, trip)
+	}
+}
+
 func TestHeldRequestOfAClientThatGaveUpIsNotSent(t *testing.T) {
 	r := newRig(t)
 	table, left, canceled := r.table("id int"), r.connect("app"), r.connect("app")

@@ -133,7 +133,11 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 	cfg.User, cfg.Database, cfg.Password, cfg.RuntimeParams = parameters["user"], parameters["database"], "", parameters
 	cfg.MinProtocolVersion, cfg.MaxProtocolVersion = "3.0", "3.0"
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
+		began := time.Now() // the address is resolved
 		conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+		if err == nil {
+			s.proxy.roundTrip.Store(int64(time.Since(began)))
+		}
 		return quicken(conn), err
 	}
 	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
