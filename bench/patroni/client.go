@@ -28,6 +28,7 @@ type client struct {
 	mu       sync.Mutex
 	acks     []ack
 	failures []failure
+	millis   []float64 // the time of each commit on the first connection
 }
 
 // ack is an acknowledged row.
@@ -82,7 +83,7 @@ func (c *client) session(ctx context.Context) (string, error) {
 	}
 	defer func() { _ = conn.Close(ctx) }()
 	for connected := time.Now(); err == nil; err = sleep(ctx, writeEvery) {
-		id := rand.Text()
+		id, sent := rand.Text(), time.Now()
 		once, cancel := context.WithTimeout(ctx, c.timeout)
 		_, err := conn.Exec(once, "INSERT INTO writes VALUES ('"+id+"')").ReadAll()
 		cancel()
@@ -91,6 +92,9 @@ func (c *client) session(ctx context.Context) (string, error) {
 		}
 		c.mu.Lock()
 		c.acks = append(c.acks, ack{id, connected, time.Now()})
+		if connected.Equal(c.acks[0].connected) {
+			c.millis = append(c.millis, time.Since(sent).Seconds()*1000)
+		}
 		c.mu.Unlock()
 	}
 	return "", err

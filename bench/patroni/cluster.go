@@ -30,8 +30,8 @@ type cluster struct {
 
 // newOurs prepares a cluster of aiondb-ha with the default timeouts.
 func newOurs(o options) (*cluster, error) {
-	c, err := localcluster.New(localcluster.Config{Binary: o.binary, Engine: engines.Postgres, Env: []string{
-		"AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=", "AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=", "AIONDB_HA_ELECTION_TIMEOUT_MS="}})
+	c, err := localcluster.New(o.placed(localcluster.Config{Binary: o.binary, Engine: engines.Postgres, Env: []string{
+		"AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=", "AIONDB_HA_HEALTH_CHECK_TIMEOUT_MS=", "AIONDB_HA_ELECTION_TIMEOUT_MS="}}))
 	if err != nil {
 		return nil, err
 	}

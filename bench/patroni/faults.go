@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/bench/turns"
 	"github.com/aiondb/aiondb-ha/internal/lab/haproxy"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -67,6 +68,14 @@ func injectAll(ctx context.Context, o options, c *cluster, record func(row, floa
 		chosen = nil
 	}
 	for _, f := range chosen {
+		if o.net != nil {
+			if f.name != "killed machine" && f.name != "switchover" {
+				continue
+			}
+			if primary, err = c.goHome(ctx); err != nil {
+				return err
+			}
+		}
 		hosts := []string{primary.WALAddr} // first, which is the worst case
 		for _, s := range servers {
 			if s.Data != primary.WALAddr {
@@ -90,6 +99,12 @@ func injectAll(ctx context.Context, o options, c *cluster, record func(row, floa
 			}
 			record(row{f.name + ", " + cl.name + ", s", 2}, cl.pause().Seconds())
 		}
+		if o.net != nil {
+			record(row{"commit, ms", 1}, turns.Median(clients[0].millis))
+		}
+	}
+	if o.net != nil {
+		return nil
 	}
 	return countErrors(ctx, o, c, balancer.Primary, password, record)
 }

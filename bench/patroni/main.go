@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"io"
@@ -16,6 +17,8 @@ import (
 	"github.com/aiondb/aiondb-ha/bench/pgbench"
 	"github.com/aiondb/aiondb-ha/bench/turns"
 	"github.com/aiondb/aiondb-ha/internal/lab/haproxy"
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
+	"github.com/aiondb/aiondb-ha/internal/lab/network"
 	"github.com/aiondb/aiondb-ha/postgres"
 )
 
@@ -31,6 +34,8 @@ type options struct {
 	onlyErrors, onlyRates bool
 	release               string
 	rateRounds            int
+	layout                layout.Layout
+	net                   *network.Network // nil without a layout
 }
 
 var (
@@ -60,8 +65,18 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	flags.IntVar(&o.rateRounds, "rate-rounds", 9, "measure pgbench and the idle cluster in this many new clusters of each")
 	flags.BoolVar(&o.onlyRates, "only-rates", false, "measure pgbench and the idle clusters, and leave out the faults")
 	flags.StringVar(&o.release, "release", "", "an earlier `program` aiondb-ha, as one more contestant for those")
+	flags.Func("layout", "place the machines in a `layout` such as regions, and measure a commit, a killed machine and "+
+		"a switchover; needs root", func(name string) (err error) {
+		if o.layout, err = layout.Named(name); err == nil && (!o.layout.Distant() || o.layout.Witness != 0) {
+			err = errors.New("want a layout with distance, and without a witness")
+		}
+		return err
+	})
 	if err := flags.Parse(args); err != nil {
 		return err
+	}
+	if o.layout.Distant() && !network.Isolated() {
+		return runIsolated(ctx, args)
 	}
 	if min(o.rounds, o.rateRounds) < 1 || o.length < time.Second || o.scale < 1 {
 		return fmt.Errorf("%d rounds of %v with scale %d: want at least 1 round of 1s with scale 1", o.rounds, o.length,
@@ -72,6 +87,12 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	}
 	if err := o.findPrograms(ctx, out); err != nil {
 		return err
+	}
+	if o.layout.Distant() {
+		if err := o.buildNetwork(); err != nil {
+			return err
+		}
+		return errors.Join(compareFaults(ctx, o, out, progress), o.net.Close())
 	}
 	if !o.onlyRates {
 		if err := compareFaults(ctx, o, out, progress); err != nil || o.onlyErrors {

@@ -67,7 +67,7 @@ func memberName(id protocol.NodeID) string { return "node" + id.String() }
 func newPatroni(o options, tls bool) (_ *cluster, err error) {
 	c := &cluster{}
 	c.primary, c.switchover = c.patroniPrimary, c.patroniSwitchover
-	if c.etcd, err = startEtcd(o.etcd); err != nil {
+	if c.etcd, err = startEtcd(o); err != nil {
 		return nil, err
 	}
 	var hosts []string
@@ -81,17 +81,20 @@ func newPatroni(o options, tls bool) (_ *cluster, err error) {
 		mkdir = append(mkdir, "-o", user)
 	}
 	password := rand.Text()
-	c.Cluster, err = localcluster.New(localcluster.Config{Binary: command[0], Args: command[1:], Engine: engines.Postgres,
-		NodeEnv: func(n localcluster.Node) []string {
+	c.Cluster, err = localcluster.New(o.placed(localcluster.Config{Binary: command[0], Args: command[1:],
+		Engine: engines.Postgres, NodeEnv: func(n localcluster.Node) []string {
 			values := map[string]string{"name": memberName(n.ID), "api": n.APIAddr, "data": n.WALAddr, "bin": o.bin,
 				"etcd": strings.Join(hosts, ","), "dir": n.PostgresDir(), "password": password,
 				"start_timeout": fmt.Sprint(o.startTimeoutS), "ssl": "off", "sslmode": "disable"}
+			if o.net != nil { // the nearest member
+				values["etcd"] = c.etcd.Node(n.ID).APIAddr
+			}
 			if tls {
 				values["ssl"], values["sslmode"] = "on", "require"
 			}
 			return []string{"HOME=" + n.PostgresDir(),
 				"PATRONI_CONFIGURATION=" + os.Expand(patroniConfig, func(name string) string { return values[name] })}
-		}})
+		}}))
 	if err != nil {
 		c.etcd.Shutdown(false)
 		return nil, err
@@ -116,15 +119,15 @@ func newPatroni(o options, tls bool) (_ *cluster, err error) {
 }
 
 // startEtcd starts three members with the default settings.
-func startEtcd(program string) (*localcluster.Cluster, error) {
+func startEtcd(o options) (*localcluster.Cluster, error) {
 	var members []string
-	c, err := localcluster.New(localcluster.Config{Binary: program, Args: []string{},
+	c, err := localcluster.New(o.placed(localcluster.Config{Binary: o.etcd, Args: []string{},
 		NodeEnv: func(n localcluster.Node) []string {
 			return []string{"ETCD_NAME=" + memberName(n.ID), "ETCD_DATA_DIR=" + n.DataDir,
 				"ETCD_LISTEN_CLIENT_URLS=http://" + n.APIAddr, "ETCD_ADVERTISE_CLIENT_URLS=http://" + n.APIAddr,
 				"ETCD_LISTEN_PEER_URLS=http://" + n.Addr, "ETCD_INITIAL_ADVERTISE_PEER_URLS=http://" + n.Addr,
 				"ETCD_INITIAL_CLUSTER=" + strings.Join(members, ",")}
-		}})
+		}}))
 	if err != nil {
 		return nil, err
 	}
