@@ -394,7 +394,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 	if p.config.LeaseMirror != nil {
 		n.core.Guard.ShowTo(p.config.LeaseMirror)
 	}
-	n.recorder = n.newRecorder()
+	n.recorder = n.newRecorder(p.meter.Trip)
 	n.credentials.UseGossip(n.gossip)
 	n.auth = httpapi.NewAuth(n.access, log.Named("api"))
 	n.handler = httpapi.New(backend{n}, n.auth, log.Named("api"))

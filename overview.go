@@ -5,11 +5,12 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/overview"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // newRecorder returns the recorder of what the dashboard shows.
-func (n *Node) newRecorder() *overview.Recorder {
+func (n *Node) newRecorder(trips pace.Trips) *overview.Recorder {
 	restarted := n.core.Driver.Status().Floor > 0 // then its state looks new until there is a leader
 	return overview.New(overview.Config{
 		Local:   n.config.NodeID,
@@ -20,6 +21,7 @@ func (n *Node) newRecorder() *overview.Recorder {
 		Start:   func() overview.Start { return n.firstStart(restarted) },
 		Journal: n.core.Driver.Journal,
 		Peers:   n.messenger,
+		Trips:   trips,
 		Logger:  n.config.Logger,
 	})
 }

@@ -74,7 +74,7 @@ func (r *Recorder) exchange(ctx context.Context) {
 }
 
 func (r *Recorder) ask(ctx context.Context, peer protocol.NodeID) (answer record, err error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.Trips.To(peer).Answer())
 	defer cancel()
 	m, err := r.cfg.Peers.Call(ctx, peer, request)
 	reply, is := m.(protocol.ForwardReply)

@@ -40,6 +40,7 @@ type Config struct {
 	Start   func() Start
 	Journal func(after uint64) []failover.Record
 	Peers   failover.Peers
+	Trips   pace.Trips
 	Logger  hclog.Logger
 }
 

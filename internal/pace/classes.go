@@ -66,6 +66,9 @@ type Distance time.Duration
 // Near is the distance of a peer whose round trip is not measured. Its waits are the floors.
 const Near Distance = 0
 
+// Far is the distance that a program allows for if it cannot measure, and must not miss a peer.
+const Far = Distance(6 * Tick)
+
 // Echo returns the wait for a peer that answers from memory, on an open connection.
 func (d Distance) Echo() time.Duration { return 4*Tick + 2*time.Duration(d) }
 

@@ -34,7 +34,7 @@ func askEveryone(s core.Survey, p Peers) (err error) {
 	defer func() { err = errors.Join(err, mux.Close()) }()
 	views := map[protocol.NodeID]custody.View{}
 	for asked := 0; asked < len(addresses) && asked < maxAsked; {
-		ctx, cancel := context.WithTimeout(context.Background(), 2*pace.Near.Answer())
+		ctx, cancel := context.WithTimeout(context.Background(), 2*pace.Far.Answer())
 		found := transport.CheckPeers(ctx, mux, addresses[asked:])
 		cancel()
 		if asked = len(addresses); len(found.Rejected) > 0 {

@@ -72,7 +72,7 @@ func connectTo(addresses map[protocol.NodeID][]string) Others {
 			to := &o.Stopped
 			var accept []string
 			for _, address := range all {
-				conn, err := net.DialTimeout("tcp", address, pace.Near.Answer())
+				conn, err := net.DialTimeout("tcp", address, pace.Far.Answer())
 				if err == nil {
 					_ = conn.Close()
 					accept = append(accept, address)
