@@ -161,7 +161,13 @@ func (n *distantNodes) serveAndSurvive() {
 	if oneDown {
 		n.crash(n.primary().NodeID%localcluster.DefaultNodes + 1)
 	}
-	<-n.share(settleFor).Done()
+	settling := n.share(settleFor)
+	for hasBulkLoad(n.layout) && settling.Err() == nil { // the load is part of that layout
+		if err := n.loadInBulk(n.primary().NodeID); err != nil {
+			n.t.Logf("a bulk load of the first minute has failed: %v", err)
+		}
+	}
+	<-settling.Done()
 	n.staySteady()
 	if oneDown {
 		return
