@@ -42,7 +42,7 @@ type Prepared struct {
 	mux      *transport.Mux
 	files    *statedir.Files
 	nodes    *addressBook
-	meter    pace.Meter
+	meter    *pace.Meter
 	timed    bool // the caller has chosen timeouts or a profile
 }
 
@@ -60,7 +60,7 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 	cfg = cfg.folded()
 	p := &Prepared{config: cfg.withDefaults(),
 		timed: cfg.HealthCheckTimeout != 0 || cfg.ElectionTimeout != 0 || cfg.Profile != ""}
-	p.nodes = newAddressBook(p.config.Nodes)
+	p.nodes, p.meter = newAddressBook(p.config.Nodes), new(pace.Meter)
 	p.settings = core.Settings{
 		CheckInterval:   p.config.HealthCheckInterval,
 		CheckTimeout:    p.config.HealthCheckTimeout,
@@ -374,7 +374,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Wire:           wire,
 		Peers:          n.messenger,
 		Dial:           n.messenger.Dial,
-		Meter:          &p.meter,
+		Meter:          p.meter,
 		Database:       db,
 		Clock:          clock.Boot,
 		Quick:          clock.Quick,
