@@ -41,7 +41,7 @@ func TestSenderOfAFrozenReplicaEnds(t *testing.T) {
 		"application_name", "node3")
 	check(t, err)
 	defer sender.Close()
-	if rows, err := sender.Query(c.within(), "SHOW wal_sender_timeout"); err != nil || rows[0][0] != stream.SenderTimeout {
+	if rows, err := sender.Query(c.within(), "SHOW wal_sender_timeout"); err != nil || rows[0][0] != "5s" {
 		t.Errorf("the timeout of the sender is %q: %v", rows, err)
 	}
 }

@@ -24,6 +24,11 @@ func (db *DB) PrepareQuorum(q protocol.WriteQuorum) {
 	db.role.Update(func(cur *role.Standing) { cur.Quorum, cur.Outdated = q, time.Now() })
 }
 
+// UseRoundTrips implements failover.DistanceAware.
+func (db *DB) UseRoundTrips(roundTrip func(protocol.NodeID) time.Duration) {
+	db.server.Distances.Use(roundTrip)
+}
+
 // Fence implements failover.Database.
 func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
 	var cutting protocol.Epoch
@@ -33,6 +38,9 @@ func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
 			cur.Target.End()
 		}
 	})
+	if now := db.role.Look(); now.Fence == epoch && !now.Target.Named() {
+		db.mover.Anticipate()
+	}
 	db.owner.EndPrimacy(epoch)
 	err := db.relay.Raise(ctx, epoch)
 	if cutting != 0 && cutting < epoch && !db.store.Look().Spare() { // a spare node promises no position

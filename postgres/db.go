@@ -34,6 +34,7 @@ var (
 	_ failover.Identifier        = (*DB)(nil)
 	_ failover.Discarder         = (*DB)(nil)
 	_ failover.ConditionReporter = (*DB)(nil)
+	_ failover.DistanceAware     = (*DB)(nil)
 )
 
 // DB is the PostgreSQL server of one node. It is safe for concurrent use.
@@ -44,6 +45,7 @@ type DB struct {
 	quick      *session.Session // for queries that take no time
 	chores     *session.Session // for checkpoints and slots
 	relay      *stream.Relay
+	spares     *stream.Spares
 	usher      *stream.Usher
 	orders     *files.Socket
 	configurer *conf.Configurer
@@ -120,8 +122,11 @@ func (db *DB) prepare(ctx context.Context, cfg Config, service *stream.Service) 
 		db.role.Update(func(cur *role.Standing) { cur.Crash = errors.New("PostgreSQL was not shut down") })
 	}
 	data.HintAtWALSize(s.Home)
-	db.relay, err = stream.OpenRelay(pgwire.SocketPath(s.Path(process.RelayDir), process.RelayPort), service,
-		db.peers.Dial, db.store.Receivers)
+	db.spares = stream.NewSpares(db.peers.Dial, &s.Distances)
+	upstream := stream.Upstream{Dial: db.spares.Dial, Distances: &s.Distances, Trusted: cfg.TrustListener,
+		Own: data.OwnWAL{Role: db.role, Store: db.store}}
+	db.relay, err = stream.OpenRelay(pgwire.SocketPath(s.Path(process.RelayDir), process.RelayPort), service, upstream,
+		db.store.Receivers)
 	return err
 }
 
@@ -150,8 +155,8 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	db.follower = &replica.Follower{Role: r, Server: s, Store: store, Starter: starter, Tenure: tenure,
 		Archive: db.archive, Relay: relay, RepairRelay: db.repairRelay, Peers: peers, Quick: quick, Chores: chores,
 		Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed}
-	db.mover = &replica.Mover{Role: r, Server: s, Store: store, Relay: relay, Peers: peers, Quick: quick,
-		Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed}
+	db.mover = &replica.Mover{Role: r, Server: s, Store: store, Relay: relay, Spares: db.spares, Peers: peers,
+		Quick: quick, Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed}
 
 	streams := &primary.Streams{Role: r, Server: s, Quick: quick, Vitals: &db.monitor.Vitals}
 	db.owner = &primary.Owner{Role: r, Server: s, Store: store, Starter: starter, Locator: db.locator, Tenure: tenure,
@@ -161,8 +166,10 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Slots: slots}
 
 	host := stream.Host{Ready: s.Ready, Login: db.login, Observe: streams.Observe, EndSenders: streams.EndSenders,
-		Remind:   streams.Remind,
-		Starting: func() bool { now := r.Look(); return now.Primacy != nil && now.Phase != role.HandingOver }, Logger: s.Log}
+		Remind: streams.Remind, Distances: &s.Distances,
+		Promoting: func() bool { now := r.Look(); return now.Primacy != nil && now.Phase == role.Promoting },
+		Starting:  func() bool { now := r.Look(); return now.Primacy != nil && now.Phase != role.HandingOver },
+		Logger:    s.Log}
 	if cfg.TrustListener {
 		host.Obey = db.obey
 	}
@@ -195,6 +202,7 @@ func (db *DB) Close() (err error) {
 		}
 		db.usher.Close() // the server has sent all WAL
 		db.relay.Close()
+		db.spares.Close()
 		db.running.Wait()
 		db.quick.Close()
 		db.chores.Close()

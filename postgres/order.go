@@ -104,7 +104,7 @@ func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 	if node == db.server.Node {
 		return db.obey(hello.Get(stream.OrderParameter))
 	}
-	dialing, cancel := context.WithTimeout(ctx, pace.Near.Work())
+	dialing, cancel := context.WithTimeout(ctx, db.server.Distances.To(node).Work())
 	defer cancel()
 	conn, err := db.peers.Dial(dialing, stream.Peer{Node: node})
 	if err != nil {

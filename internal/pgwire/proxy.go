@@ -161,22 +161,31 @@ type Tap struct {
 // Write implements io.Writer. It never fails.
 func (t *Tap) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
-		if missing := headSize - len(t.message); missing > 0 {
-			n := min(missing, len(rest))
-			if t.message, rest = append(t.message, rest[:n]...), rest[n:]; n < missing {
-				break
-			}
-			t.left = max(int(binary.BigEndian.Uint32(t.message[1:]))-4, 0)
-		}
-		n := min(t.left, len(rest))
-		t.message = append(t.message, rest[:min(n, headSize+maxTapped-len(t.message))]...)
-		if t.left, rest = t.left-n, rest[n:]; t.left == 0 {
-			t.Seen(t.message[0], t.message[headSize:])
-			t.message = t.message[:0]
-		}
+		rest = rest[t.Next(rest):]
 	}
 	return len(p), nil
 }
+
+// Next is Write up to the end of the present message. It returns how many bytes it has taken.
+func (t *Tap) Next(p []byte) (taken int) {
+	if missing := headSize - len(t.message); missing > 0 {
+		taken = min(missing, len(p))
+		if t.message = append(t.message, p[:taken]...); taken < missing {
+			return taken
+		}
+		t.left = max(int(binary.BigEndian.Uint32(t.message[1:]))-4, 0)
+	}
+	n := min(t.left, len(p)-taken)
+	t.message = append(t.message, p[taken:][:min(n, headSize+maxTapped-len(t.message))]...)
+	if t.left -= n; t.left == 0 {
+		t.Seen(t.message[0], t.message[headSize:])
+		t.message = t.message[:0]
+	}
+	return taken + n
+}
+
+// ParseRow decodes the body of a message with a row. NULL is an empty text.
+func ParseRow(body []byte) ([]string, error) { return parseRow(body) }
 
 // ParseError decodes the body of an error message.
 func ParseError(body []byte) *Error { return parseError(body) }

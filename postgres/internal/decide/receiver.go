@@ -11,7 +11,7 @@ import (
 const (
 	// UndefinedFile is the SQLSTATE of a primary that no longer has a WAL or history file.
 	UndefinedFile = "58P01"
-	// StandstillAfter is how long WAL may fail to arrive on a direct stream before the relay is the better way.
+	// StandstillAfter is the floor of StandsStill.
 	StandstillAfter = pace.PollSlow
 )
 
@@ -28,6 +28,7 @@ type Progress struct {
 	Replayed  protocol.LSN
 	Fruitless int           // connections in a row that the primary accepted, and that never worked
 	Refusal   *pgwire.Error // the last error of the primary since one worked
+	Distance  pace.Distance // of the primary
 
 	// Of a direct stream, the primary's node says how far it is, five times a second. Replayed is 0.
 	Direct bool

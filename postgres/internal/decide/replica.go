@@ -7,7 +7,7 @@ import (
 )
 
 const (
-	// FollowPatience is how long a replica may make no progress before the next remedy.
+	// FollowPatience is how long a replica may make no progress before the next remedy. It is a floor for Flow.
 	FollowPatience = pace.Patience
 	// maxFruitless is how many connections the primary must have accepted in vain by then. An unreachable
 	// primary is no fault of this replica, and no remedy would help.
@@ -132,7 +132,7 @@ func decideCut(o ReplicaState) Step {
 
 // decideStream is Replica for a replica whose relay leads to the primary.
 func decideStream(o ReplicaState) Step {
-	failing := o.Fruitless >= maxFruitless
+	failing, stalled := o.Fruitless >= maxFruitless, o.Stalled > Flow(FollowPatience, o.Distance)
 	switch {
 	case o.Working && o.Rejoining:
 		return Await
@@ -142,16 +142,16 @@ func decideStream(o ReplicaState) Step {
 		return Rest
 	case o.Open && o.OnTimeline && !failing:
 		return Await
-	case o.Limited, o.Delayed && !o.Established && o.Stalled > FollowPatience:
+	case o.Limited, o.Delayed && !o.Established && stalled:
 		return Restart
 	case failing && o.Refusal != nil && o.Refusal.Code == UndefinedFile:
 		if o.Restored { // the operator wants no copy, and the archive may have the file in a moment
 			return Await
 		}
 		return CopyAgain
-	case failing && o.Stalled > FollowPatience && o.Tried.Restarts == 0:
+	case failing && stalled && o.Tried.Restarts == 0:
 		return Restart
-	case failing && o.Stalled > FollowPatience:
+	case failing && stalled:
 		return CopyAgain
 	case o.Asking && !o.Open:
 		return Await

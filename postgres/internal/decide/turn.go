@@ -2,7 +2,9 @@ package decide
 
 import (
 	"errors"
+	"fmt"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -24,6 +26,7 @@ var (
 	ErrNotItsTurn = errors.New("another replica has given up its stream, and they take turns")
 	ErrNeeded     = errors.New("commits need this replica, because too few others keep up")
 
+	errFar        = fmt.Errorf("%w, and at its distance a move would hold them up", ErrNeeded)
 	errNotServing = errors.New("the primary's node does not serve this epoch now")
 	errLocked     = errors.New("a lock on a system catalog would keep the next stream from logging in")
 	errOutdated   = errors.New("the primary has to restart first")
@@ -37,12 +40,13 @@ type Absence struct {
 
 // TurnState is all that decides who may be without a stream.
 type TurnState struct {
-	Last     Absence // zero if there was none, or its time is over
-	Serving  bool    // the primary serves the asker's epoch, and no handover has begun
-	Locked   bool    // a lock keeps new sessions from logging in
-	Outdated bool    // the primary has to restart for another write quorum
-	Idle     bool    // no commit has come lately
-	Repeated uint64  // the bytes that a new stream would send again
+	Last     Absence       // zero if there was none, or its time is over
+	Serving  bool          // the primary serves the asker's epoch, and no handover has begun
+	Locked   bool          // a lock keeps new sessions from logging in
+	Outdated bool          // the primary has to restart for another write quorum
+	Idle     bool          // no commit has come lately
+	Repeated uint64        // the bytes that a new stream would send again
+	Distance pace.Distance // of the node that asks
 
 	Quorum  protocol.WriteQuorum
 	Wanted  protocol.LSN                       // what the primary had flushed when it was asked; 0: unknown
@@ -71,6 +75,8 @@ func Turn(o TurnState, node protocol.NodeID, purpose Purpose) error {
 		return errOutdated
 	case purpose == Insist, o.durableWithout(node) >= max(o.Wanted, 1):
 		return nil
+	case purpose == Move && Far(o.Distance): // even an idle primary may get a commit during the login
+		return errFar
 	case purpose == Move && (o.Idle || needsAll(o.Quorum) && o.Repeated <= cheapMove):
 		return nil
 	}

@@ -43,7 +43,7 @@ func Way(o WayState) (_ Step, reason string) {
 		reason = fmt.Sprintf("%s is %.40q", WaySetting, o.Setting)
 	}
 	switch {
-	case o.Direct && o.Behind >= StandstillAfter && !o.OnDisk:
+	case o.Direct && StandsStill(o.Progress) && !o.OnDisk:
 		return FallBack, "the direct stream stood still"
 	case o.Direct && keepRelay && o.KeepsUp && o.Failure == "":
 		return GoBack, reason

@@ -26,7 +26,7 @@ import (
 
 const (
 	// faultAfter is how long commits, queries or the stream of WAL may stand still before that is a fault.
-	// It also limits a connection attempt.
+	// For commits and WAL, it is a floor for decide.Flow. It also limits a connection attempt.
 	faultAfter = 3 * pace.PatienceBrief
 	// PingEvery is the time between two such attempts.
 	PingEvery = 2 * pace.Poll
@@ -49,6 +49,9 @@ const (
 	// faultWALHangs is the fault of a primary whose own WAL does not reach the disk.
 	faultWALHangs = "commits wait, because PostgreSQL's write to pg_wal does not end: check that disk"
 
+	// warnCatchUp is for a primary that would have faultNoQuorum if its replicas did not advance.
+	warnCatchUp = "commits wait for a replica that catches up"
+
 	faultWithheld = "PostgreSQL refuses reads, because it was primary and may have commits that no quorum has confirmed"
 	readAnyway    = "To read or dump it anyway, connect as a superuser with PGOPTIONS='-c aiondb_guard.read_anyway=on'"
 )
@@ -68,12 +71,14 @@ type Monitor struct {
 	// Owned by Sample:
 	flowed    time.Time           // when commits or WAL last got through
 	streamed  *process.Postmaster // the server that has had a working stream since it became ready
+	counted   time.Time           // when commits last got through
 	answered  time.Time
 	confirmed protocol.LSN
 	received  protocol.LSN
 	way       string
 	lockedOut int // see maxLockedOut
 	flush     flushWatch
+	advance   advanceWatch
 	replay    ReplayWatch
 
 	pings   int                              // owned by Ping
@@ -91,6 +96,8 @@ type Vitals struct {
 	deaf        bool          // the postmaster has not answered the last connection attempt
 	mute        time.Duration // since a new session would last have got an answer, be it a refusal
 	still       time.Duration // since commits or WAL last got through
+	distance    pace.Distance // of the nodes that those depend on
+	uncounted   time.Duration // like still, without the progress of replicas that catch up
 	unfed       bool          // the replica has had no working stream since it became ready
 	walHangs    bool          // see flushWatch
 	refusal     *pgwire.Error // of the primary
@@ -130,6 +137,9 @@ func (m *Monitor) Condition() failover.Condition {
 	if reason := cmp.Or(held.Origin.Foreign, now.Foreign); reason != "" {
 		c.Fault, c.Disconnected = m.Server.Keeps(reason), false
 	}
+	if c.Fault == "" && now.Primacy != nil && v.uncounted > decide.Flow(faultAfter, v.distance) {
+		c.Warnings = append(c.Warnings, warnCatchUp)
+	}
 	if held.Restored() {
 		c.Warnings = append(c.Warnings, "the data is a restored backup, and this node has no vote until it has caught up. "+
 			"If neither the primary nor restore_command has the WAL, run: "+m.Server.RecopyCommand())
@@ -162,6 +172,7 @@ func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 	case now.Crash != nil:
 		because = ": " + now.Crash.Error()
 	}
+	stands := v.still > decide.Flow(faultAfter, v.distance)
 	switch {
 	case held.State != data.HasData:
 		return "PostgreSQL has no data yet" + because
@@ -176,9 +187,9 @@ func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 	case v.ReplayStill > ReplayPatience:
 		return "the replay of WAL stands still at " + wal.FormatLSN(v.Replayed) +
 			": the node restarts PostgreSQL if that lasts"
-	case v.still > faultAfter && now.Primacy != nil:
+	case stands && now.Primacy != nil:
 		return faultNoQuorum
-	case v.still > faultAfter:
+	case stands:
 		return FaultNoWAL + because
 	case v.unfed && now.Primacy == nil: // its data may be of any age
 		return FaultNoWAL + cmp.Or(because, " yet")
@@ -199,9 +210,12 @@ func (m *Monitor) Sample(ctx context.Context) {
 	var err error
 	if now.Primacy != nil {
 		flows, err = m.sampleCommits(ctx, now.Primacy.Quorum, &v)
-		v.walHangs = m.flush.hangs()
+		v.walHangs, v.distance = m.flush.hangs(), m.Server.Distances.To(now.Primacy.Quorum.Nodes...)
+		if len(v.Senders) > 0 {
+			fed = m.advance.observe(time.Now(), now.Primacy.Quorum, v.Senders)
+		}
 	} else {
-		m.flush = flushWatch{}
+		m.flush, m.advance, v.distance = flushWatch{}, advanceWatch{}, m.Server.Distances.To(now.Target.Primary)
 		flows = !now.Target.Named() && !elected
 		fed, err = m.sampleReplay(ctx, &v)
 	}
@@ -210,23 +224,26 @@ func (m *Monitor) Sample(ctx context.Context) {
 	if err == nil && !rests {
 		_, err = m.Quick.Query(ctx, pace.Poll, TryLoginLocks)
 	}
-	m.breakLockout(now.Primacy, flows, err)
+	m.breakLockout(now.Primacy, flows || fed.After(m.flowed), err)
 	at := time.Now()
 	if flows || !v.ready { // a new role starts no new period of grace
-		m.flowed = at
+		m.flowed, m.counted = at, at
 	} else if fed.After(m.flowed) {
 		m.flowed = fed
+	}
+	if now.Primacy == nil {
+		m.counted = m.flowed
 	}
 	if !rests && !errors.Is(err, context.DeadlineExceeded) && pgwire.Code(err) != LockNotAvailable || m.answered.IsZero() {
 		m.answered = at
 	}
 	if !v.ready {
 		m.streamed = nil
-	} else if at.Sub(fed) <= faultAfter {
+	} else if at.Sub(fed) <= decide.Flow(faultAfter, v.distance) {
 		m.streamed = p
 	}
 	v.unfed = m.streamed != p
-	v.still, v.mute = at.Sub(m.flowed), at.Sub(m.answered)
+	v.still, v.uncounted, v.mute = at.Sub(m.flowed), at.Sub(m.counted), at.Sub(m.answered)
 	v.primacy, v.at, v.Safe = now.Primacy, at, m.Vitals.Look().Safe
 	if len(v.Senders) > 0 && v.Senders[0].Confirmed > now.Primacy.Fork.LSN { // earlier WAL is not of this timeline
 		v.Safe = protocol.Position{Timeline: now.Primacy.Epoch, LSN: v.Senders[0].Confirmed}

@@ -175,7 +175,7 @@ SELECT 'pg_ident.conf', ROW(map_name, sys_name, pg_username)::text FROM pg_ident
 // Compare returns the names of the settings and files that differ on the primary. If a server does not answer, there
 // are none. Values may be secret.
 func (r *Reviewer) Compare(t role.Target) []string {
-	ctx, cancel := context.WithTimeout(t.Current, pace.Patience)
+	ctx, cancel := context.WithTimeout(t.Current, r.Server.Distances.To(t.Primary).Work())
 	defer cancel()
 	own, err := r.Chores.Query(ctx, pace.Patience, ownConfiguration)
 	if err != nil {

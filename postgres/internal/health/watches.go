@@ -121,7 +121,8 @@ func (w *PortWatch) observe(address string, err error) (closed bool) {
 func (w *PortWatch) Check(ctx context.Context) {
 	now, warnings := w.Role.Look(), []string(nil)
 	if t := now.Target; now.Primacy == nil && t.Named() && w.Monitor.Condition().Fault == "" {
-		conn, err := (&net.Dialer{Timeout: faultAfter}).DialContext(ctx, "tcp", t.Address)
+		patience := pace.PatienceBrief + w.Monitor.Server.Distances.To(t.Primary).Answer()
+		conn, err := (&net.Dialer{Timeout: patience}).DialContext(ctx, "tcp", t.Address)
 		if err == nil {
 			conn.Close()
 		}

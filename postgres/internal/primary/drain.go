@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -21,6 +22,7 @@ const (
 	// older transaction has used up the drain.
 	LastGrace = 4 * pace.Tick
 	// answerLimit is how long commits may take after that. The shutdown ends the remaining sessions wherever they are.
+	// It is a floor for decide.Flow.
 	answerLimit = 2 * pace.PatienceBrief
 )
 
@@ -129,7 +131,8 @@ func (d drainer) endSessions(ctx context.Context, q protocol.WriteQuorum, drainE
 		return nil
 	}
 	grace := time.Now().Add(max(time.Until(drainEnds), LastGrace))
-	limit := grace.Add(answerLimit)
+	commitLimit := decide.Flow(answerLimit, d.quick.Server.Distances.To())
+	limit := grace.Add(commitLimit)
 	refusing, cancel := context.WithTimeout(ctx, LastGrace) // the postmaster may hang
 	d.quick.Server.RefuseSessions(refusing)
 	cancel()
@@ -146,9 +149,9 @@ func (d drainer) endSessions(ctx context.Context, q protocol.WriteQuorum, drainE
 		}
 		due := clients
 		if time.Now().Before(grace) && slices.ContainsFunc(clients, spared.has) {
-			due, limit = slices.DeleteFunc(slices.Clone(clients), spared.has), time.Now().Add(answerLimit)
-		} else if time.Until(limit) > answerLimit {
-			limit = time.Now().Add(answerLimit)
+			due, limit = slices.DeleteFunc(slices.Clone(clients), spared.has), time.Now().Add(commitLimit)
+		} else if time.Until(limit) > commitLimit {
+			limit = time.Now().Add(commitLimit)
 		}
 		for _, pid := range d.endCertain(ctx, q, due, limit) {
 			ended[pid] = true

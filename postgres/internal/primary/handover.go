@@ -12,6 +12,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -20,7 +21,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// StopWritesLimit is how long a shutdown for a switchover may take, replicas included.
+// StopWritesLimit is how long a shutdown for a switchover may take, replicas included. It is a floor for
+// decide.Flow.
 const StopWritesLimit = 2 * pace.PatienceShort
 
 // Handover stops the writes of a primary as planned, and resumes them if no other node takes over.
@@ -79,7 +81,7 @@ func (h *Handover) StopWrites(ctx context.Context) error {
 	watching, stop := context.WithCancel(h.Role.Life)
 	var watcher sync.WaitGroup
 	watcher.Go(func() { h.hurryShutdown(watching, now, senders) })
-	inTime := h.Server.Stop(process.FastShutdown, StopWritesLimit)
+	inTime := h.Server.Stop(process.FastShutdown, decide.Flow(StopWritesLimit, h.Server.Distances.To()))
 	stop()
 	if watcher.Wait(); !inTime {
 		h.Server.Log.Warn("PostgreSQL did not shut down in time for the switchover, and was stopped at once")
@@ -113,7 +115,7 @@ func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders
 		}
 		// A server that starts again as primary waits for its checkpoint, because a recovery would take longer.
 		control, err := wal.ReadControlHead(s.Data())
-		if err == nil && time.Since(flowed) >= pace.Near.Answer() &&
+		if err == nil && time.Since(flowed) >= s.Distances.To().Answer() &&
 			(control.Clean() || control.State == wal.InProduction && !now.Planned.Stays) {
 			h.Server.Log.Warn("the shutdown of PostgreSQL has stalled, so it is stopped at once", "checkpoint", control.Clean())
 			s.Signal(process.ImmediateShutdown)

@@ -223,7 +223,7 @@ func (sl *Slots) TendCopies(t role.Target, l process.Launch) (lacking []string) 
 	if !t.Named() || !l.SyncsSlots() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(t.Current, pace.Patience)
+	ctx, cancel := context.WithTimeout(t.Current, sl.Server.Distances.To(t.Primary).Work())
 	defer cancel()
 	own, err := sl.Chores.Query(ctx, pace.Patience,
 		"SELECT slot_name, temporary OR invalidation_reason IS NOT NULL FROM pg_replication_slots WHERE synced")

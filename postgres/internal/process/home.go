@@ -18,6 +18,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/durable"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -50,6 +51,7 @@ type Home struct {
 	Bin, User, Guard, LeaseFile string // as in postgres.Config
 	Log                         hclog.Logger
 	Installed                   atomic.Pointer[Programs] // what Inspect has last found
+	Distances                   stream.Distances         // of the other nodes
 
 	mu      sync.Mutex
 	control string            // the pg_control that was last read

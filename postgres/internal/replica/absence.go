@@ -19,14 +19,14 @@ import (
 func AskTurn(p *session.Peers, t role.Target, purpose decide.Purpose, unguided bool) error {
 	err := stream.ErrNoTurns
 	if p.Trusted {
-		ctx, cancel := context.WithTimeout(t.Current, pace.Near.Answer())
+		ctx, cancel := context.WithTimeout(t.Current, p.Home.Distances.To(t.Primary).Answer())
 		defer cancel()
 		usher, failed := p.Dial(ctx, t.Peer())
 		if failed != nil {
 			return failed
 		}
 		defer usher.Close()
-		_, err = stream.AskTurn(t.Current, usher, purpose, p.Home.Node, t.Epoch())
+		_, err = stream.AskTurn(t.Current, usher, purpose, p.Home.Node, t.Epoch(), p.Home.Distances.To())
 	}
 	if errors.Is(err, stream.ErrNoTurns) && unguided {
 		return nil
@@ -42,7 +42,7 @@ func (f *Follower) Restart(ctx context.Context) error {
 	for began, now := time.Now(), f.Role.Look(); now.Target.Named() && f.Relay.Progress().Working; now = f.Role.Look() {
 		if refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true); refusal == nil {
 			break
-		} else if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*pace.Near.Work() {
+		} else if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*f.Server.Distances.To().Work() {
 			return fmt.Errorf("PostgreSQL was not restarted: %w. See aiondb-ha status, and try again", refusal)
 		}
 	}

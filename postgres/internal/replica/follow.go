@@ -196,7 +196,11 @@ func (f *Follower) observeWAL(r *Round, o data.Origin) (err error) {
 		r.Usable = false
 		return nil
 	}
-	r.OnTimeline, r.MayReplace = r.end.Timeline == t.Epoch(), t.MayReplace(r.end.Timeline)
+	others := f.Server.Distances.To()
+	if decide.ToLeave(r.standing.Quorum) == decide.Insist { // no quorum forms without this node, and commits wait
+		others = pace.Near
+	}
+	r.OnTimeline, r.MayReplace = r.end.Timeline == t.Epoch(), t.MayReplace(r.end.Timeline, others)
 	if r.Connected {
 		return nil
 	}
@@ -247,7 +251,8 @@ func (f *Follower) observeServer(r *Round) {
 	}
 	// If a write needs all replicas, a restart would hold up writes now, and there may be no failover.
 	needed := r.Limited || !p.Launch.Counts(q) && decide.ToLeave(q) == decide.Spare
-	r.ownTurn = time.Since(since) >= time.Duration(1+slices.Index(q.Nodes, s.Node))*renewalTurn
+	turn := decide.Flow(renewalTurn, s.Distances.To())
+	r.ownTurn = time.Since(since) >= time.Duration(1+slices.Index(q.Nodes, s.Node))*turn
 	r.RenewDue = needed && r.Established && min(time.Since(since), time.Since(r.standing.Target.Since),
 		time.Since(f.Refused)) >= RenewAfter
 }

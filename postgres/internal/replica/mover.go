@@ -31,6 +31,7 @@ type Mover struct {
 	Server  *process.Server
 	Store   *data.Store
 	Relay   *stream.Relay
+	Spares  *stream.Spares
 	Peers   *session.Peers
 	Quick   *session.Session
 	Vitals  *role.Shared[health.Vitals]
@@ -59,10 +60,22 @@ func (m *Mover) Way() (way, reason string) {
 	return decide.RelayWay, m.reason.Look()
 }
 
+// Anticipate dials the nodes that may be the next primary.
+func (m *Mover) Anticipate() {
+	for _, id := range m.Role.Look().Quorum.Nodes {
+		if id != m.Server.Node && m.Peers.DialNode != nil {
+			m.Spares.Prepare(id)
+		}
+	}
+}
+
 // Tend observes, decides, and takes one step.
 func (m *Mover) Tend(ctx context.Context) {
 	now := m.Role.Look()
 	t := now.Target
+	if now.Primacy == nil && decide.Unfed(m.Relay.Progress(), time.Now()) {
+		m.Anticipate()
+	}
 	if now.Primacy != nil || !t.Named() {
 		m.reason.Set("")
 		return
@@ -128,7 +141,7 @@ func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState 
 	if time.Now().Before(m.retryAt) {
 		o.Failure = m.failure
 	}
-	if o.Behind >= decide.StandstillAfter {
+	if decide.StandsStill(o.Progress) {
 		rows, _ := m.Quick.Query(ctx, session.QuickPatience, receiverOnDisk) // without an answer, the relay is safer
 		o.OnDisk = len(rows) > 0 && !process.Suspended(process.Number(rows[0][0]))
 	}
@@ -150,7 +163,7 @@ func (m *Mover) fail(reason string) {
 func RelayRoute(home *process.Home) []string {
 	return []string{"host", home.Path(process.RelayDir), "port", strconv.Itoa(process.RelayPort),
 		"user", process.ReplicationRole, "application_name", stream.NodeName(home.Node),
-		"passfile", home.Path(process.PassFile), "options", "-c wal_sender_timeout=" + stream.SenderTimeout}
+		"passfile", home.Path(process.PassFile), "options", "-c wal_sender_timeout=" + stream.SenderTimeout(pace.Near)}
 }
 
 // DirectRoute returns the keywords and values for a direct stream. hosts and ports are lists.
@@ -158,7 +171,7 @@ func RelayRoute(home *process.Home) []string {
 // Channel binding makes SCRAM prove that the other end of TLS knows the cluster's password. So no authority has to
 // sign the server's certificate, and one that the server's user trusts for other purposes does not count.
 func DirectRoute(home *process.Home, hosts, ports, name string) []string {
-	options := "-c wal_sender_timeout=" + stream.SenderTimeout
+	options := "-c wal_sender_timeout=" + stream.SenderTimeout(home.Distances.To())
 	for pair := range slices.Chunk(home.Programs().NoTimeouts(), 2) {
 		options += " -c " + pair[0] + "=" + pair[1]
 	}
@@ -171,7 +184,7 @@ func DirectRoute(home *process.Home, hosts, ports, name string) []string {
 // ProbeDirect connects to a primary as the WAL receiver would, so that a stream that works is given up only for one
 // that will. It returns the route through the relay to that server.
 func ProbeDirect(home *process.Home, t role.Target) (stream.Route, error) {
-	ctx, cancel := context.WithTimeout(t.Current, 3*pace.Near.Answer())
+	ctx, cancel := context.WithTimeout(t.Current, 3*home.Distances.To(t.Primary).Answer())
 	defer cancel()
 	// The receiver gets a numeric address, because no signal interrupts its search for a name.
 	conn, err := new(net.Dialer).DialContext(ctx, "tcp", t.Address)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -76,8 +77,8 @@ type Standing struct {
 
 // QuorumPatience is how long this node keeps its data for the next election, although it has to
 // replace it to follow the primary. Afterwards there is probably no quorum without this node.
-// Tests change it.
-var QuorumPatience = 3 * pace.Near.Answer()
+// It is a floor for decide.Flow. Tests change it.
+var QuorumPatience = 3 * pace.PollSlow
 
 // Target is the primary that a replica follows.
 type Target struct {
@@ -100,10 +101,11 @@ func (t Target) Named() bool {
 
 // MayReplace reports whether this node need no longer keep its data, whose last timeline is had, for the next
 // election. A node that has missed a whole timeline does not wait: that timeline's primary has gone too, so this
-// one is likely to need the node for its quorum.
-func (t Target) MayReplace(had protocol.Epoch) bool {
+// one is likely to need the node for its quorum. d is the distance of the replicas that could form one without this node.
+func (t Target) MayReplace(had protocol.Epoch, d pace.Distance) bool {
 	missed := func(s protocol.Segment) bool { return had < s.Epoch && s.Epoch < t.Epoch() }
-	return t.Established || time.Since(t.Since) > QuorumPatience || slices.ContainsFunc(t.Lineage, missed)
+	return t.Established || time.Since(t.Since) > decide.Flow(QuorumPatience, d) ||
+		slices.ContainsFunc(t.Lineage, missed)
 }
 
 // Replace returns the target for d, and ends t unless that is the same.

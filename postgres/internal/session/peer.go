@@ -14,7 +14,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
-	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -74,9 +73,11 @@ func (p *Peers) OpenSource(t role.Target) (*Source, error) {
 		return nil, err
 	}
 	open, stop := context.WithCancel(t.Current)
+	d := p.Home.Distances.To(t.Primary)
 	s := &Source{home: p.Home, Target: t, listener: l}
 	s.Conninfo = Conninfo("host", dir, "port", strconv.Itoa(sourcePort), "user", process.ReplicationRole,
-		"dbname", "postgres", "passfile", p.Home.Path(process.PassFile), "gssencmode", "disable", "connect_timeout", "10")
+		"dbname", "postgres", "passfile", p.Home.Path(process.PassFile), "gssencmode", "disable",
+		"connect_timeout", strconv.Itoa(int((2 * d.Work()).Seconds())))
 	s.running.Go(func() { // a program that stands still may be waiting for a long checkpoint, so none is killed
 		for role.Sleep(open, pace.PollSlow) == nil {
 			process.SignalAll(process.OfConnection(s.Conninfo), syscall.SIGCONT)
@@ -87,7 +88,7 @@ func (p *Peers) OpenSource(t role.Target) (*Source, error) {
 		files.Serve(t.Current, l, func(program net.Conn) {
 			s.running.Go(func() {
 				defer program.Close()
-				ctx, cancel := context.WithTimeout(t.Current, pace.Near.Answer())
+				ctx, cancel := context.WithTimeout(t.Current, p.Home.Distances.To(t.Primary).Answer())
 				server, err := p.Dial(ctx, t.Peer())
 				cancel()
 				if hidden := s.Hidden.Load(); err == nil && hidden != nil {
@@ -101,7 +102,7 @@ func (p *Peers) OpenSource(t role.Target) (*Source, error) {
 	for began := time.Now(); ; {
 		if err = s.identify(); err == nil {
 			return s, nil
-		} else if time.Since(began) > decide.FollowPatience || role.Sleep(t.Current, pace.Retry.First) != nil {
+		} else if time.Since(began) > d.Work() || role.Sleep(t.Current, pace.Retry.First) != nil {
 			s.Close()
 			return nil, err
 		}

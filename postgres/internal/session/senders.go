@@ -23,6 +23,7 @@ const (
 type Sender struct {
 	Name                       string
 	Node                       protocol.NodeID // NoNode: it does not count in the write quorum now
+	Member                     protocol.NodeID // like Node, but also while it catches up
 	Written, Flushed, Replayed protocol.LSN
 	Confirmed                  protocol.LSN // only of the primary: see AskConfirmed
 }
@@ -40,12 +41,12 @@ func (s *Session) Senders(ctx context.Context, q protocol.WriteQuorum) (all Send
 	for _, r := range rows {
 		one := Sender{Name: r[0], Written: wal.LSNOrZero(r[2]), Flushed: wal.LSNOrZero(r[3]), Replayed: wal.LSNOrZero(r[4]),
 			Confirmed: wal.LSNOrZero(r[5])}
-		if r[1] == "t" {
-			one.Node = names.Node(q, one.Name)
+		if one.Member = names.Node(q, one.Name); r[1] == "t" {
+			one.Node = one.Member
 		}
 		all = append(all, one)
 	}
-	all[0].Node = s.Server.Node
+	all[0].Node, all[0].Member = s.Server.Node, s.Server.Node
 	return all, nil
 }
 

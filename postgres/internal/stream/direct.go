@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -58,10 +59,11 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(m.change, cancel)()
-	if m.seat, err = r.dial.connect(m.change, primary); err != nil {
+	distances := r.upstream.Distances
+	if m.seat, err = r.upstream.Dial.connect(m.change, primary, distances.To(primary.Node)); err != nil {
 		return fmt.Errorf("connect to the primary's node: %w", err)
 	}
-	name, err := AskTurn(ctx, m.seat, decide.Move, node, epoch)
+	name, err := AskTurn(ctx, m.seat, decide.Move, node, epoch, distances.To())
 	if err != nil {
 		return err
 	}
@@ -78,7 +80,7 @@ func (r *Relay) Move(ctx context.Context, node protocol.NodeID, epoch protocol.E
 		return nil
 	case <-ctx.Done():
 		return errors.New("there is another primary")
-	case <-time.After(turnLength):
+	case <-time.After(turnLength(pace.Near)): // that is up to this machine
 		return errors.New("PostgreSQL has started no WAL receiver in time, because its replay was held up")
 	}
 }
@@ -255,7 +257,7 @@ func (r *Relay) NoteArrival() {
 	}
 	r.mu.Unlock()
 	if seat != nil {
-		_ = seat.SetWriteDeadline(time.Now().Add(turnLength))
+		_ = seat.SetWriteDeadline(time.Now().Add(pace.PatienceShort))
 		_, _ = seat.Write([]byte{1}) // the reader sees an error too
 	}
 }

@@ -10,7 +10,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 )
 
@@ -36,7 +38,14 @@ type rules struct {
 	onlyFence              bool // it does not matter how often a replica counts
 	socketGoes, fileEdited bool
 	epochs, restarts       int8
+	distance               pace.Distance // between all nodes: pace.Near or farAway
 }
+
+const (
+	farAway = pace.Distance(300 * time.Millisecond)
+	// loginTrips is how many round trips pass until the primary sees the first WAL on a direct stream confirmed.
+	loginTrips = 13
+)
 
 // shippedRules returns the rules of the product, with the bounds for search. It asks the code for those that it can.
 func shippedRules(t *testing.T) rules {
@@ -197,6 +206,7 @@ func TestModelOfTheCluster(t *testing.T) {
 	r, counts := shippedRules(t), make([]int, len(events))
 	r.epochs, r.restarts, r.fileEdited = maxEpoch, 20, true
 	for seed := range *walks {
+		r.distance = []pace.Distance{pace.Near, pace.Near, farAway}[seed%3]
 		if violation := walk(r, seed, counts); violation != "" {
 			t.Fatal(violation)
 		}

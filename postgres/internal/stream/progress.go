@@ -3,7 +3,6 @@ package stream
 import (
 	"bytes"
 	"encoding/binary"
-	"io"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
@@ -30,7 +29,7 @@ type flow struct {
 // working reports whether a stream has brought the replay on, or has lasted. One that asks for removed WAL, or gets WAL
 // that does not fit, ends within milliseconds.
 func (f *flow) working(now time.Time) bool {
-	return f.advanced || f.refusal == nil && !f.copying.IsZero() && now.Sub(f.copying) >= pace.Near.Answer()/2
+	return f.advanced || f.refusal == nil && !f.copying.IsZero() && now.Sub(f.copying) >= pace.PatienceBrief
 }
 
 // fromPrimary notes a message of the WAL sender.
@@ -62,7 +61,7 @@ func (f *flow) fromReceiver(kind byte, body []byte) {
 }
 
 // tap returns a writer that passes the messages in a stream to note, under the mutex.
-func (r *Relay) tap(note func(byte, []byte)) io.Writer {
+func (r *Relay) tap(note func(byte, []byte)) *pgwire.Tap {
 	return &pgwire.Tap{Seen: func(kind byte, body []byte) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
@@ -73,7 +72,7 @@ func (r *Relay) tap(note func(byte, []byte)) io.Writer {
 func (r *Relay) quiet(s *stream) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return time.Since(s.fed) > pace.Near.Echo()/2 // it is then asked for a sign of life
+	return time.Since(s.fed) > 2*pace.Tick // it is then asked for a sign of life
 }
 
 // tally counts a stream that has ended. The caller holds mu.
@@ -95,6 +94,7 @@ func (r *Relay) Progress() Progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now, p := time.Now(), Progress{Fruitless: r.fruitless, Refusal: r.refusal}
+	p.Distance = r.upstream.Distances.To(r.primary.Node)
 	for _, c := range r.conns {
 		p.Asking = p.Asking || c.receives
 	}

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"context"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"net"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -20,12 +22,16 @@ import (
 // would stop if all replicas of a new primary ended their streams together.
 var slotRetry = pace.Backoff{First: 3 * pace.PollSlow, Most: pace.MemoryLong}
 
-const (
-	// SenderTimeout is the wal_sender_timeout for the streams of nodes. Copies and other receivers have the server's.
-	SenderTimeout = "5s"
-	// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
-	relayBuffer = 64 << 10
-)
+// relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
+const relayBuffer = 64 << 10
+
+// Upstream is how a relay reaches a primary.
+type Upstream struct {
+	Dial      Dialer
+	Distances *Distances
+	Own       OwnWAL // nil: there are no shortcuts
+	Trusted   bool   // the primary's node should ask for no password
+}
 
 // Relay connects the WAL receiver of this node's server to the primary. The server always
 // connects to the relay's socket, whoever the primary is. If there is none, the relay keeps
@@ -33,7 +39,7 @@ const (
 type Relay struct {
 	socket    *files.Socket
 	lasting   lastingSocket
-	dial      Dialer
+	upstream  Upstream
 	service   *Service
 	receivers Receivers
 	running   sync.WaitGroup
@@ -55,6 +61,7 @@ type Relay struct {
 	fruitless  int // see progress
 	refusal    *pgwire.Error
 	slotRetry  time.Duration
+	password   bool // it has asked for one
 }
 
 // client is a process that has connected to the relay.
@@ -71,12 +78,13 @@ type stream struct {
 	up    net.Conn
 	done  chan struct{} // closed when the receiver has closed its connection: it has flushed everything
 
+	short    shortcut
 	slotless bool        // see editCommand
 	direct   *directFlow // not nil: up carries no WAL, but beats
 }
 
 // OpenRelay listens on a Unix socket that belongs to the owner of the service, and makes the service lead there.
-func OpenRelay(path string, service *Service, dial Dialer, receivers Receivers) (*Relay, error) {
+func OpenRelay(path string, service *Service, upstream Upstream, receivers Receivers) (*Relay, error) {
 	if err := service.Write(); err != nil {
 		return nil, err
 	}
@@ -84,7 +92,7 @@ func OpenRelay(path string, service *Service, dial Dialer, receivers Receivers) 
 	if err != nil {
 		return nil, err
 	}
-	r := &Relay{socket: socket, dial: dial, service: service, receivers: receivers, streams: streams{},
+	r := &Relay{socket: socket, upstream: upstream, service: service, receivers: receivers, streams: streams{},
 		conns: map[net.Conn]client{}}
 	r.lasting.owner, r.lasting.take = &service.Owner, r.take
 	r.change, r.changed = context.WithCancel(context.Background())
@@ -163,7 +171,7 @@ func (r *Relay) serve(down *net.UnixConn) {
 			continue
 		case <-due:
 		}
-		up, err := r.dial.connect(change, primary)
+		up, err := r.upstream.Dial.connect(change, primary, r.upstream.Distances.To(primary.Node))
 		if err != nil {
 			continue
 		}
@@ -175,7 +183,7 @@ func (r *Relay) serve(down *net.UnixConn) {
 			if !counted {
 				hello = hello.With("application_name", hello.Get("application_name")+uncountedSuffix)
 			}
-			r.copy(s, down, hello)
+			r.copy(s, down, r.plan(s, primary, hello))
 			return
 		}
 		_ = up.Close()
@@ -183,8 +191,8 @@ func (r *Relay) serve(down *net.UnixConn) {
 }
 
 // connect dials a primary until ctx ends. So a dead one does not hold up the connection to its successor.
-func (dial Dialer) connect(ctx context.Context, primary Peer) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
+func (dial Dialer) connect(ctx context.Context, primary Peer, d pace.Distance) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, d.Answer())
 	defer cancel()
 	return dial(ctx, primary)
 }
@@ -247,25 +255,56 @@ func (r *Relay) register(epoch protocol.Epoch, primary Peer, counted bool, up ne
 	return s, true
 }
 
+// plan chooses the shortcuts of a stream, and returns what the primary gets first. After a stream that has achieved
+// nothing, the next one takes none.
+func (r *Relay) plan(s *stream, primary Peer, hello pgwire.Startup) []byte {
+	r.mu.Lock()
+	sound, asks := r.fruitless == 0 && r.upstream.Own != nil, r.upstream.Trusted && !r.password && r.refusal == nil
+	r.mu.Unlock()
+	d := r.upstream.Distances.To(primary.Node)
+	if sound {
+		s.short.own = r.upstream.Own
+	}
+	if !decide.Far(d) {
+		return hello.Bytes()
+	}
+	if sound && asks {
+		s.short.questions = questionsFor(r.upstream.Own.Lacks(s.epoch))
+		_ = s.up.SetReadDeadline(time.Now().Add(d.Work() + d.Answer())) // a firewall may have forgotten a spare connection
+	}
+	return withQuestions(hello.With("wal_sender_timeout", SenderTimeout(d)), s.short.questions)
+}
+
 // copy copies until both sides have ended. When the connection to the primary ends, the
 // receiver sees the end of the stream, flushes what it has received, and closes.
-func (r *Relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
+func (r *Relay) copy(s *stream, down *net.UnixConn, opening []byte) {
 	var copying sync.WaitGroup
 	copying.Go(func() {
-		_, _ = io.CopyBuffer(onlyWriter{down}, io.TeeReader(s.up, r.tap(s.fromPrimary)), make([]byte, relayBuffer))
+		err := s.short.greet(io.MultiWriter(r.tap(s.fromPrimary), down), s.up, s.epoch)
+		if err == nil {
+			_ = s.up.SetReadDeadline(time.Time{}) // after an error, so does the next read
+			_ = s.short.deliver(down, s.up, r.tap(s.fromPrimary).Seen)
+		}
 		_ = down.CloseWrite()
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		s.ended = time.Now()
+		s.ended, r.password = time.Now(), r.password || errors.Is(err, pgwire.ErrPassword)
 	})
-	if _, err := s.up.Write(hello.Bytes()); err == nil {
-		_ = copyReplies(s.up, io.TeeReader(down, r.tap(s.fromReceiver)), func(c []byte) []byte { return r.editCommand(s, c) },
-			func() bool { return r.quiet(s) })
+	edit := func(command []byte) []byte {
+		if answer := s.short.answer(command); answer != nil {
+			_, _ = io.MultiWriter(r.tap(s.fromPrimary), down).Write(answer) // after an error, the receiver has gone
+			return nil
+		}
+		return s.short.shorten(s.epoch, r.editCommand(s, command))
+	}
+	if _, err := s.up.Write(opening); err == nil {
+		_ = copyReplies(s.up, io.TeeReader(down, r.tap(s.fromReceiver)), edit, func() bool { return r.quiet(s) })
 	}
 	_ = s.up.Close()
 	// What the receiver still sends is for a primary that must no longer count it.
 	_, _ = io.Copy(io.Discard, down)
 	copying.Wait()
+	s.short.dropHead()
 	r.mu.Lock()
 	delete(r.streams, s)
 	r.tally(s)
@@ -276,7 +315,7 @@ func (r *Relay) copy(s *stream, down *net.UnixConn, hello pgwire.Startup) {
 // point names the primary, or none. The caller holds mu.
 func (r *Relay) point(epoch protocol.Epoch, primary Peer) {
 	r.epoch, r.primary = epoch, primary
-	r.fruitless, r.refusal, r.slotRetry, r.lastDirect = 0, nil, 0, Ended{}
+	r.fruitless, r.refusal, r.slotRetry, r.lastDirect, r.password = 0, nil, 0, Ended{}, false
 	r.changed()
 	r.change, r.changed = context.WithCancel(context.Background())
 }
@@ -315,6 +354,7 @@ func everyStream(*stream) bool { return true }
 func (all streams) end(match func(*stream) bool) (ending []*stream) {
 	for s := range all {
 		if match(s) {
+			s.short.cut.Store(true)
 			_ = s.up.Close()
 			ending = append(ending, s)
 		}

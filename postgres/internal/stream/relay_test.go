@@ -25,7 +25,7 @@ func newRelay(t *testing.T, receivers Receivers) *Relay {
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	service := &Service{Path: filepath.Join(dir, "s"), Relay: []string{"to", "relay"}}
 	service.Owner.UID = uint32(os.Geteuid())
-	r, err := OpenRelay(socketOf(service), service, plainly, receivers)
+	r, err := OpenRelay(socketOf(service), service, Upstream{Dial: plainly}, receivers)
 	if err != nil {
 		t.Fatal(err)
 	}

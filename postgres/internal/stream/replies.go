@@ -22,8 +22,8 @@ const (
 
 // copyReplies copies the messages of a receiver, except for replies that only say that WAL was written.
 // Another reply follows as soon as the WAL is flushed, and each wakes two processes at the primary.
-// Commands pass through edit. A reply asks for an answer if the primary is quiet, because an idle primary
-// sends nothing, like one that is cut off.
+// Commands pass through edit, which drops one by returning nil. A reply asks for an answer if the primary is quiet,
+// because an idle primary sends nothing, like one that is cut off.
 func copyReplies(up io.Writer, down io.Reader, edit func([]byte) []byte, quiet func() bool) error {
 	in, out := bufio.NewReaderSize(down, relayBuffer), bufio.NewWriterSize(up, relayBuffer)
 	last := make([]byte, replyLen)
@@ -41,7 +41,9 @@ func copyReplies(up io.Writer, down io.Reader, edit func([]byte) []byte, quiet f
 			if err != nil {
 				return err
 			}
-			_, _ = out.Write(pgwire.Message('Q', edit(command[messageHead:]))) // Flush reports an error
+			if edited := edit(command[messageHead:]); edited != nil {
+				_, _ = out.Write(pgwire.Message('Q', edited)) // Flush reports an error
+			}
 			to = io.Discard
 		} else if size == replyLen {
 			reply, err := in.Peek(replyLen)

@@ -34,8 +34,8 @@ type Beat struct {
 
 // AskTurn asks an usher whether a node may give up its stream now, and returns the name of the next one.
 func AskTurn(ctx context.Context, usher net.Conn, purpose decide.Purpose, node protocol.NodeID,
-	epoch protocol.Epoch) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, turnLength)
+	epoch protocol.Epoch, farthest pace.Distance) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, turnLength(farthest))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = usher.Close() })()
 	hello := pgwire.NewStartup(OrderParameter, string(purpose), "application_name", NodeName(node),
@@ -95,7 +95,7 @@ func (u *Usher) serveTurn(ctx context.Context, node net.Conn, hello pgwire.Start
 	receiver, purpose, name := hello.Get("application_name"), decide.Purpose(hello.Get(OrderParameter)), ""
 	id, epoch, err := parseAsker(receiver, hello.Get(epochParameter))
 	if err == nil {
-		name, err = u.awaitTurn(ctx, purpose, id, epoch, askPatience, pace.Tick)
+		name, err = u.awaitTurn(ctx, purpose, id, epoch, askPatience(u.host.Distances.To()), pace.Tick)
 	}
 	if err != nil || purpose != decide.Move {
 		answer := pgwire.Message(seatMessage, []byte(name))

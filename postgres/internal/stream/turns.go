@@ -14,12 +14,14 @@ import (
 // A replica without a stream confirms no commit, and a primary that shuts down accepts no stream. So whoever ends a
 // stream that works, or shuts the primary down, first asks the usher for its one turn. decide.Turn answers.
 
-var (
-	// askPatience is how long the usher looks for the moment at which a replica may have the turn.
-	askPatience = pace.PatienceBrief + pace.Near.Echo()
-	// turnLength limits the usher's answer, and then the time until the next stream.
-	turnLength = pace.Near.Answer() + pace.PatienceShort
-)
+// askPatience returns how long the usher looks for the moment at which a replica may have the turn. The other replicas
+// have to confirm WAL meanwhile.
+func askPatience(farthest pace.Distance) time.Duration { return pace.PatienceBrief + farthest.Echo() }
+
+// turnLength returns the limit for the usher's answer, and then for the time until the next stream.
+func turnLength(d pace.Distance) time.Duration {
+	return decide.Flow(pace.PollSlow+pace.PatienceShort, d)
+}
 
 // ErrNoTurns is the answer of a primary that cannot give turns.
 var ErrNoTurns = errors.New("the primary's node is of a release without direct streams")
@@ -27,7 +29,8 @@ var ErrNoTurns = errors.New("the primary's node is of a release without direct s
 // AwaitHandover returns when the primary of an epoch may shut down for a successor, which may be NoNode. The host must
 // have stopped serving that epoch, so that no replica gets the turn afterwards.
 func (u *Usher) AwaitHandover(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) {
-	_, _ = u.awaitTurn(ctx, decide.Handover, to, epoch, turnLength, pace.PollUrgent) // by then, any turn is over
+	patience := turnLength(u.host.Distances.To()) // by then, any turn is over
+	_, _ = u.awaitTurn(ctx, decide.Handover, to, epoch, patience, pace.PollUrgent)
 }
 
 // awaitTurn looks for a moment at which a node may have the turn, and returns the name of its next sender.
@@ -59,7 +62,7 @@ func (u *Usher) tryTurn(ctx context.Context, purpose decide.Purpose, node protoc
 	}
 	o, names := u.host.Observe(ctx, epoch)
 	*wanted = cmp.Or(*wanted, o.Wanted)
-	o.Last, o.Wanted = last, *wanted
+	o.Last, o.Wanted, o.Distance = last, *wanted, u.host.Distances.To(node)
 	if err := decide.Turn(o, node, purpose); err != nil || purpose == decide.Handover {
 		return "", err
 	}
@@ -71,6 +74,6 @@ func (u *Usher) tryTurn(ctx context.Context, purpose decide.Purpose, node protoc
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.turn, u.turnEnds = decide.Absence{Node: node}, time.Now().Add(turnLength)
+	u.turn, u.turnEnds = decide.Absence{Node: node}, time.Now().Add(turnLength(o.Distance))
 	return name, nil
 }

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -29,7 +30,7 @@ func askOf(t *testing.T, u *Usher, purpose decide.Purpose, id protocol.NodeID, e
 		hello, _ := pgwire.ReadStartup(usher)
 		u.serveTurn(t.Context(), usher, hello, func() bool { return false })
 	}()
-	_, err := AskTurn(t.Context(), node, purpose, id, epoch)
+	_, err := AskTurn(t.Context(), node, purpose, id, epoch, u.host.Distances.To())
 	return err
 }
 
@@ -65,7 +66,7 @@ func TestHandoverWaitsForATurnUntilItsTimeIsOver(t *testing.T) {
 		for _, c := range []struct {
 			to   protocol.NodeID
 			want time.Duration
-		}{{3, 0}, {2, turnLength}, {2, 0}} {
+		}{{3, 0}, {2, turnLength(pace.Near)}, {2, 0}} {
 			began := time.Now()
 			if u.AwaitHandover(t.Context(), 3, c.to); time.Since(began).Round(time.Second) != c.want {
 				t.Errorf("a handover to node %d waits for %v, want %v", c.to, time.Since(began), c.want)
@@ -76,7 +77,9 @@ func TestHandoverWaitsForATurnUntilItsTimeIsOver(t *testing.T) {
 
 // A node of f8a7d93c waits for 1.5 s, and a handover must not wait for a turn that nobody takes.
 func TestUsherAnswersInTime(t *testing.T) {
-	if askPatience > turnLength/4 {
-		t.Errorf("the usher looks for %v, and a replica waits for %v", askPatience, turnLength)
+	for _, d := range []pace.Distance{pace.Near, pace.Distance(300 * time.Millisecond)} {
+		if askPatience(d) > turnLength(d)/4 {
+			t.Errorf("the usher looks for %v, and a replica waits for %v", askPatience(d), turnLength(d))
+		}
 	}
 }

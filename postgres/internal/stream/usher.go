@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -21,7 +22,7 @@ import (
 )
 
 // holdLimit is how long a connection waits for a server that starts as primary. Its node gives up a little later.
-var holdLimit = pace.Near.Answer() * 3 / 4
+const holdLimit = pace.PollSlow * 3 / 4
 
 // Usher connects other nodes to the server of this one.
 //
@@ -58,6 +59,8 @@ type Host struct {
 	Ready func() bool
 	// Starting reports whether the server is being started as primary. Nil: never.
 	Starting func() bool
+	// Promoting reports whether the server is about to begin the timeline of its epoch. Nil: never.
+	Promoting func() bool
 	// Login starts a session, and returns what the server has said so far.
 	Login func(context.Context, pgwire.Startup) (net.Conn, []byte, error)
 	// Obey carries out an order. Nil: the listener does not authenticate nodes, so there are no orders.
@@ -67,8 +70,9 @@ type Host struct {
 	// EndSenders returns nil when no WAL sender with a name can count a second time for its node.
 	EndSenders func(ctx context.Context, name string) error
 	// Remind tells the WAL senders of a receiver to exit, for which a login has waited in vain.
-	Remind func(receiver string)
-	Logger hclog.Logger
+	Remind    func(receiver string)
+	Distances *Distances
+	Logger    hclog.Logger
 }
 
 // OpenUsher serves a listener, if there is one, until the usher is closed.
@@ -117,11 +121,20 @@ func (u *Usher) awaitServer(ctx context.Context) bool {
 	return true
 }
 
+// awaitTimeline waits for a promotion that is under way. A receiver that comes earlier is told of the old timeline, and
+// needs four more round trips to learn of the new one.
+func (u *Usher) awaitTimeline(ctx context.Context) {
+	began := time.Now()
+	for u.host.Promoting != nil && u.host.Promoting() && ctx.Err() == nil && time.Since(began) < holdLimit {
+		time.Sleep(pace.PollUrgent)
+	}
+}
+
 func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	if !u.awaitServer(ctx) {
 		return nil
 	}
-	login, cancel := context.WithTimeout(ctx, pace.Near.Work()) // that includes the end of its last session
+	login, cancel := context.WithTimeout(ctx, u.host.Distances.To().Work()) // that includes the end of its last session
 	defer cancel()
 	inTime := context.AfterFunc(login, func() { _ = node.Close() })
 	if _, err := node.Write([]byte{admitted}); err != nil {
@@ -139,13 +152,16 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 		AnswerOrder(node, u.host.Obey(order))
 		return nil
 	}
+	d := pace.Near // of a replica that counts
 	if name := hello.Get("application_name"); Replicates(hello) && receiverName.MatchString(name) {
 		leave, err := u.seat(login, name, &seat{node: node})
 		if err != nil {
 			return err
 		}
 		defer leave()
-		hello = hello.With("application_name", MemberPrefix+name, "wal_sender_timeout", SenderTimeout)
+		id, _ := protocol.ParseNodeID(strings.TrimPrefix(name, "node")) // NoNode stands for the farthest one
+		d = u.host.Distances.To(id)
+		hello = hello.With("application_name", MemberPrefix+name, "wal_sender_timeout", SenderTimeout(d))
 	}
 	server, greeting, err := u.host.Login(login, hello)
 	if err != nil {
@@ -153,7 +169,9 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	}
 	defer server.Close()
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-	inTime()
+	if inTime(); decide.Far(d) {
+		u.awaitTimeline(ctx)
+	}
 	if len(greeting) > 0 {
 		_, _ = node.Write(greeting) // after an error, the copy ends at once
 	}

@@ -2,6 +2,7 @@ package stream
 
 import (
 	"strings"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
@@ -240,7 +241,7 @@ var relayedNames, directNames = [3]string{"r1", "r2", "r3"}, [3]string{"d1", "d2
 func (m *model) turn(p *node, id protocol.NodeID, purpose decide.Purpose) bool {
 	senders, own, wanted := p.senders, p.id, protocol.LSN(len(p.wal))
 	return decide.Turn(decide.TurnState{Last: p.turn, Serving: p.serving && !p.handingOver, Idle: p.idle,
-		Quorum: everybody, Wanted: wanted,
+		Quorum: everybody, Wanted: wanted, Distance: m.distance,
 		Flushed: func(id protocol.NodeID) protocol.LSN {
 			if s := senders[id-1]; s.relayed+s.direct > 0 {
 				return protocol.LSN(s.flushed)
@@ -264,7 +265,8 @@ func (m *model) ask(n *node, purpose decide.Purpose) *node {
 	if third := m.other(p, n); p.primacy == m.epoch {
 		m.forbid(p.handingOver, "a replica leaves during a handover")
 		m.forbid(third.away, "two replicas are away by choice")
-		m.forbid(!third.wal.has(p.wal) && (purpose != decide.Move || !p.idle), "a replica leaves that commits need")
+		m.forbid(!third.wal.has(p.wal) && (purpose != decide.Move || !p.idle || m.distance != pace.Near),
+			"a replica leaves that commits need")
 		n.away = true
 	}
 	p.turn = decide.Absence{Node: n.id}
@@ -287,7 +289,7 @@ func (n *node) progress() (p decide.Progress) {
 		p.Silent = pace.MemoryShort // a remedy that comes later does not count
 	}
 	if p.Direct && (r.hung || r.state == streamsDirect && !r.counts) {
-		p.Behind = decide.StandstillAfter
+		p.Behind = decide.Flow(decide.StandstillAfter, farAway)
 	}
 	if n.refused && n.leads == n.target && !p.Working {
 		p.Fruitless, p.Refusal = 100, &pgwire.Error{Code: decide.UndefinedFile}
@@ -404,6 +406,11 @@ func (m *model) tend(n *node) {
 		Settled: n.established, KeepsUp: !n.lags}
 	if m.relayOnly {
 		o.Setting = decide.RelayWay
+	}
+	if o.Distance = m.distance; o.Direct && o.Behind == 0 && !o.Working {
+		o.Behind = loginTrips * time.Duration(m.distance)
+		step, _ := decide.Way(o)
+		m.forbid(step == decide.FallBack, "a direct stream is given up during its login")
 	}
 	switch step, _ := decide.Way(o); step {
 	case decide.GoDirect:
