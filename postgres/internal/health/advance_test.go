@@ -19,18 +19,19 @@ func TestQuorumAdvancesWhileItCatchesUp(t *testing.T) {
 		second, third protocol.LSN // flushed, of 100; 0: no sender
 		since         int64        // the event, from 1
 	}{
-		{"two replicas connect", 10, 50, 0},
-		{"one advances", 20, 50, 0},
-		{"the other one advances", 20, 60, 2},
+		{"one replica connects", 10, 0, 0},
+		{"the other one connects", 10, 50, 1},
+		{"the first one advances", 20, 50, 2},
 		{"both advance", 30, 70, 4},
 		{"one is gone", 40, 0, 4},
-		{"it gets the same WAL again", 50, 60, 4},
-		{"it gets as far as before", 60, 70, 4},
-		{"it has all WAL", 70, 100, 8},
-		{"the one that is behind advances", 80, 100, 9},
+		{"it gets its last file again", 50, 60, 6},
+		{"it begins once more", 55, 58, 6},
+		{"it gets as far as before", 60, 70, 6},
+		{"it has all WAL", 70, 100, 9},
+		{"the one that is behind advances", 80, 100, 10},
 	} {
-		all := session.Senders{{Member: 1, Flushed: 100}, {Member: 2, Flushed: c.second}, {Member: 3, Flushed: c.third},
-			{Flushed: protocol.LSN(i + 1)}}
+		all := session.Senders{{Member: 1, Flushed: 100}, {Member: 2, Flushed: c.second},
+			{Member: 3, Written: c.third, Flushed: c.third}, {Flushed: protocol.LSN(i + 1)}}
 		if got := max(w.observe(time.Unix(int64(i+1), 0), q, all).Unix(), 0); got != c.since {
 			t.Errorf("%s: a quorum has advanced since event %d, want %d", c.event, got, c.since)
 		}
