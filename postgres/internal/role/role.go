@@ -101,7 +101,8 @@ func (t Target) Named() bool {
 
 // MayReplace reports whether this node need no longer keep its data, whose last timeline is had, for the next
 // election. A node that has missed a whole timeline does not wait: that timeline's primary has gone too, so this
-// one is likely to need the node for its quorum. d is the distance of the replicas that could form one without this node.
+// one is likely to need the node for its quorum. d is the distance of the replicas that could form one
+// without this node.
 func (t Target) MayReplace(had protocol.Epoch, d pace.Distance) bool {
 	missed := func(s protocol.Segment) bool { return had < s.Epoch && s.Epoch < t.Epoch() }
 	return t.Established || time.Since(t.Since) > decide.Flow(QuorumPatience, d) ||

@@ -59,7 +59,8 @@ func received(t *testing.T, messages []byte, from protocol.LSN) (wal []byte) {
 	for began := false; len(messages) > 0; {
 		size := 1 + binary.BigEndian.Uint32(messages[1:])
 		if began = began || messages[0] == 'W'; messages[0] == 'd' {
-			if at := protocol.LSN(binary.BigEndian.Uint64(messages[messageHead+1:])); at != from+protocol.LSN(len(wal)) || !began {
+			at := protocol.LSN(binary.BigEndian.Uint64(messages[messageHead+1:]))
+			if at != from+protocol.LSN(len(wal)) || !began {
 				t.Fatalf("WAL of the position %d follows %d bytes from %d; the stream has begun: %t", at, len(wal), from, began)
 			}
 			wal = append(wal, messages[walHead:size]...)
