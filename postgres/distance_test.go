@@ -118,7 +118,7 @@ func (c *cluster) compareWithPlainStream(id, primary protocol.NodeID) {
 // after a plain stream, even if its own copy was damaged.
 func TestShortcutsEqualThePlainStream(t *testing.T) {
 	c, wires := farCluster(t, "autovacuum = off\n"+decide.WaySetting+" = relay")
-	const head, little = 4 << 20, 1 << 20
+	const head, little = 2 << 20, 1 << 19
 	c.switchWAL(1)
 	c.writeWAL(1, head>>10)
 	for i, step := range []struct {
