@@ -18,8 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// Defaults of Config. They fail over fast, and do not fail over without a fault on
-// a busy machine with two cores.
+// Defaults of Config. The timeouts are those that a cluster chooses on near nodes with spare capacity.
 const (
 	DefaultPort                = 7600
 	DefaultHealthCheckInterval = 50 * time.Millisecond
@@ -107,9 +106,9 @@ type Config struct {
 	// been back for ten seconds, the primary hands over to it. Default: 0.
 	Priority int
 
-	// Profile chooses the defaults of the next three durations. The first primary proposes
-	// them to the cluster. Later they have no effect; see Node.SetTiming. Default:
-	// ProfileDefault.
+	// Profile chooses the defaults of the next three durations. Setting it or one of them pins the
+	// timeouts of a new cluster, with ProfileDefault for the rest. Later they have no effect; see
+	// Node.SetTiming and Node.AutoTiming. Default: the cluster chooses its timeouts.
 	Profile Profile
 
 	// HealthCheckInterval is how often the node checks its own database and sends
@@ -394,9 +393,8 @@ type Profile string
 
 // The profiles.
 const (
-	// ProfileDefault is for most clusters. It causes no failover without a fault on
-	// a busy machine with two cores, and allows for a network latency of a few
-	// milliseconds.
+	// ProfileDefault pins the timeouts that a cluster chooses by itself on near nodes
+	// with spare capacity.
 	ProfileDefault Profile = "default"
 	// ProfileFast is for nodes in one rack, with disks that sync within a few
 	// milliseconds and idle processors.

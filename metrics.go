@@ -58,7 +58,9 @@ func (b backend) Metrics() []metrics.Sample {
 		max(0, time.Until(s.CoolDownUntil).Seconds()))
 
 	gauge("fsync_p99_seconds", "99th percentile of recent log writes, including fsync.", float64(s.FsyncUS)/1e6)
-	flag("disk_too_slow", "That takes more than a fifth of the health check timeout", b.core.Disk.SpeedWarning() != "")
+	flag("disk_too_slow", "That takes more than a fifth of the health check timeout", b.core.Disk.TooSlow())
+	gauge("health_check_timeout_seconds", "Silence of the leader after which the cluster replaces it.",
+		float64(s.Timing.HealthCheckTimeoutMS)/1e3)
 	gauge("leader_silence_seconds", "Longest recent silence of a leader that was not replaced.",
 		b.core.Consensus.LongestSilence().Seconds())
 	gauge("state_dir_bytes", "Size of the state directory.", float64(s.Disk.UsedBytes))

@@ -44,6 +44,8 @@ type Prepared struct {
 	nodes    *addressBook
 	meter    *pace.Meter
 	timed    bool // the caller has chosen timeouts or a profile
+
+	automatic bool // nor an interval
 }
 
 // Prepare checks cfg, opens the HA port, checks that the running nodes have the same secret,
@@ -61,6 +63,7 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 	p := &Prepared{config: cfg.withDefaults(),
 		timed: cfg.HealthCheckTimeout != 0 || cfg.ElectionTimeout != 0 || cfg.Profile != ""}
 	p.nodes, p.meter = newAddressBook(p.config.Nodes), new(pace.Meter)
+	p.automatic = !p.timed && cfg.HealthCheckInterval == 0
 	p.settings = core.Settings{
 		CheckInterval:   p.config.HealthCheckInterval,
 		CheckTimeout:    p.config.HealthCheckTimeout,
@@ -379,6 +382,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Clock:          clock.Boot,
 		Quick:          clock.Quick,
 		Settings:       p.settings,
+		Automatic:      p.automatic,
 		Priority:       n.config.Priority,
 		DrainTimeout:   n.config.DrainTimeout,
 		MaxFailoverLag: n.config.MaxFailoverLag,

@@ -22,13 +22,19 @@ type (
 
 // Timing returns the timing of the cluster as far as this node knows it.
 func (n *Node) Timing() ClusterTiming {
-	committed, there, adopted := n.core.Timing.Committed()
-	if !there {
-		own := n.core.Timing.Settings()
-		return ClusterTiming{Timing: timing(own.CheckTimeout, own.CheckInterval, own.ElectionTimeout)}
+	t, there, adopted := n.core.Timing.Committed()
+	if latest := n.core.Timing.Latest(); !there || latest.Automatic {
+		t = latest
 	}
-	return ClusterTiming{Timing: timing(committed.CheckTimeout, committed.CheckInterval, committed.ElectionTimeout),
-		Set: (*api.Mark)(&committed.Mark), Adopted: adopted}
+	all := ClusterTiming{Timing: timing(t.CheckTimeout, t.CheckInterval, t.ElectionTimeout), Adopted: there && adopted,
+		Automatic: t.Automatic}
+	if there || t.Automatic {
+		all.Set = (*api.Mark)(&t.Mark)
+	}
+	if kept := n.core.Timing.PrimaryTimeout(); t.Gentle && kept != t.CheckTimeout {
+		all.PrimaryTimeoutMS = kept.Milliseconds()
+	}
+	return all
 }
 
 func timing(timeout, interval, election time.Duration) Timing {
@@ -36,7 +42,7 @@ func timing(timeout, interval, election time.Duration) Timing {
 		ElectionTimeoutMS: election.Milliseconds()}
 }
 
-// SetTiming changes the timing of the cluster. A quorum commits the change. Then the nodes
+// SetTiming pins the timing of the cluster, until AutoTiming. A quorum commits the change. Then the nodes
 // adopt it one after the other, and the primary hands over once. The settings of the nodes
 // count no longer. An interval or an election timeout of 0 is derived from the health check
 // timeout. The error is a *fsm.RefusedError if round trips or missing voters rule the timing out.
@@ -48,7 +54,7 @@ func (n *Node) SetTiming(ctx context.Context, t Timing, reason string) error {
 	return n.core.Timing.Set(ctx, wanted)
 }
 
-// ResetTiming makes all nodes that answer use a timing at once. It needs no quorum, and is the way back from a
+// ResetTiming pins a timing, which all nodes that answer use at once. It needs no quorum, and is the way back from a
 // timing with which no leader lasts. Writes wait for the election that follows, and then the nodes commit the
 // timing. The lease of an earlier primary keeps its length, and its successor waits for it.
 //
@@ -58,6 +64,17 @@ func (n *Node) ResetTiming(ctx context.Context, t Timing, reason string) (api.Ti
 	if err != nil {
 		return api.TimingReset{}, err
 	}
+	return n.resetTiming(ctx, wanted)
+}
+
+// AutoTiming lets the cluster choose its timeout from now on, as a new cluster without settings does. It begins with
+// the timeout that the round trips, disks and delays need now. If that is another one, the nodes adopt it as with
+// ResetTiming, so it needs no primary.
+func (n *Node) AutoTiming(ctx context.Context, reason string) (api.TimingReset, error) {
+	return n.resetTiming(ctx, n.core.Timing.Freed(n.mark(ctx, reason)))
+}
+
+func (n *Node) resetTiming(ctx context.Context, wanted fsm.Timing) (api.TimingReset, error) {
 	reset := api.TimingReset{Timing: timing(wanted.CheckTimeout, wanted.CheckInterval, wanted.ElectionTimeout),
 		Missed: []protocol.NodeID{}, Gradual: n.setInsteadOfReset(ctx, wanted)}
 	if reset.Gradual {
@@ -71,10 +88,10 @@ func (n *Node) ResetTiming(ctx context.Context, t Timing, reason string) (api.Ti
 // setInsteadOfReset commits a timing if there is a primary, and reports whether it has. It does not while an earlier
 // change has not reached this node, so a second reset is a real one if no primary lasts for the first.
 func (n *Node) setInsteadOfReset(ctx context.Context, wanted fsm.Timing) bool {
-	if _, _, adopted := n.core.Timing.Committed(); !adopted {
+	if committed, _, adopted := n.core.Timing.Committed(); !adopted && !committed.Gentle {
 		return false
 	}
-	limit := 2 * pace.Near.Answer()
+	limit := 2 * n.core.Timing.Distance().Answer()
 	if deadline, has := ctx.Deadline(); has {
 		limit = min(limit, time.Until(deadline)/3)
 	}
@@ -137,26 +154,13 @@ func (n *Node) completeTiming(ctx context.Context, t Timing, reason string) (non
 		ElectionTimeout: c.ElectionTimeout, Mark: n.mark(ctx, reason)}, nil
 }
 
-// unfitTiming returns the way back if a quorum runs without a primary, and the timeout is the likely cause.
-// needed is what the other warnings advise.
-func unfitTiming(s Status, nodes []NodeInfo, timeout, needed time.Duration) string {
-	slowest := time.Duration(s.FsyncUS) * time.Microsecond
-	for _, n := range nodes {
-		if n.Voter && n.Alive {
-			slowest = max(slowest, time.Duration(n.RTTUS)*time.Microsecond)
-		}
+// unfitTiming returns the way back if a quorum runs without a leader, and waits for a very long timeout.
+func unfitTiming(s Status, timeout time.Duration) string {
+	if timeout <= plan.MaxUnattended || s.Leader != protocol.NoNode || s.Quorum.Reachable < s.Quorum.Needed {
+		return ""
 	}
-	const begin = "the timing may prevent a primary: "
-	advised := min(max(plan.Advised(slowest), needed, time.Second), plan.MaxUnattended)
-	switch {
-	case s.Primary != protocol.NoNode && s.Leader != protocol.NoNode || s.Quorum.Reachable < s.Quorum.Needed:
-	case timeout < plan.TripsPerTimeout*slowest:
-		return fmt.Sprintf(begin+"a round trip or a write takes %v, and the health check timeout is %v: "+
-			"run `aiondb-ha timing reset %v`", slowest.Round(time.Millisecond), timeout, advised)
-	case timeout > plan.MaxUnattended && s.Leader == protocol.NoNode:
-		return fmt.Sprintf(begin+"an election waits for %v or longer: run `aiondb-ha timing reset %v`", timeout, advised)
-	}
-	return ""
+	return fmt.Sprintf("the timing may prevent a primary: an election waits for %v or longer: "+
+		"run `aiondb-ha timing auto`, or `aiondb-ha timing reset` with a shorter timeout", timeout)
 }
 
 // timingWarnings compares the timing of the cluster with that of this node and its settings.
@@ -165,7 +169,8 @@ func (n *Node) timingWarnings() (warnings []string) {
 	if !there {
 		return nil
 	}
-	if now := n.core.Timing.Settings(); !adopted && now.CheckTimeout != committed.CheckTimeout {
+	if now := n.core.Timing.Settings(); !adopted && !committed.Gentle &&
+		now.CheckTimeout != committed.CheckTimeout {
 		warnings = append(warnings, fmt.Sprintf("this node still uses a health check timeout of %v instead of %v: "+
 			"the primary changes one node after the other", now.CheckTimeout, committed.CheckTimeout))
 	}
@@ -177,6 +182,11 @@ func (n *Node) timingWarnings() (warnings []string) {
 
 // settingsDiffer returns a warning if the settings of a node are not the timing of the cluster.
 func settingsDiffer(c Config, cluster fsm.Timing) string {
+	if cluster.Automatic {
+		return fmt.Sprintf("the settings of this node have a health check timeout of %v, but the cluster chooses its own: "+
+			"the settings count only when a cluster begins, so remove them; to pin the timeout, use `aiondb-ha timing set`",
+			c.HealthCheckTimeout)
+	}
 	if c.HealthCheckTimeout == cluster.CheckTimeout && c.ElectionTimeout == cluster.ElectionTimeout {
 		return ""
 	}

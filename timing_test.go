@@ -24,3 +24,27 @@ func TestResetBesideAPrimaryIsGradual(t *testing.T) {
 		t.Error(warnings)
 	}
 }
+
+func TestTimeoutIsChosenUntilItIsPinned(t *testing.T) {
+	c := newTestCluster(t)
+	c.primary(protocol.NoNode)
+	n := c.nodes[2]
+	await(t, "node 2 has the timing of the cluster", func() bool { return n.Timing().Adopted })
+	if n.Timing().Automatic {
+		t.Fatal("the settings have not pinned the timeout")
+	}
+	first, err := n.AutoTiming(c.context(), "a test")
+	if err != nil {
+		t.Fatal(err)
+	}
+	await(t, "the cluster chooses", func() bool { return n.Timing().Adopted && n.Timing().Automatic })
+	if now := n.Timing(); now.HealthCheckTimeoutMS < first.HealthCheckTimeoutMS || now.Set.Reason == "" {
+		t.Errorf("%+v after %+v", now, first)
+	}
+	if warnings := strings.Join(n.Status().Warnings, "\n"); !strings.Contains(warnings, "the cluster chooses its own") {
+		t.Errorf("no warning names the settings: %s", warnings)
+	}
+	await(t, "it is pinned again", func() bool {
+		return n.SetTiming(c.context(), Timing{HealthCheckTimeoutMS: 1500}, "") == nil && !n.Timing().Automatic
+	})
+}

@@ -44,9 +44,8 @@ var warnings = []struct {
 		func(n *Node, s survey) []string {
 			return gossipWarnings(time.Now(), n.core.Consensus.Voters(), n.gossip.Members(), s.readiness)
 		}},
-	{[]string{"the disk takes up to …"}, func(n *Node, _ survey) []string { return some(n.core.Disk.SpeedWarning()) }},
-	{[]string{"the leader was silent for …"},
-		func(n *Node, _ survey) []string { return some(n.core.Timing.SilenceWarning()) }},
+	{[]string{"the health check timeout of … is too short"},
+		func(n *Node, _ survey) []string { return some(n.core.Timing.Warning()) }},
 	{[]string{"the disk of the state directory takes no more data"},
 		func(n *Node, _ survey) []string { return some(n.core.Disk.Full()) }},
 	{[]string{"another program has changed the files …"}, func(n *Node, _ survey) []string { return some(n.logFault()) }},
@@ -64,7 +63,7 @@ var warnings = []struct {
 		func(n *Node, _ survey) []string { return n.timingWarnings() }},
 	{[]string{"the timing may prevent a primary"},
 		func(n *Node, s survey) []string {
-			return some(unfitTiming(s.Status, s.nodes, n.core.Timing.Settings().CheckTimeout, n.core.Reports.AdvisedTimeout()))
+			return some(unfitTiming(s.Status, n.core.Timing.Settings().CheckTimeout))
 		}},
 	{[]string{"node … has no vote yet", "node … is being removed"},
 		func(n *Node, _ survey) []string { return n.core.Members.Pending() }},

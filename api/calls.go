@@ -228,7 +228,7 @@ func (c *Client) Timing(ctx context.Context) (t ClusterTiming, err error) {
 	return t, err
 }
 
-// SetTiming changes the timing of the cluster. It returns when the change is committed. The
+// SetTiming pins the timing of the cluster. It returns when the change is committed. The
 // nodes adopt it one after the other, and the primary hands over once.
 func (c *Client) SetTiming(ctx context.Context, timing Timing, reason string) (t ClusterTiming, err error) {
 	err = c.post(ctx, "/v1/timing", SetTiming{Timing: timing, Reason: reason}, &t)

@@ -76,8 +76,12 @@ type Timing struct {
 // ClusterTiming is the timing that all nodes of the cluster use.
 type ClusterTiming struct {
 	Timing
-	Set     *Mark `json:"set"`     // null until the first primary has set the timing; then it is that of the node
+	Set     *Mark `json:"set"`     // null while the timing is that of the node's settings
 	Adopted bool  `json:"adopted"` // this node uses it; after a change, one node after the other adopts it
+	// Automatic means that the cluster chooses the timeout, and Set has the reason. Otherwise it is pinned.
+	Automatic bool `json:"automatic,omitempty"`
+	// PrimaryTimeoutMS is the earlier health check timeout, while the primary keeps it until its epoch ends.
+	PrimaryTimeoutMS int64 `json:"primary_timeout_ms,omitempty"`
 }
 
 // Quorum counts the voters of the cluster.

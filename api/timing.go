@@ -6,7 +6,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// TimingReset is the result of Client.ResetTiming.
+// TimingReset is the result of Client.ResetTiming and Client.AutoTiming.
 type TimingReset struct {
 	Timing
 	Missed []protocol.NodeID `json:"missed"` // members that have not confirmed it
@@ -19,5 +19,17 @@ type TimingReset struct {
 // what SetTiming does.
 func (c *Client) ResetTiming(ctx context.Context, timing Timing, reason string) (r TimingReset, err error) {
 	err = c.post(ctx, "/v1/timing/reset", SetTiming{Timing: timing, Reason: reason}, &r)
+	return r, err
+}
+
+// AutoTiming asks a cluster to choose its timeout.
+type AutoTiming struct {
+	Reason string `json:"reason"`
+}
+
+// AutoTiming lets the cluster choose its timeout from now on, and returns the first choice. The nodes adopt that as
+// with ResetTiming, so it needs no primary.
+func (c *Client) AutoTiming(ctx context.Context, reason string) (r TimingReset, err error) {
+	err = c.post(ctx, "/v1/timing/auto", AutoTiming{Reason: reason}, &r)
 	return r, err
 }

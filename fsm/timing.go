@@ -16,6 +16,10 @@ type Timing struct {
 	CheckInterval   time.Duration `json:"check_interval"` // in ns, as the others
 	CheckTimeout    time.Duration `json:"check_timeout"`
 	ElectionTimeout time.Duration `json:"election_timeout"`
+	// Automatic means that the cluster chooses the timeout. Otherwise it is pinned, as in versions without this field.
+	Automatic bool `json:"automatic,omitempty"`
+	// Gentle means that nobody has asked for this change, so the primary does not hand over for it without need.
+	Gentle bool `json:"gentle,omitempty"`
 	Mark
 }
 

@@ -115,6 +115,8 @@ kv put later x
 snapshot restore DIR/backup
 snapshot restore DIR/backup --json
 snapshot inspect testdata/session.txt
+timing auto
+timing
 `
 
 // mistakes has invalid command lines. None of them sends a request.

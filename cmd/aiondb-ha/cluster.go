@@ -75,16 +75,25 @@ func (a *app) clusterCommands() []*cobra.Command {
 				"working primary: use switchover instead.",
 			Example: "aiondb-ha failover --to 2 --reason 'node 1 burnt down'",
 		}, setupFailover),
-		a.groupLike("timing", "show or change the timeouts of the cluster: set, reset", func(use string) *cobra.Command {
+		a.groupLike("timing", "show or change the cluster's timeouts: auto, set, reset", func(use string) *cobra.Command {
 			return a.remote(&cobra.Command{Use: use}, simple(runTiming))
 		},
 			a.remote(&cobra.Command{
-				Use: "set TIMEOUT|PROFILE", Short: "change how long the leader may be silent before it is replaced",
+				Use: "auto", Short: "let the cluster choose its timeouts",
+				Long: "The cluster chooses by its round trips, its disks and the delays of its heartbeats. That is the\n" +
+					"default, unless a setting, a command or an earlier release has pinned the timeouts.\n" +
+					"\n" +
+					"The first choice takes effect at once, also if it is shorter. If it differs, the primary hands over\n" +
+					"once. The command also works while no primary lasts.",
+				Example: "aiondb-ha timing auto",
+			}, setupTimingAuto),
+			a.remote(&cobra.Command{
+				Use: "set TIMEOUT|PROFILE", Short: "pin how long the leader may be silent before it is replaced",
 				Long: "TIMEOUT is a duration such as 500ms. The other times follow from it. PROFILE is default, fast or\n" +
 					"calm.\n" +
 					"\n" +
 					"All nodes adopt the change while they run, one after the other. The primary hands over once. The\n" +
-					"settings of the nodes count only when a cluster begins.\n" +
+					"settings of the nodes count only when a cluster begins. `aiondb-ha timing auto` ends the pin.\n" +
 					"\n" +
 					"A timeout that the round trips between the voters, or missing voters, rule out is refused." + endsSessions,
 				Example: "aiondb-ha timing set 500ms --reason 'a busy machine'\naiondb-ha timing set fast",
@@ -93,7 +102,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 				Use: "reset [TIMEOUT|PROFILE]", Short: "leave a timing with which the cluster finds no primary",
 				Long: "The command needs no quorum. All nodes that answer use the timing at once, by default the profile\n" +
 					"calm, and commit it after the next election. Writes wait for that election. Beside a working\n" +
-					"primary, the command does what `aiondb-ha timing set` does.",
+					"primary, the command does what `aiondb-ha timing set` does. Both pin the timing.",
 				Example: "aiondb-ha timing reset\naiondb-ha timing reset 2s --reason 'a slow link'",
 			}, setupTimingReset),
 		),

@@ -33,13 +33,21 @@ func setupTimingSet(fs *pflag.FlagSet) runner {
 func describeTiming(t api.ClusterTiming) string {
 	text := fmt.Sprintf("health check timeout %s, election timeout %s, health check interval %s",
 		millis(t.HealthCheckTimeoutMS), millis(t.ElectionTimeoutMS), millis(t.HealthCheckIntervalMS))
-	switch {
-	case t.Set == nil:
+	if t.Set == nil {
 		return text + " (from the settings of this node)"
+	}
+	switch {
+	case t.PrimaryTimeoutMS != 0:
+		text += fmt.Sprintf("; the primary keeps %s until its epoch ends", millis(t.PrimaryTimeoutMS))
+	case !t.Adopted && t.Automatic:
+		text += ", being adopted"
 	case !t.Adopted:
 		text += ", not adopted by this node yet"
 	}
-	return text + " (" + since(*t.Set) + ")"
+	if t.Automatic {
+		return text + " (chosen by the cluster " + since(*t.Set) + ")"
+	}
+	return text + " (pinned " + since(*t.Set) + ")"
 }
 
 // parseTiming reads a profile or a health check timeout.
@@ -64,17 +72,29 @@ func setupTimingReset(fs *pflag.FlagSet) runner {
 			return err
 		}
 		call := func(c *api.Client) (api.TimingReset, error) { return c.ResetTiming(a.ctx, wanted, *reason) }
-		return requestLine(a, in, call, func(reset api.TimingReset) string {
-			if reset.Gradual {
-				return fmt.Sprintf("there is a primary, so the nodes adopt the health check timeout %s one after the other",
-					millis(reset.HealthCheckTimeoutMS))
-			}
-			if len(reset.Missed) > 0 {
-				fmt.Fprintf(a.stderr, "these nodes have not confirmed it, and follow when there is a primary: %s\n",
-					protocol.ListNodes(reset.Missed))
-			}
-			return fmt.Sprintf("the health check timeout is %s now: see `aiondb-ha status` for the next primary",
-				millis(reset.HealthCheckTimeoutMS))
+		return requestLine(a, in, call, a.describeReset)
+	}
+}
+
+func (a *app) describeReset(reset api.TimingReset) string {
+	if reset.Gradual {
+		return fmt.Sprintf("there is a primary, so the nodes adopt the health check timeout %s one after the other",
+			millis(reset.HealthCheckTimeoutMS))
+	}
+	if len(reset.Missed) > 0 {
+		fmt.Fprintf(a.stderr, "these nodes have not confirmed it, and follow when there is a primary: %s\n",
+			protocol.ListNodes(reset.Missed))
+	}
+	return fmt.Sprintf("the health check timeout is %s now: see `aiondb-ha status` for the next primary",
+		millis(reset.HealthCheckTimeoutMS))
+}
+
+func setupTimingAuto(fs *pflag.FlagSet) runner {
+	reason := fs.String("reason", "", "reason as `TEXT`, for the records")
+	return func(a *app, in *input) error {
+		call := func(c *api.Client) (api.TimingReset, error) { return c.AutoTiming(a.ctx, *reason) }
+		return requestLine(a, in, call, func(first api.TimingReset) string {
+			return "the cluster chooses its timeouts from now on; " + a.describeReset(first)
 		})
 	}
 }

@@ -35,6 +35,7 @@ type host struct {
 	writeInFlight func() time.Time
 	stallLimit    atomic.Int64 // ns
 	heartbeat     atomic.Int64 // the configured heartbeat timeout, in ns; see beat
+	shortest      atomic.Int64 // that of the followers; see BeatFor
 
 	consumer chan raft.RPC // Raft takes its messages from here
 	done     chan struct{}

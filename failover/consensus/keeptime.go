@@ -39,7 +39,7 @@ func (c *Consensus) keepTime() {
 		beat := timeout / beatsPerTimeout
 		if r.State() == raft.Leader {
 			t.beat(r, timeout)
-			timer.Reset(pace.Next(t.local, beat))
+			timer.Reset(pace.Next(t.local, t.beatInterval()))
 			continue
 		}
 		t.retune(r, func(is *raft.ReloadableConfig) {

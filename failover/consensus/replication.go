@@ -14,6 +14,7 @@ import (
 // replication sends and admits entries and heartbeats. It reports every confirmation to the lease.
 type replication struct {
 	*host
+	delays   delays
 	lease    *lease
 	absences absences
 	catchUps catchUps
@@ -38,6 +39,9 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	}
 	sent, asked := r.clock(), time.Now()
 	err := exchange(r.outbox.Load(), Inner.AppendEntries, id, target, args, resp)
+	if heartbeat {
+		r.delays.note(id, args.Term, asked, r.beatInterval(), err == nil && resp.Success)
+	}
 	if r.absences.noteEnd(id, asked, err); err != nil {
 		return err
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, Locate,
-// Meter, DrainTimeout and MaxFailoverLag.
+// Meter, Automatic, DrainTimeout and MaxFailoverLag.
 // The caller has validated the settings. It closes what it passes here after the node; the
 // node closes only Wire.
 type Config struct {
@@ -61,6 +61,8 @@ type Config struct {
 
 	// Settings are used until the cluster has a timing. Identity.Timing takes precedence.
 	Settings Settings
+	// Automatic means that nobody has set them. A cluster that this node begins then chooses its timeout.
+	Automatic bool
 	// Derive returns what follows from settings. nil: TimingFor.
 	Derive func(Settings) Timing
 	// Priority is how much this node should be primary, compared with the others.

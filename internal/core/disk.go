@@ -15,12 +15,10 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/logstore"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
-	// syncsPerTimeout is how many slow syncs must fit into the time after which a silent
-	// leader is considered dead: heartbeats wait while Raft's main loop stores entries.
-	syncsPerTimeout = 5
 	// diskSamples is the number of recent writes from which the 99th percentile is
 	// computed.
 	diskSamples = 512
@@ -54,6 +52,7 @@ type Disk struct {
 	next    int
 	slowest time.Duration // recent write; see writeTime
 	at      time.Time     // when that ended
+	untaken time.Duration // see takeSlowest
 
 	cancel context.CancelFunc
 	tasks  sync.WaitGroup
@@ -67,12 +66,21 @@ func (d *Disk) note(at time.Time) {
 	if now := time.Now(); took >= d.slowest || now.Sub(d.at) > pace.Patience {
 		d.slowest, d.at = took, now
 	}
+	d.untaken = max(d.untaken, took)
 	if len(d.samples) < diskSamples {
 		d.samples = append(d.samples, took)
 		return
 	}
 	d.samples[d.next] = took
 	d.next = (d.next + 1) % diskSamples
+}
+
+// takeSlowest returns how long the slowest write since the last call took.
+func (d *Disk) takeSlowest() (took time.Duration) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	took, d.untaken = d.untaken, 0
+	return took
 }
 
 // writeTime returns how long the slowest recent write took, or how long one has been in progress
@@ -157,7 +165,7 @@ func (d *Disk) stop() error {
 
 func (d *Disk) watch(ctx context.Context) {
 	log := d.cfg.Logger.Named("disk")
-	failing, slow := false, false
+	failing := false
 	probe := func() {
 		log.Trace("probe the disk")
 		began := time.Now()
@@ -176,20 +184,13 @@ func (d *Disk) watch(ctx context.Context) {
 	for i := 0; i < firstProbes && !failing && ctx.Err() == nil && time.Since(began) < pace.PatienceShort; i++ {
 		probe()
 	}
-	for {
-		// A slow disk causes a warning and not an error: a node that does not start is
-		// worse than one that may fail over once too often.
-		warning := d.SpeedWarning()
-		if warning != "" && !slow {
-			log.Warn(warning)
-		} else if warning == "" && slow {
-			log.Info("the disk is fast enough again", "p99", d.P99())
+	led := time.Now() // when this node last knew a leader
+	for pause(ctx, pace.Next(d.cfg.Local, d.times.Load().Stall/probesPerStall)) {
+		leader, _ := d.raft.Leader()
+		if leader != protocol.NoNode || d.dir.waits() != "" {
+			led = time.Now()
 		}
-		slow = warning != ""
-		if !pause(ctx, pace.Next(d.cfg.Local, d.times.Load().Stall/probesPerStall)) {
-			return
-		}
-		if leader, _ := d.raft.Leader(); leader == d.cfg.Local {
+		if leader == d.cfg.Local || time.Since(led) > pace.Patience { // slow disks may be why there is none
 			probe()
 		}
 	}
@@ -217,25 +218,5 @@ func (d *Disk) Full() string {
 	return ""
 }
 
-// SpeedWarning returns a warning if the disk is too slow for the health check timeout,
-// with the remedy. It is "" if the disk is fast enough.
-func (d *Disk) SpeedWarning() string { return tooSlow(d.P99(), d.times.Load().Heartbeat, d.advised()) }
-
-// timeoutForDisk returns the health check timeout that a disk needs, 0 if the present one is enough.
-func timeoutForDisk(p99, timeout time.Duration) time.Duration {
-	if p99*syncsPerTimeout <= timeout {
-		return 0
-	}
-	return plan.RoundUp(syncsPerTimeout * p99)
-}
-
-func tooSlow(p99, timeout, advised time.Duration) string {
-	needed := timeoutForDisk(p99, timeout)
-	if needed == 0 {
-		return ""
-	}
-	return fmt.Sprintf("the disk takes up to %v to make a write durable, and the health check timeout is %v, "+
-		"less than %d times that: the cluster may fail over for no other reason; run `aiondb-ha timing set %v`, "+
-		"or use a faster disk",
-		p99.Round(100*time.Microsecond), timeout, syncsPerTimeout, max(needed, advised))
-}
+// TooSlow reports whether slow writes take too much of the health check timeout.
+func (d *Disk) TooSlow() bool { return d.P99()*plan.WritesPerTimeout > d.times.Load().Heartbeat }

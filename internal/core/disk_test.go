@@ -1,7 +1,6 @@
 package core
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -26,26 +25,8 @@ func TestDiskTimer(t *testing.T) {
 	if got := d.P99(); got < time.Second || len(d.samples) != diskSamples {
 		t.Errorf("p99 is %v of %d", got, len(d.samples))
 	}
-	for _, test := range []struct {
-		p99, timeout time.Duration
-		slow         bool
-	}{
-		{50 * time.Millisecond, 250 * time.Millisecond, false},
-		{51 * time.Millisecond, 250 * time.Millisecond, true},
-		{0, time.Millisecond, false},
-	} {
-		if got := tooSlow(test.p99, test.timeout, 0); (got != "") != test.slow {
-			t.Errorf("%v and %v: %q", test.p99, test.timeout, got)
-		}
-	}
-}
-
-func TestSilenceWarning(t *testing.T) {
-	if got := tooSilent(125*time.Millisecond, 250*time.Millisecond, time.Second); got != "" {
-		t.Error(got)
-	}
-	if got := tooSilent(126*time.Millisecond, 250*time.Millisecond, 0); !strings.Contains(got, "timing set 550ms") {
-		t.Error(got)
+	if slowest, again := d.takeSlowest(), d.takeSlowest(); slowest < time.Second || again != 0 {
+		t.Errorf("the slowest write took %v, and then %v", slowest, again)
 	}
 }
 

@@ -27,7 +27,7 @@
 //	router      whether a request to the leader is repeated
 //	Members     who is listed, and who votes                     plan.Members
 //	writeSets   which nodes a write needs                        plan.Copies
-//	Timekeeper  which timeouts a node uses                       plan.TimingChange, plan.Rollout
+//	Timekeeper  which timeouts a node uses                       plan.Chooser, plan.TimingChange, plan.Rollout
 //	Handovers   which handovers the node asks of its driver
 //	Custodian   which disks and databases count                  package custody
 //	inspector   whose answer counts in a ballot                  package custody

@@ -31,7 +31,7 @@ type env struct {
 	leader router
 	times  atomic.Pointer[times] // only Timekeeper changes it
 
-	advised func() time.Duration // Reports.AdvisedTimeout
+	strain shared[plan.Strain] // of this node; only Timekeeper changes it
 }
 
 // state returns the replicated state as far as this node has it. Later commands do not change the result.

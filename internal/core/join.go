@@ -1,9 +1,11 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -21,6 +23,7 @@ type membership struct {
 	*env
 	roster *Roster
 	ledger *ledger
+	timing *Timekeeper
 }
 
 func (t *membership) startRaft(ctx context.Context, log *Disk) error {
@@ -98,6 +101,10 @@ func (t *membership) settleIdentity(ctx context.Context, stores consensus.Stores
 		}
 		if alone {
 			identity.Founders = map[protocol.NodeID]string{t.cfg.Local: identity.ID}
+			identity.Timing, _ = t.timing.founding(nil, 0)
+			if first := t.cfg.timesFor(identity.Timing); first.settings == t.times.Load().settings { // as the parts have them
+				t.times.Store(first)
+			}
 		}
 	}
 	if err := t.dir.save(identity); err != nil {
@@ -106,13 +113,18 @@ func (t *membership) settleIdentity(ctx context.Context, stores consensus.Stores
 	return used || identity.Founders != nil, nil
 }
 
+// unmeasuredAnswers is how many waits for an answer a node that joins gives the others at most.
+const unmeasuredAnswers = 3
+
 // join waits until this node may take part in the cluster, and makes it do so.
 func (t *membership) join() {
 	if t.dir.waits() == "" {
 		return
 	}
-	for t.dir.waits() != "" {
-		own, others := t.roster.introduction(), t.roster.introduce(t.life, pace.Near.Answer())
+	for round, met := time.Duration(0), 0; t.dir.waits() != ""; round++ {
+		// Nothing is known about the distance of a node that has never answered, so some rounds wait longer.
+		patience := t.distance().Answer() * (1 + round%unmeasuredAnswers)
+		own, others := t.roster.introduction(), t.roster.introduce(t.life, patience)
 		founders, why := admission(t.cfg.Local, own, others)
 		accepted := seat{}
 		for _, other := range others {
@@ -129,7 +141,13 @@ func (t *membership) join() {
 			}
 			why = ""
 		case founders != nil:
-			err = t.begin(own.Identity, founders)
+			met++
+			if first, known := t.timing.founding(others, met); known {
+				own.Timing = cmp.Or(own.Timing, first)
+				err = t.begin(own.Identity, founders)
+			} else {
+				why = t.dir.waits()
+			}
 		}
 		if err != nil {
 			why = err.Error()
@@ -151,6 +169,11 @@ func (t *membership) begin(identity Identity, founders map[protocol.NodeID]strin
 	identity.Founders = founders
 	if err := t.dir.save(identity); err != nil {
 		return err
+	}
+	if identity.Timing != nil { // before the first election
+		if _, err := t.timing.switchTo(identity.Timing); err != nil {
+			return err
+		}
 	}
 	if err := t.raft.Join(firstVoters(t.cfg.Nodes)); err != nil {
 		return err

@@ -14,13 +14,15 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // MaxVoters bounds the voters.
 const MaxVoters = plan.MaxVoters
+
+// targetTrips is for how many round trips a newcomer may try to reach one position of the primary.
+const targetTrips = 4
 
 // MemberOptions are the options of a change of members.
 type MemberOptions struct {
@@ -40,7 +42,9 @@ type Members struct {
 	*env
 	proposer *proposer
 	roster   *Roster
-	target   plan.Evidence // where this primary was one interval ago; owned by advance
+	timing   *Timekeeper
+	target   plan.Evidence // where this primary was a moment ago; owned by advance
+	aimed    time.Time     // that moment
 	delays   sync.Map      // why changes have to wait, by node; of this primary
 }
 
@@ -159,7 +163,10 @@ func (m *Members) advance() (all error) {
 			m.delays.Delete(c.NodeID)
 		}
 	}
-	m.target = plan.Evidence{Index: m.raft.Raft().CommitIndex(), Position: status.Position}
+	// A far node that keeps up is some round trips behind.
+	if time.Since(m.aimed) >= targetTrips*time.Duration(m.distance()) {
+		m.target, m.aimed = plan.Evidence{Index: m.raft.Raft().CommitIndex(), Position: status.Position}, time.Now()
+	}
 	return all
 }
 
@@ -171,7 +178,7 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 		switch step, wait := p.Next(c, e); step {
 		case plan.AskVoters:
 			others := slices.DeleteFunc(slices.Clone(p.Voters), func(id protocol.NodeID) bool { return id == c.NodeID })
-			e.Answers = m.positions(ctx, pace.Near.Echo(), others...)
+			e.Answers = m.positions(ctx, m.distance(others...).Echo(), others...)
 		case plan.AskNewcomer:
 			e.Answers = m.positions(ctx, DefaultRequestTimeout, c.NodeID)
 		case plan.Unlist:
@@ -187,6 +194,9 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 		case plan.List:
 			return m.raft.Raft().AddNonvoter(id, address, 0, DefaultRequestTimeout).Error()
 		case plan.GiveVote:
+			if err := m.timing.admits(c.NodeID); err != nil {
+				return err
+			}
 			return m.ChangeVoters(ctx, func(all *raft.Raft, at uint64, timeout time.Duration) raft.IndexFuture {
 				return all.AddVoter(id, address, at, timeout)
 			})

@@ -87,13 +87,14 @@ func Construct(cfg Config) *Parts {
 		orders: n.Orders}
 	n.Reports = &Reports{env: e, roster: n.Roster, custodian: n.Custodian, disk: n.Disk,
 		others: map[protocol.NodeID]*reported{}}
-	n.Roster.reported, n.inspector.reports, e.advised = n.Reports.learn, n.Reports, n.Reports.AdvisedTimeout
-	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger}
+	n.Roster.reported, n.inspector.reports = n.Reports.learn, n.Reports
 	n.Settings = DatabaseSettings{env: e}
 	n.Settings.db, _ = cfg.Database.(failover.Configurable)
-	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer}
 	n.Handovers = &Handovers{e}
-	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, changes: make(chan func(context.Context))}
+	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, reports: n.Reports, disk: n.Disk,
+		changes: make(chan func(context.Context))}
+	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer, timing: n.Timing}
+	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger, timing: n.Timing}
 
 	now := cfg.timesFor(cfg.Identity.Timing)
 	e.times.Store(now)
@@ -198,6 +199,7 @@ func (n *Node) startUpkeep(context.Context) error {
 		n.Timing.takeTurns, n.Timing.spread, registry.register,
 		n.Reports.standInForGossip, n.Reports.watchLinks, n.membership.watchClaims, e.locateMembers,
 		e.every(pace.PollSlow, "the commit of the primary's position", registry.commitProgress),
+		e.every(pace.PollSlow, "the choice of the timeout", n.Timing.choose),
 		e.every(pace.Poll, "the change of a member", n.Members.advance),
 		e.every(pace.Poll, "the change of the write quorum", sets.adjust),
 	} {

@@ -59,8 +59,9 @@ type Readiness struct {
 	RoundTrips map[protocol.NodeID]time.Duration `json:"round_trips,omitempty"`
 	// Closed has the voters that live but accept no new connection from it.
 	Closed []protocol.NodeID `json:"closed,omitempty"`
-	// NeededTimeout is the health check timeout that its disk or its load needs, 0 if the present one is enough.
-	NeededTimeout time.Duration `json:"needed_timeout,omitempty"`
+	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.
+	CheckTimeout time.Duration `json:"check_timeout,omitempty"`
+	Strain       plan.Strain   `json:"strain,omitzero"`
 
 	// The receiver adds these.
 	At, Since time.Time `json:"-"` // the arrival of this report, and of the first in an unbroken series
@@ -134,7 +135,8 @@ func describeCopy(p failover.CopyProgress) string {
 func (r *Reports) own() Readiness {
 	now := time.Now()
 	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
-		NeededTimeout: r.neededTimeout(), RoundTrips: r.cfg.Meter.Paths(), At: now}
+		CheckTimeout: r.times.Load().settings.CheckTimeout, Strain: r.strain.load(),
+		RoundTrips: r.cfg.Meter.Paths(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}
@@ -342,23 +344,4 @@ func (r *Reports) standInForGossip() {
 		})
 		cancel()
 	}
-}
-
-func (r *Reports) neededTimeout() time.Duration {
-	timeout := r.times.Load().Heartbeat
-	return max(timeoutForDisk(r.disk.P99(), timeout), timeoutForSilence(r.raft.LongestSilence(), timeout))
-}
-
-// AdvisedTimeout returns the one health check timeout that all warnings of all nodes advise: the longest that any
-// node needs. It is 0 if the present one is enough.
-func (r *Reports) AdvisedTimeout() time.Duration {
-	advised := r.neededTimeout()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for _, other := range r.others {
-		if time.Since(other.At) <= maxReadinessAge {
-			advised = max(advised, other.NeededTimeout)
-		}
-	}
-	return advised
 }

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"reflect"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -327,23 +326,6 @@ func TestSwitchoverToAFrozenNodeChangesNothing(t *testing.T) {
 			err := via.switchover(r.replica.id, time.Minute)
 			if r.refused(err, "does not answer in time"); !errors.Is(err, failover.ErrNoSuccessor) {
 				t.Errorf("through node %s: %v", via.id, err)
-			}
-		}
-	})
-}
-
-func TestAllNodesAdviseOneTimeout(t *testing.T) {
-	inRig(t, func(r *rig) {
-		r.exchange()
-		for i, h := range r.founders() {
-			h.Disk.mu.Lock()
-			h.Disk.samples = slices.Repeat([]time.Duration{time.Duration(i+1) * 100 * time.Millisecond}, diskSamples)
-			h.Disk.mu.Unlock()
-		}
-		time.Sleep(time.Second)
-		for _, h := range r.founders() {
-			if warning := h.Disk.SpeedWarning(); !strings.Contains(warning, "timing set 1.5s`") {
-				t.Errorf("node %s: %s", h.id, warning)
 			}
 		}
 	})

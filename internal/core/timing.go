@@ -1,11 +1,13 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -26,7 +28,8 @@ type AdoptedTiming struct {
 type times struct {
 	Timing
 	settings Settings
-	revision uint64      // 0: it comes from the node's own settings
+	origin   fsm.Timing  // as it was adopted; zero: the node's own settings
+	revision uint64      // 0: none was committed
 	reset    *fsm.Timing // nil: it does not come from a reset
 }
 
@@ -34,12 +37,19 @@ func (t *times) basis() plan.Basis {
 	return plan.Basis{Revision: t.revision, Reset: t.reset != nil}
 }
 
+// timing returns t in the form in which it is committed.
+func (t *times) timing() fsm.Timing {
+	own, s := t.origin, t.settings
+	own.CheckInterval, own.CheckTimeout, own.ElectionTimeout = s.CheckInterval, s.CheckTimeout, s.ElectionTimeout
+	return own
+}
+
 // timesFor returns what follows from the adopted timing, or from the node's own settings if
 // adopted is nil.
 func (c Config) timesFor(adopted *AdoptedTiming) *times {
 	t := &times{settings: c.Settings}
 	if adopted != nil {
-		t.revision = adopted.Revision
+		t.origin, t.revision = adopted.Timing, adopted.Revision
 		if adopted.Reset {
 			t.reset = &adopted.Timing
 		}
@@ -64,7 +74,13 @@ type Timekeeper struct {
 	*env
 	proposer  *proposer
 	handovers *Handovers
+	reports   *Reports
+	disk      *Disk
 	changes   chan func(context.Context) // see inTurn
+
+	chooser plan.Chooser        // owned by choose
+	choice  shared[plan.Choice] // its last one
+	telling sync.Mutex          // held while the driver is told the timing
 }
 
 // Settings returns the durations that this node uses now.
@@ -78,34 +94,8 @@ func (k *Timekeeper) Committed() (committed fsm.Timing, there, adopted bool) {
 	return committed, revision != 0, k.times.Load().basis() == plan.Basis{Revision: revision}
 }
 
-// silencesPerTimeout is how many silences of a leader must fit into the health check timeout.
-const silencesPerTimeout = 2
-
-// SilenceWarning returns a warning if leaders are silent for so long that they are nearly
-// replaced, with the remedy. It is "" if they are not.
-func (k *Timekeeper) SilenceWarning() string {
-	return tooSilent(k.raft.LongestSilence(), k.times.Load().Heartbeat, k.advised())
-}
-
-// timeoutForSilence returns the health check timeout that a silence of the leader calls for, 0 if the present one
-// is enough.
-func timeoutForSilence(silence, timeout time.Duration) time.Duration {
-	if silence*silencesPerTimeout <= timeout {
-		return 0
-	}
-	// A silence beyond the timeout is an outage, and no measure of the load.
-	return plan.RoundUp(2 * silencesPerTimeout * min(silence, timeout))
-}
-
-func tooSilent(silence, timeout, advised time.Duration) string {
-	needed := timeoutForSilence(silence, timeout)
-	if needed == 0 {
-		return ""
-	}
-	return fmt.Sprintf("the leader was silent for %v recently, and is replaced after %v: the machines or the network are "+
-		"overloaded, and the cluster may fail over for no other reason; run `aiondb-ha timing set %v`",
-		silence.Round(time.Millisecond), timeout, max(needed, advised))
-}
+// Distance returns that of the farthest node.
+func (k *Timekeeper) Distance() pace.Distance { return k.distance() }
 
 // inTurn changes the timing of this node when no other change runs. The change goes on if ctx ends.
 func (k *Timekeeper) inTurn(ctx context.Context, change func(context.Context) error) error {
@@ -168,16 +158,30 @@ func (k *Timekeeper) adopt(ctx context.Context, revision uint64) error {
 // useTiming saves a timing, so that the next start begins with it. It restarts Raft, which cannot change its
 // timeouts otherwise.
 func (k *Timekeeper) useTiming(t *AdoptedTiming) (restarted bool, err error) {
-	before := k.times.Load()
 	if !k.dir.own().Joined {
 		return false, ErrNotJoined
 	}
 	if err := k.dir.amend(func(i *Identity) { i.Timing = t }); err != nil {
 		return false, err
 	}
-	after := k.cfg.timesFor(t)
+	return k.switchTo(t)
+}
+
+// switchTo makes this node use a timing that it has saved.
+func (k *Timekeeper) switchTo(t *AdoptedTiming) (restarted bool, err error) {
+	before, after := k.times.Load(), k.cfg.timesFor(t)
+	how := ""
+	if t.Automatic {
+		how = "; the cluster chooses it"
+	} else if before.origin.Automatic {
+		how = "; it is pinned"
+	}
+	how += strings.TrimSuffix(": "+t.Reason, ": ")
 	if after.settings == before.settings {
 		k.times.Store(after)
+		if t.Automatic != before.origin.Automatic {
+			k.announce(fmt.Sprintf("the health check timeout is %v%s", t.CheckTimeout, how))
+		}
 		return false, nil
 	}
 	for {
@@ -192,10 +196,17 @@ func (k *Timekeeper) useTiming(t *AdoptedTiming) (restarted bool, err error) {
 	}
 	k.times.Store(after)
 	k.health.setTimeout(after.Alive)
-	k.driver.SetTiming(after.driver(), after.Stall, after.Poll, fmt.Sprintf(
-		"the health check timeout is %v now, and was %v%s", after.settings.CheckTimeout, before.settings.CheckTimeout,
-		strings.TrimSuffix(": "+t.Reason, ": ")))
+	k.announce(fmt.Sprintf("the health check timeout is %v now, and was %v%s", after.settings.CheckTimeout,
+		before.settings.CheckTimeout, how))
 	return true, nil
+}
+
+// announce gives the driver the timing of this node, and its journal a description of the change.
+func (k *Timekeeper) announce(change string) {
+	k.telling.Lock()
+	defer k.telling.Unlock()
+	now := k.times.Load()
+	k.driver.SetTiming(now.driver(), now.Stall, now.Poll, change)
 }
 
 // spread takes the steps that plan.Rollout decides.
@@ -206,8 +217,15 @@ func (k *Timekeeper) spread() {
 		committed, revision := k.state().Timing()
 		leader, _ := k.raft.Leader()
 		rollout.Begin(v, plan.Timings{Own: own.basis(), Revision: revision, HasLeader: leader != protocol.NoNode,
-			Same:    k.uses(own),
-			Shorter: committed.CheckTimeout < own.settings.CheckTimeout})
+			Same:      k.uses(own),
+			Shorter:   committed.CheckTimeout < own.settings.CheckTimeout,
+			Automatic: committed.Automatic, Gentle: committed.Gentle, Danger: k.choice.load().Danger,
+			Lapsed: v.Primary && !k.leased(v.Epoch)})
+		var followers time.Duration
+		if committed.Gentle && own.basis().Adopts(revision) {
+			followers = committed.CheckTimeout
+		}
+		k.raft.BeatFor(followers)
 		wait = pace.Next(k.cfg.Local, pace.Poll)
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
 			if !k.delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
@@ -229,9 +247,9 @@ func (k *Timekeeper) uses(own *times) bool {
 func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) error {
 	switch {
 	case step.Do == plan.CommitSettings:
-		s := own.settings
-		return k.commit(fsm.Timing{CheckInterval: s.CheckInterval, CheckTimeout: s.CheckTimeout,
-			ElectionTimeout: s.ElectionTimeout, Mark: k.mark("the settings of the first primary")}, revision)
+		first := own.timing()
+		first.Mark = k.mark(cmp.Or(first.Reason, "the settings of the first primary"))
+		return k.commit(first, revision)
 	case step.Do == plan.CommitReset:
 		return k.commit(*own.reset, revision)
 	case step.Do == plan.HandOver:
@@ -243,7 +261,7 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 	case step.Node == k.cfg.Local:
 		return k.adopt(k.life, revision)
 	}
-	ctx, cancel := context.WithTimeout(k.life, 2*pace.Near.Answer()) // the primary asks again later
+	ctx, cancel := context.WithTimeout(k.life, 2*k.distance(step.Node).Answer()) // the primary asks again later
 	defer cancel()
 	_, err := tell(ctx, k.cfg.Peers, step.Node, protocol.ForwardRequest{Kind: protocol.ForwardAdoptTiming,
 		Payload: binary.LittleEndian.AppendUint64(nil, revision)})

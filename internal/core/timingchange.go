@@ -11,7 +11,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -30,7 +29,7 @@ type timingSurvey struct {
 func (k *Timekeeper) survey(ctx context.Context) timingSurvey {
 	deadline, _ := ctx.Deadline()
 	// A node that is slower counts as missing.
-	ctx, cancel := context.WithTimeout(ctx, min(pace.Near.Answer(), time.Until(deadline)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(k.distance().Answer(), time.Until(deadline)/2))
 	defer cancel()
 	trips, _ := askAll(k.cfg.Local, k.raft.Voters(), func(id protocol.NodeID) (_ time.Duration, err error) {
 		var took []time.Duration
@@ -66,7 +65,7 @@ func (k *Timekeeper) measureFor(ctx context.Context, t fsm.Timing) (c plan.Timin
 // of them knows. A node of an older version does not measure, but is measured.
 func (k *Timekeeper) measureOnce(ctx context.Context, t fsm.Timing) (c plan.TimingChange, revision uint64) {
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, min(2*pace.Near.Answer(), time.Until(deadline)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(2*k.distance().Answer(), time.Until(deadline)/2))
 	defer cancel()
 	voters, own := k.raft.Voters(), make(chan timingSurvey, 1)
 	go func() { own <- k.survey(ctx) }()
@@ -77,7 +76,8 @@ func (k *Timekeeper) measureOnce(ctx context.Context, t fsm.Timing) (c plan.Timi
 	if slices.Contains(voters, k.cfg.Local) || len(surveys) == 0 { // the distance of a replica does not matter
 		surveys[k.cfg.Local] = local
 	}
-	c = plan.TimingChange{Current: k.Settings().CheckTimeout, Wanted: t.CheckTimeout, Election: t.ElectionTimeout}
+	c = plan.TimingChange{Current: max(k.Settings().CheckTimeout, k.Latest().CheckTimeout), Wanted: t.CheckTimeout,
+		Election: t.ElectionTimeout, Chosen: t.Automatic}
 	for _, s := range surveys {
 		revision = max(revision, s.Revision, local.Revision)
 		for _, trip := range s.RoundTrips {
@@ -141,7 +141,7 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	own := make(chan error, 1)
 	go func() { own <- k.serveReset(ctx, payload) }()
 	// All nodes restart Raft at once, so each may first wait until its requests to the others have timed out.
-	limited, cancel := context.WithTimeout(ctx, 6*pace.Near.Answer())
+	limited, cancel := context.WithTimeout(ctx, 6*k.distance().Answer())
 	defer cancel()
 	_, failed := askAll(k.cfg.Local, k.listed(), func(id protocol.NodeID) ([]byte, error) {
 		return tell(limited, k.cfg.Peers, id, protocol.ForwardRequest{Kind: protocol.ForwardResetTiming, Payload: payload})

@@ -28,6 +28,8 @@ type Operator interface {
 	SetTiming(ctx context.Context, timing api.Timing, reason string) error
 	// ResetTiming changes it without a quorum.
 	ResetTiming(ctx context.Context, timing api.Timing, reason string) (api.TimingReset, error)
+	// AutoTiming lets the cluster choose it.
+	AutoTiming(ctx context.Context, reason string) (api.TimingReset, error)
 	// DiscardData orders a node to give up data that is not the cluster's.
 	DiscardData(ctx context.Context, id protocol.NodeID, reason string) error
 	// PermitFailover lets one node become primary next although failover is paused
@@ -59,6 +61,9 @@ func (s *service) operatorRoutes() []route {
 		{pattern: "POST /v1/timing/reset", id: "resetTiming", need: ScopeAdmin, local: owners,
 			summary: "Change the timeouts without a quorum", example: `{"health_check_timeout_ms": 1000}`,
 			handler: accepts(s.resetTiming)},
+		{pattern: "POST /v1/timing/auto", id: "autoTiming", need: ScopeAdmin, local: owners,
+			summary: "Let the cluster choose its timeouts", example: `{"reason": "a node has moved"}`,
+			handler: accepts(s.autoTiming)},
 		{pattern: "POST /v1/members", id: "addMember", need: ScopeAdmin, local: owners,
 			summary: "Add a node to the cluster",
 			example: `{"address": "10.0.0.4:7600"}`, handler: accepts(s.memberAdd)},
@@ -120,6 +125,10 @@ func (s *service) resetTiming(ctx context.Context, body api.SetTiming) (api.Timi
 		return api.TimingReset{}, badRequest(`want {"health_check_timeout_ms": 1000, "reason": "..."}`)
 	}
 	return s.backend.ResetTiming(ctx, body.Timing, body.Reason)
+}
+
+func (s *service) autoTiming(ctx context.Context, body api.AutoTiming) (api.TimingReset, error) {
+	return s.backend.AutoTiming(ctx, body.Reason)
 }
 
 func (s *service) memberAdd(ctx context.Context, body api.AddMember) (api.MemberChanged, error) {

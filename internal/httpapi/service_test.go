@@ -557,6 +557,8 @@ func TestRules(t *testing.T) {
 		{"GET", "/v1/timing", "", `"health_check_timeout_ms":250`},
 		{"POST", "/v1/timing", `{"health_check_timeout_ms":500,"reason":"busy"}`, `"health_check_timeout_ms":500`},
 		{"GET", "/v1/timing", "", `"reason":"busy"`},
+		{"POST", "/v1/timing/auto", `{}`, `"health_check_timeout_ms":2000`},
+		{"GET", "/v1/timing", "", `"automatic":true`},
 	} {
 		w := call(h, step.method, step.target, step.body)
 		if w.Code != 200 || !strings.Contains(w.Body.String(), step.has) {

@@ -61,7 +61,7 @@ func working(nodes []api.NodeInfo, answers map[protocol.NodeID][]string) (count 
 }
 
 // remedy matches a warning that names a command which can bring a primary back.
-var remedy = regexp.MustCompile(`aiondb-ha (timing reset|failover|recover|help recover|resume)`)
+var remedy = regexp.MustCompile(`aiondb-ha (timing reset|timing auto|failover|recover|help recover|resume)`)
 
 // outage returns why writes do not work and the next step, or "".
 func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next string) {

@@ -3,7 +3,8 @@
 //
 //	Members       which changes of members are accepted, and the next step of each
 //	Copies        which nodes a write needs while too few with data keep up
-//	TimingChange  which timeouts are accepted
+//	Chooser       which timeout the cluster needs
+//	TimingChange  which timeouts of an operator are accepted
 //	Rollout       in which order the nodes adopt them
 //
 // Package succession, below this one, decides who leads next.

@@ -16,6 +16,10 @@ const handOverTries = 3
 //
 //	longer timeouts:  all others adopt them, then the primary hands over
 //	shorter timeouts: one node adopts them, the primary hands over to it, then the others do
+//
+// A gentle change is one that nobody has asked for, so clients must not notice it. The others adopt it at once. The
+// primary sends heartbeats often enough for them, and adopts it when its epoch has ended. It hands over only if its
+// lease is in danger.
 type Rollout struct {
 	epoch   protocol.Epoch
 	adopted map[protocol.NodeID]uint64 // the revision that each node has adopted, by its answer in this epoch
@@ -32,6 +36,11 @@ type Timings struct {
 	Same      bool   // all its durations are those of this node
 	Shorter   bool   // its health check timeout is shorter
 	HasLeader bool
+
+	Automatic bool // the cluster has chosen it
+	Gentle    bool // and nobody has asked for that
+	Danger    bool // see Choice
+	Lapsed    bool // this node is primary, and its lease is not valid now
 }
 
 // TimingAction is what a TimingStep does.
@@ -42,7 +51,7 @@ const (
 	CommitSettings TimingAction = "commit the settings" // of this node, unless the cluster has a timing
 	CommitReset    TimingAction = "commit the reset"    // of this node, in place of Timings.Revision
 	Adopt          TimingAction = "adopt"               // the node, which may be this one, adopts the committed timing
-	HandOver       TimingAction = "hand over"
+	HandOver       TimingAction = "hand over"           // to the node; NoNode: to the best one
 )
 
 // TimingStep is an action and the node that it concerns.
@@ -71,13 +80,25 @@ func (r *Rollout) Begin(v View, t Timings) {
 			add(CommitReset, v.Local)
 		}
 	case !v.Primary:
+		if t.Automatic && !t.HasLeader && !t.Shorter && t.Own.Adopts(t.Revision) { // nobody else would tell it
+			add(Adopt, v.Local)
+		}
 	case t.Revision == 0:
 		add(CommitSettings, v.Local)
 	case t.Same && t.Own.Revision != t.Revision:
 		add(Adopt, v.Local)
-	case t.Same:
+	case t.Same, t.Gentle && (t.Shorter || !t.Danger || v.Rules.Paused && !t.Lapsed):
 		add(Adopt, others...)
 		add(Adopt, without(v.Listed, v.Voters...)...) // they come last, because they cause no election
+	case t.Automatic && !t.Shorter && t.Danger:
+		add(Adopt, others...)
+		r.tries++
+		if !t.Lapsed && len(others) > 0 { // a handover takes a lease
+			add(HandOver, protocol.NoNode)
+		}
+		if t.Lapsed || r.tries >= handOverTries || len(others) == 0 {
+			add(Adopt, v.Local)
+		}
 	default:
 		for _, id := range others {
 			if add(Adopt, id); t.Shorter {
@@ -95,7 +116,7 @@ func (r *Rollout) Begin(v View, t Timings) {
 func (r *Rollout) Next() (s TimingStep, due bool) {
 	for len(r.steps) > 0 && !due {
 		s, r.steps = r.steps[0], r.steps[1:]
-		has := r.adopted[s.Node] == r.revision
+		has := r.adopted[s.Node] == r.revision || s.Node == protocol.NoNode
 		due = (s.Do != Adopt || !has) && (s.Do != HandOver || has)
 	}
 	return s, due

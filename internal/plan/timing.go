@@ -25,16 +25,18 @@ type TimingChange struct {
 	RoundTrip       time.Duration     // the longest between two voters that answer
 	Missing         []protocol.NodeID // voters that do not answer
 	Reset           bool              // all nodes restart Raft at once, without a commit
+	Chosen          bool              // the cluster has chosen it by its own measurements, so nothing rules it out
 }
 
 // TooFar reports whether the round trip is too long for the wanted timeout.
-func (c TimingChange) TooFar() bool { return c.Wanted < TripsPerTimeout*c.RoundTrip }
+func (c TimingChange) TooFar() bool { return !c.Chosen && c.Wanted < TripsPerTimeout*c.RoundTrip }
 
 // Refusal returns why a change would leave the cluster without a primary, or "".
 func (c TimingChange) Refusal() string {
 	long := c.Wanted > MaxUnattended || c.Election > 3*MaxUnattended
 	limit := fmt.Sprintf("choose at most %v, with an election timeout of at most %v", MaxUnattended, 3*MaxUnattended)
 	switch {
+	case c.Chosen:
 	case c.TooFar():
 		return fmt.Sprintf("a round trip between the voters takes %v, so no primary could keep its lease with a "+
 			"timeout of %v: choose %v or more", c.RoundTrip.Round(100*time.Microsecond), c.Wanted, Advised(c.RoundTrip))

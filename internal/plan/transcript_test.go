@@ -58,6 +58,8 @@ type player struct {
 	set     machine.WriteSet
 	copies  Copies
 	rollout Rollout
+	chooser Chooser
+	chosen  Choice
 	planner succession.Planner
 }
 
@@ -126,6 +128,8 @@ func (p *player) play(words []string) {
 		p.members(m)
 	case "timing":
 		p.timing(v)
+	case "choose":
+		p.choose(v)
 	case "copies":
 		if _, plans := p.copies.Watch(v); plans {
 			if p.set = p.copies.Next(v, p.answers()); !p.set.Equal(v.Rules.WriteSet) {
@@ -265,10 +269,43 @@ func (p *player) lead(t succession.Table) {
 
 func (p *player) timing(v View) {
 	p.rollout.Begin(v, Timings{Own: Basis{p.number("adopted"), p.is("reset")}, Revision: p.number("revision"),
-		Same: p.facts["committed"] == "same", Shorter: p.facts["committed"] == "shorter", HasLeader: p.is("leader")})
+		Same: p.facts["committed"] == "same", Shorter: p.facts["committed"] == "shorter", HasLeader: p.is("leader"),
+		Automatic: p.is("automatic"), Gentle: p.is("gentle"), Danger: p.is("danger"), Lapsed: p.is("expired")})
 	for step, due := p.rollout.Next(); due; step, due = p.rollout.Next() {
 		if p.try(step.Do, step.Node) {
 			p.rollout.Done(step)
+		}
+	}
+}
+
+// choose runs the Chooser once a second, or 200 times in a longer span, and prints what changes.
+func (p *player) choose(v View) {
+	const ms = time.Millisecond
+	step := max(p.number("seconds")/200, 1)
+	for second := uint64(0); second < p.number("seconds"); second += step {
+		p.now = p.now.Add(time.Duration(step) * time.Second)
+		s := Situation{Measurements: Measurements{Local: 1, Voters: v.Voters, Strains: map[protocol.NodeID]Strain{},
+			Distances: Distances{}}, Now: p.now, Primary: protocol.NodeID(p.number("led-by")), Epoch: v.Epoch,
+			Timeout: time.Duration(p.number("timeout")) * ms, Own: time.Duration(p.number("own")) * ms}
+		for _, id := range v.Voters {
+			s.Distances[id] = map[protocol.NodeID]time.Duration{}
+			for _, other := range v.Voters {
+				s.Distances[id][other] = time.Duration(max(p.values("away")[id], p.values("away")[other], 1)) * ms
+			}
+			if !slices.Contains(p.nodes("silent"), id) {
+				s.Strains[id] = Strain{}
+				p.chooser.Beat(p.now, id, time.Duration(p.values("late")[id])*ms, s.Timeout)
+			}
+		}
+		p.chooser.Wrote(p.now, time.Duration(p.number("write"))*ms)
+		s.Strains[1] = p.chooser.Strain(p.now, s.Measurements)
+		choice := p.chooser.Next(s)
+		if choice.Danger != p.chosen.Danger {
+			p.say("%d s: danger %v", second, choice.Danger)
+		}
+		if p.chosen = choice; choice.Do != "" {
+			p.say("%d s: %s %v: %s", second, choice.Do, choice.Timeout, choice.Why)
+			p.facts["timeout"] = fmt.Sprint(choice.Timeout.Milliseconds())
 		}
 	}
 }

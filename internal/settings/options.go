@@ -154,11 +154,12 @@ func optionTable() []Option {
 			Help: "0 to 100: the primary hands over to a node with a higher priority when that one is back"},
 		{Name: "role-command", Value: "PROGRAM",
 			Help: "program to run when the role of this node changes; it gets primary, replica or stopped, and the epoch"},
-		{Name: "profile", Value: "NAME", Default: "default", Field: "Node.Profile",
+		{Name: "profile", Value: "NAME", Field: "Node.Profile",
 			Synonyms: map[string]string{"normal": "default", "standard": "default"},
 			Help: "defaults of the next three: default, fast (120, 40 and 10 ms) for one rack with fast disks, or " +
 				"calm (2400, 1000 and 200 ms) for busy machines and slow disks; " +
-				"they count for a new cluster, later use aiondb-ha timing set"},
+				"each of these four pins the timeouts of a new cluster, which otherwise chooses them; " +
+				"later use aiondb-ha timing"},
 		{Name: "election-timeout-ms", Value: "MS", Default: "600",
 			Field: "Node.ElectionTimeout", Min: 1, Max: maxMillis,
 			Help: "time limit of an election; longer than the check timeout"},

@@ -379,6 +379,14 @@ func (n *Node) ResetTiming(_ context.Context, t api.Timing, _ string) (api.Timin
 	return api.TimingReset{Timing: t, Missed: []protocol.NodeID{3}}, nil
 }
 
+// AutoTiming implements httpapi.Backend. It chooses two seconds.
+func (n *Node) AutoTiming(ctx context.Context, _ string) (api.TimingReset, error) {
+	c, err := fsm.TimingCommand(fsm.Timing{CheckTimeout: 2 * time.Second, CheckInterval: 50 * time.Millisecond,
+		ElectionTimeout: 4800 * time.Millisecond, Automatic: true, Mark: fsm.Mark{Node: 1, Reason: "a node is far"}})
+	err = n.set(ctx, c, err)
+	return api.TimingReset{Timing: n.Timing().Timing, Missed: []protocol.NodeID{}, Gradual: true}, err
+}
+
 // Timing implements httpapi.Backend.
 func (n *Node) Timing() api.ClusterTiming {
 	n.Lock()
@@ -389,7 +397,7 @@ func (n *Node) Timing() api.ClusterTiming {
 	}
 	return api.ClusterTiming{Timing: api.Timing{HealthCheckTimeoutMS: t.CheckTimeout.Milliseconds(),
 		HealthCheckIntervalMS: t.CheckInterval.Milliseconds(), ElectionTimeoutMS: t.ElectionTimeout.Milliseconds()},
-		Set: (*api.Mark)(&t.Mark), Adopted: true}
+		Set: (*api.Mark)(&t.Mark), Adopted: true, Automatic: t.Automatic}
 }
 
 // SetTiming implements httpapi.Backend.

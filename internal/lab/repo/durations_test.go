@@ -18,7 +18,7 @@ var outsideTheNode = []string{"cmd/...", "examples/...", "internal/lab/...", "in
 var ownDurations = map[string][]string{
 	// settings, with their limits and profiles
 	"": {"DefaultHealthCheckInterval", "DefaultHealthCheckTimeout", "DefaultElectionTimeout", "MinHealthCheckTimeout",
-		"MaxElectionTimeout", "MaxDrainTimeout", "Times", "unfitTiming"},
+		"MaxElectionTimeout", "MaxDrainTimeout", "Times"},
 	"gossip": {"MinInterval"},
 	// the calendar
 	"internal/credentials":     {"issuedLifetime", "clockSlack", "warningInterval", "ExpiryWarning"},

@@ -36,9 +36,15 @@ func withCluster(t *testing.T, n int, f func(t *testing.T, s *testCluster, first
 // withClusterOf runs f with a cluster of n nodes that is starting.
 func withClusterOf(t *testing.T, n int, o Options, f func(t *testing.T, s *testCluster)) {
 	t.Helper()
+	withClusterFor(t, Script{Nodes: n, Seed: 1}, o, f)
+}
+
+// withClusterFor is withClusterOf for the head of a script.
+func withClusterFor(t *testing.T, head Script, o Options, f func(t *testing.T, s *testCluster)) {
+	t.Helper()
 	replay.Test(t, nextSeed(t), func(t *testing.T) {
 		o.Bound = 24 * time.Hour
-		s := &testCluster{cluster: newCluster(Script{Nodes: n, Seed: 1}, o), t: t}
+		s := &testCluster{cluster: newCluster(head, o), t: t}
 		done := make(chan struct{})
 		defer func() {
 			close(done)

@@ -31,7 +31,8 @@ type Script struct {
 	// Layout places the nodes: a name of package layout, a round trip between all sites such as "150ms", or
 	// "drawn-SEED". With "" the network has no distance and no connections.
 	Layout string
-	// Timeout is the health check timeout in the settings of the nodes. 0: nobody sets one.
+	// Timeout is the health check timeout in the settings of the nodes. With 0, a cluster with a layout chooses
+	// its own, and any other has the default as its setting.
 	Timeout time.Duration
 	// Safety allows gaps of any length between writes, for a layout that the timeout does not suit. The distance ends
 	// with the last fault, and the cluster must then recover.

@@ -34,7 +34,7 @@ type Reign struct {
 	Epoch protocol.Epoch
 }
 
-// TimeoutChange is the moment from which the primary has used a health check timeout.
+// TimeoutChange is the moment from which the primary has known a health check timeout as that of the cluster.
 type TimeoutChange struct{ At, Timeout time.Duration }
 
 // VoteRequest is a request for a vote or a pre-vote that a node has sent.
@@ -102,7 +102,7 @@ func (c *cluster) probe(every time.Duration, done chan struct{}) {
 			continue
 		}
 		c.links.loadFrom(p.id)
-		c.service.uses(p.Timing.Settings().CheckTimeout)
+		c.service.uses(p.Timing.Latest().CheckTimeout)
 		c.tasks.Go(func() {
 			err := p.pass() // a paused process answers later
 			if err == nil {
@@ -124,7 +124,7 @@ func (r *recorder) wrote(err error) {
 	})
 }
 
-// uses records the timeout of the primary.
+// uses records the timeout of the cluster.
 func (r *recorder) uses(timeout time.Duration) {
 	r.note(func(s *Service, now time.Duration) {
 		if s.timeoutAt(now) != timeout {
@@ -143,7 +143,7 @@ func (s *Service) reignAt(at time.Duration) Reign {
 	return Reign{}
 }
 
-// timeoutAt returns the timeout of the primary at a time, 0 before there was one.
+// timeoutAt returns the timeout of the cluster at a time, 0 before there was one.
 func (s *Service) timeoutAt(at time.Duration) time.Duration {
 	for _, change := range slices.Backward(s.Timeouts) {
 		if change.At <= at {

@@ -87,12 +87,26 @@ func (j *injector) changeTiming(ctx context.Context, s Step, via protocol.NodeID
 	if err == nil {
 		err = j.pauseFor(ctx, primary.NodeID, s.For)
 	}
-	if back := set(usual.Timing); err != nil || back != nil {
+	restore := func() error { return set(usual.Timing) }
+	if usual.Automatic {
+		restore = func() error {
+			return settle(limited, func() error {
+				_, err := client.AutoTiming(limited, "torture")
+				return err
+			})
+		}
+	}
+	if back := restore(); err != nil || back != nil {
 		return errors.Join(err, back)
 	}
 	// The primary hands over once more, which must not look like a failover without a fault.
 	return j.cluster.Wait(limited, "every node to adopt the timing", func(statuses []localcluster.Status) bool {
-		waits := func(s localcluster.Status) bool { return !s.Timing.Adopted || s.Timing.Timing != usual.Timing }
+		waits := func(s localcluster.Status) bool {
+			if usual.Automatic {
+				return !s.Timing.Automatic || !s.Timing.Adopted && s.Timing.PrimaryTimeoutMS == 0
+			}
+			return !s.Timing.Adopted || s.Timing.Timing != usual.Timing
+		}
 		return len(statuses) == len(j.cluster.Nodes()) && !slices.ContainsFunc(statuses, waits)
 	})
 }

@@ -1,0 +1,196 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// chosen returns the timing for a timeout that the cluster has chosen. The database is checked as often as ever,
+// because that takes no other node.
+func (e *env) chosen(timeout time.Duration, why string) fsm.Timing {
+	return fsm.Timing{CheckInterval: pace.Tick, CheckTimeout: timeout, ElectionTimeout: timeout * 12 / 5,
+		Automatic: true, Gentle: true, Mark: e.mark(why)}
+}
+
+// Latest returns the latest timing that this node knows: the committed one, or its own if that is newer. After a
+// restart, the state may lack the committed one until there is a leader.
+func (k *Timekeeper) Latest() fsm.Timing {
+	latest, _ := k.latest(k.times.Load())
+	return latest
+}
+
+// latest is Latest for a timing of this node. It also returns the revision if the result is the committed timing.
+func (k *Timekeeper) latest(own *times) (_ fsm.Timing, revision uint64) {
+	committed, revision := k.state().Timing()
+	if revision == 0 || revision < own.revision || own.basis().Commits(revision) {
+		return own.timing(), 0
+	}
+	return committed, revision
+}
+
+// measurements returns what the voters have reported, and the nodes that are about to get a vote.
+func (k *Timekeeper) measurements() plan.Measurements {
+	m := plan.Measurements{Local: k.cfg.Local, Voters: slices.Clone(k.raft.Voters()), Witnesses: k.rules().Witnesses,
+		Strains: map[protocol.NodeID]plan.Strain{k.cfg.Local: k.strain.load()}, Distances: k.reports.Distances()}
+	for _, id := range k.listed() {
+		if r, reports := k.reportOf(id); reports {
+			m.Strains[id] = r.Strain
+		}
+	}
+	for _, c := range k.state().MemberChanges() {
+		if _, runs := m.Strains[c.NodeID]; runs && c.Identity != "" && !c.Replica && !slices.Contains(m.Voters, c.NodeID) {
+			m.Voters = append(m.Voters, c.NodeID)
+		}
+	}
+	return m
+}
+
+// reportOf returns the last report of another node, and false if there was none lately.
+func (k *Timekeeper) reportOf(id protocol.NodeID) (Readiness, bool) {
+	if id == k.cfg.Local {
+		return Readiness{}, false
+	}
+	return k.reports.Of(id)
+}
+
+// PrimaryTimeout returns the health check timeout that the primary uses, 0 if that is unknown.
+func (k *Timekeeper) PrimaryTimeout() time.Duration {
+	primary := k.driver.Status().Primary
+	if primary == k.cfg.Local {
+		return k.Settings().CheckTimeout
+	}
+	r, _ := k.reportOf(primary)
+	return r.CheckTimeout
+}
+
+// choose observes the cluster for plan.Chooser, and carries out its choice unless the timeout is pinned.
+func (k *Timekeeper) choose() error {
+	if k.dir.waits() != "" {
+		return nil
+	}
+	own, status := k.times.Load(), k.driver.Status()
+	latest, revision := k.latest(own)
+	s := plan.Situation{Measurements: k.measurements(), Now: time.Now(), Epoch: status.Epoch,
+		Timeout: latest.CheckTimeout, Own: own.settings.CheckTimeout}
+	leader, _ := k.raft.Leader()
+	if leader == status.Primary && (leader != k.cfg.Local || status.Role == protocol.RolePrimary) {
+		s.Primary = leader
+	}
+	k.gauge(s, leader)
+	choice, before := k.chooser.Next(s), k.choice.load()
+	k.choice.store(choice)
+	if warning := k.Warning(); warning != "" && before.Short.Cause == "" {
+		k.cfg.Logger.Warn(warning)
+	}
+	if choice.Do == "" || !latest.Automatic {
+		return nil
+	}
+	wanted := k.chosen(choice.Timeout, choice.Why)
+	if choice.Do == plan.ResetChoice {
+		return k.inTurn(k.life, func(context.Context) error {
+			if k.times.Load() != own { // such as by an operator's reset
+				return nil
+			}
+			_, err := k.useTiming(&AdoptedTiming{Timing: wanted, Revision: max(revision, own.revision), Reset: true})
+			return err
+		})
+	}
+	if revision == 0 { // the timing of this node is committed first
+		return nil
+	}
+	if err := k.commit(wanted, revision); err != nil || !k.Latest().At.Equal(wanted.At) {
+		return err
+	}
+	k.announce(fmt.Sprintf("the cluster has chosen a health check timeout of %v instead of %v: %s", choice.Timeout,
+		latest.CheckTimeout, choice.Why))
+	return nil
+}
+
+// gauge passes the latest delays to the chooser, and publishes the strain of this node.
+func (k *Timekeeper) gauge(s plan.Situation, leader protocol.NodeID) {
+	for id, late := range k.raft.TakeDelays() {
+		k.chooser.Beat(s.Now, id, late, s.Timeout)
+	}
+	// The first primary creates its database, which says nothing about the disk at work.
+	if took := k.disk.takeSlowest(); k.state().Established() != 0 || leader == protocol.NoNode {
+		k.chooser.Wrote(s.Now, took)
+	}
+	strain := k.chooser.Strain(s.Now, s.Measurements)
+	if strain.Disk > plan.Shortest/(2*plan.WritesPerTimeout) { // among many writes, a rare slow one does not count
+		strain.Disk = min(strain.Disk, k.disk.P99())
+	}
+	k.strain.store(strain)
+	s.Strains[k.cfg.Local] = strain
+}
+
+// Warning returns a warning if the timeout is too short, and the cluster cannot raise it. Otherwise it returns "".
+func (k *Timekeeper) Warning() string {
+	need, latest := k.choice.load().Short, k.Latest()
+	begin := fmt.Sprintf("the health check timeout of %v is too short, because %v: ", latest.CheckTimeout, need)
+	switch raised := need.From(latest.CheckTimeout); {
+	case !need.Exceeds(latest.CheckTimeout), latest.Automatic && raised > latest.CheckTimeout:
+		return ""
+	case raised == latest.CheckTimeout:
+		return begin + fmt.Sprintf("the cluster chooses no longer one, so remove the cause, or run `aiondb-ha timing set %v`",
+			plan.RoundUp(need.Timeout))
+	default:
+		return begin + fmt.Sprintf("run `aiondb-ha timing auto` to let the cluster choose it, or `aiondb-ha timing reset %v`",
+			raised)
+	}
+}
+
+// Freed returns the timing with which the cluster begins to choose its timeout, at the order of an operator.
+func (k *Timekeeper) Freed(mark fsm.Mark) fsm.Timing {
+	t := k.chosen(k.measurements().Freed(k.Latest().CheckTimeout))
+	if mark.Reason != "" {
+		t.Reason = mark.Reason + "; " + t.Reason
+	}
+	t.Gentle, t.By = false, mark.By
+	return t
+}
+
+// admits returns why a newcomer must wait for its vote: the timeout has to suit the majorities that it will be part of.
+func (k *Timekeeper) admits(id protocol.NodeID) error {
+	latest := k.Latest()
+	if !latest.Automatic {
+		return nil
+	}
+	m, own := k.measurements(), k.Settings().CheckTimeout
+	if _, measured := m.Distances.Between(k.cfg.Local, id); !measured {
+		return fmt.Errorf("the round trip to node %s is not measured yet", id)
+	}
+	need, timeout := m.Trips(), latest.CheckTimeout
+	if need.From(timeout) > timeout || own < timeout && m.TooFar(own) {
+		return fmt.Errorf("the timeout is raised first, because %v", need)
+	}
+	return nil
+}
+
+// founding returns the first timing of a new cluster, and whether that is known yet. It is nil if the settings of this
+// node pin it. rounds is how often all founders have answered.
+func (k *Timekeeper) founding(others map[protocol.NodeID]introduction, rounds int) (_ *AdoptedTiming, known bool) {
+	if !k.cfg.Automatic {
+		return nil, true
+	}
+	m := plan.Measurements{Local: k.cfg.Local, Strains: map[protocol.NodeID]plan.Strain{},
+		Distances: k.reports.Distances()}
+	var begun *AdoptedTiming // of a founder that has begun
+	for i := range k.cfg.Nodes {
+		id := protocol.NodeID(i + 1)
+		m.Voters, m.Strains[id] = append(m.Voters, id), plan.Strain{}
+		if t := others[id].Timing; t != nil && t.Automatic {
+			begun = &AdoptedTiming{Timing: k.chosen(plan.Need{Timeout: t.CheckTimeout}.Step(), t.Reason)}
+		}
+	}
+	need, known := m.Founding(rounds)
+	timeout := need.From(plan.Shortest)
+	return cmp.Or(begun, &AdoptedTiming{Timing: k.chosen(timeout, need.Reason(timeout))}), known || begun != nil
+}

@@ -1,0 +1,156 @@
+package plan
+
+import (
+	"slices"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const (
+	// raiseAfter is how long a timeout must have been too short before it is raised. Each measurement has lasted for
+	// seconds before that.
+	raiseAfter = pace.MemoryShort
+	// urgentAfter replaces it while the lease is in danger, or no primary lasts for that time.
+	urgentAfter = 3 * pace.PollSlow
+	// lowerAfter is how long a shorter timeout must have been enough, with all voters: a day, with its backups and peaks.
+	lowerAfter = 24 * 6 * pace.MemoryLong
+)
+
+// Situation is what a Chooser decides by.
+type Situation struct {
+	Measurements
+	Now     time.Time
+	Primary protocol.NodeID // NoNode if there is none, or no leader
+	Epoch   protocol.Epoch
+	Timeout time.Duration // of the cluster, as far as this node knows
+	Own     time.Duration // that this node uses
+}
+
+// ChoiceAction is what a node does with a Choice.
+type ChoiceAction string
+
+// The actions of a Chooser. The empty one is to keep the timeout.
+const (
+	CommitChoice ChoiceAction = "commit" // the primary commits the timeout, and Rollout spreads it
+	ResetChoice  ChoiceAction = "reset"  // this node uses it at once, and commits it when a leader lasts
+)
+
+// Choice is the answer of a Chooser. A cluster with a pinned timeout only warns of Short.
+type Choice struct {
+	Do      ChoiceAction
+	Timeout time.Duration
+	Why     string
+	// Short is the need for which the timeout has been too short for some time, zero if there is none.
+	Short Need
+	// Danger means that this node is primary, and may lose its lease with the timeout that it uses.
+	Danger bool
+}
+
+// Chooser chooses the health check timeout of a cluster. Every node runs one, about once a second. The zero value is
+// ready to use.
+//
+// No safety rule depends on its choice. A timeout that is too short costs elections, and one that is too long makes
+// failovers slow. So it raises the timeout within seconds, and lowers it after a day.
+type Chooser struct {
+	Gauge
+
+	epoch        protocol.Epoch
+	began        time.Time // of the primacy in epoch
+	served       time.Time // when a primary had last lasted
+	short, quiet time.Time // since when the timeout has been too short, or longer than needed; zero: it is not
+	peak         Need      // since quiet
+}
+
+// Next returns what to do now.
+func (c *Chooser) Next(s Situation) Choice {
+	need, primary := s.Need(), s.Primary == s.Local
+	var choice Choice
+	if primary { // it may be farther away than the best leader
+		trip := s.reach(s.Local, s.heard())
+		need = need.or(Need{chosenTrips * trip, ByRoundTrip, trip})
+		choice.Danger = s.TooFar(s.Own) || c.strain(s.Now, s.Measurements, majority(s.Voters)).endangers(s.Own)
+	}
+	leaderless := c.leaderless(s) && slices.Contains(s.Voters, s.Local)
+	patience := raiseAfter
+	if choice.Danger || leaderless {
+		patience = urgentAfter
+	}
+	// A minority must not raise the timeout: its value would spread when it is back.
+	if lasts(&c.short, s.Now, s.quorate() && need.Exceeds(s.Timeout), patience) {
+		choice.Short = need
+	}
+	if c.quiet.IsZero() {
+		c.peak = Need{}
+	}
+	c.peak = c.peak.or(need)
+	calm := lasts(&c.quiet, s.Now, s.Complete() && c.peak.Step() < s.Timeout, lowerAfter)
+
+	switch raised := choice.Short.From(s.Timeout); {
+	case raised > s.Timeout && primary:
+		choice.Do, choice.Timeout, choice.Why = CommitChoice, raised, need.String()
+	case raised > s.Timeout && leaderless:
+		choice.Do, choice.Timeout, choice.Why = ResetChoice, raised, "no primary lasted, and "+need.String()
+	case calm && primary:
+		choice.Do, choice.Timeout, choice.Why = CommitChoice, c.peak.Step(), "that was enough for a whole day"
+	}
+	return choice
+}
+
+// endangers reports whether a primary with a timeout may soon lose its lease. A leader whose write takes four timeouts
+// stops its heartbeats.
+func (s Strain) endangers(timeout time.Duration) bool {
+	return s.delays().Exceeds(timeout) || s.Disk > 2*timeout
+}
+
+// leaderless reports whether no primary has lasted lately.
+func (c *Chooser) leaderless(s Situation) bool {
+	if s.Primary == protocol.NoNode || s.Epoch != c.epoch {
+		c.epoch, c.began = s.Epoch, s.Now
+	}
+	if c.served.IsZero() || s.Now.Sub(c.began) >= urgentAfter {
+		c.served = s.Now
+	}
+	return s.Now.Sub(c.served) >= 2*urgentAfter || s.Primary == protocol.NoNode && s.Now.Sub(c.served) >= urgentAfter
+}
+
+// lasts takes whether something is true now, and reports whether it has been for length.
+func lasts(since *time.Time, now time.Time, is bool, length time.Duration) bool {
+	switch {
+	case !is:
+		*since = time.Time{}
+	case since.IsZero():
+		*since = now
+	}
+	return is && now.Sub(*since) >= length
+}
+
+// foundingRounds is how often founders measure before they believe a long round trip. A node that starts may be
+// slow to answer.
+const foundingRounds = 5
+
+// Founding returns the need of a new cluster, and whether that is known yet. rounds is how often all founders have
+// answered. Near founders wait only until each pair is measured.
+// Disks do not count, because they are busy with the first copies.
+func (m Measurements) Founding(rounds int) (need Need, known bool) {
+	need, known = m.Trips(), true
+	for _, a := range m.Voters {
+		for _, b := range m.Voters {
+			_, measured := m.Distances.Between(a, b)
+			known = known && measured
+		}
+	}
+	return need, known && !need.Exceeds(Shortest) || rounds >= foundingRounds
+}
+
+// Freed returns the timeout of a cluster that is told to choose now, and the reason. It does not shorten the present
+// one while a voter is missing, which may be the far one.
+func (m Measurements) Freed(present time.Duration) (timeout time.Duration, why string) {
+	need := m.Need()
+	timeout = need.From(Shortest)
+	if kept := (Need{Timeout: present}).Step(); !m.Complete() && kept > timeout {
+		return kept, "not all voters answer, so it is not shortened"
+	}
+	return timeout, need.Reason(timeout)
+}
