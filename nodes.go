@@ -5,9 +5,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -76,6 +78,7 @@ func (n *Node) Nodes() []NodeInfo {
 		all = append(all, *i)
 	}
 	setLags(all)
+	setRoundTrips(all, n.config.NodeID, n.core.Reports.Distances())
 	return all
 }
 
@@ -111,6 +114,21 @@ func setLags(nodes []NodeInfo) {
 			lag += c.ReplayLag
 		}
 		nodes[i].Lag = &lag
+	}
+}
+
+// setRoundTrips sets the round trips between all pairs of nodes. They replace that of gossip, which lacks long ones.
+func setRoundTrips(nodes []NodeInfo, local protocol.NodeID, distances plan.Distances) {
+	for i, from := range nodes {
+		trips := api.RoundTrips{}
+		for _, to := range nodes {
+			if trip, measured := distances.Between(from.NodeID, to.NodeID); measured && from.NodeID != to.NodeID {
+				trips[to.NodeID] = max(trip.Microseconds(), 1)
+			}
+		}
+		if len(trips) > 0 {
+			nodes[i].RoundTrips, nodes[i].RTTUS = &trips, cmp.Or(trips[local], from.RTTUS)
+		}
 	}
 }
 

@@ -1,11 +1,13 @@
 package ha
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -20,7 +22,8 @@ func restartRisk(s survey) (risk string, of protocol.NodeID) {
 			protocol.NoNode // the others have probably got the same files
 	}
 	t := succession.Table{Local: s.NodeID, Primary: s.Primary, Paused: s.Rules.Pause != nil,
-		Nodes: map[protocol.NodeID]succession.Node{}}
+		Nodes: map[protocol.NodeID]succession.Node{}, Pinned: !s.Timing.Automatic,
+		CheckTimeout: time.Duration(s.Timing.HealthCheckTimeoutMS) * time.Millisecond}
 	for _, n := range s.nodes {
 		if n.Voter {
 			t.Voters = append(t.Voters, n.NodeID)
@@ -28,11 +31,21 @@ func restartRisk(s survey) (risk string, of protocol.NodeID) {
 				Lacks: s.Rules.WriteSet != nil && !slices.Contains(s.Rules.WriteSet.Complete, n.NodeID)}
 		}
 	}
+	distances := plan.Distances{}
 	for _, r := range s.readiness {
+		t.CheckTimeout = min(t.CheckTimeout, cmp.Or(r.CheckTimeout, t.CheckTimeout)) // a change may be under way
+		distances[r.Heartbeat.NodeID] = r.RoundTrips
+	}
+	for _, r := range s.readiness {
+		var slow time.Duration
+		if r.CheckTimeout == 0 { // an older version, which only tells slow links from the others
+			slow = t.CheckTimeout / 2
+		}
 		n := t.Nodes[r.Heartbeat.NodeID]
-		n.Caveat = reportedRisk(r, s.Primary)
+		n.Caveat, n.Hears = reportedRisk(r, s.Primary), r.Links(slow)
 		t.Nodes[r.Heartbeat.NodeID] = n
 	}
+	t.Between = distances.Between
 	return t.RestartRisk()
 }
 
@@ -75,6 +88,8 @@ func reportedRisk(r core.Readiness, primary protocol.NodeID) string {
 		return fmt.Sprintf("node %s has not answered since it was primary", id)
 	case r.Behind > 0:
 		return behindInRaft(r)
+	case len(r.Narrow) > 0:
+		return core.NarrowLink(id, r.Narrow[0])
 	case len(r.Closed) > 0:
 		return closedLink(id, r.Closed[0])
 	}

@@ -38,7 +38,9 @@ var warnings = []struct {
 		func(_ *Node, s survey) []string { return some(resignationWarning(s.readiness)) }},
 	{[]string{"node … warns", "node … is … entries behind in Raft's log"},
 		func(_ *Node, s survey) []string { return reportedWarnings(s.NodeID, s.readiness, s.lost) }},
-	{[]string{"node … accepts no new connection from node …"},
+	{[]string{"the primary is far from a write quorum"},
+		func(_ *Node, s survey) []string { return some(detourWarning(s.Primary, s.readiness)) }},
+	{[]string{"node … accepts no new connection from node …", "the link between node … and node … drops large packets"},
 		func(_ *Node, s survey) []string { return linkWarnings(s.readiness) }},
 	{[]string{"node … does not answer", "no UDP packet arrives from node …"},
 		func(n *Node, s survey) []string {
@@ -115,10 +117,31 @@ func reportedWarnings(local protocol.NodeID, voters []core.Readiness, lost []pro
 	return warnings
 }
 
-// linkWarnings names the voters that live but accept no new connection from another one.
+// detourWarning says what a commit takes, if another node is clearly nearer to a write quorum than the primary.
+func detourWarning(primary protocol.NodeID, voters []core.Readiness) string {
+	for _, r := range voters {
+		if r.Heartbeat.NodeID == primary && r.Detour != "" {
+			return "the primary is far from a write quorum: " + r.Detour
+		}
+	}
+	return ""
+}
+
+// linkWarnings names the links that drop large packets, and the other voters that live but accept no new connection.
 func linkWarnings(voters []core.Readiness) (warnings []string) {
+	narrow := func(a, b protocol.NodeID) string { return core.NarrowLink(a, b) + core.NarrowCure }
+	for _, r := range voters {
+		for _, to := range r.Narrow {
+			if text := narrow(r.Heartbeat.NodeID, to); !slices.Contains(warnings, text) {
+				warnings = append(warnings, text)
+			}
+		}
+	}
 	for _, r := range voters {
 		for _, to := range r.Closed {
+			if slices.Contains(warnings, narrow(r.Heartbeat.NodeID, to)) {
+				continue
+			}
 			warnings = append(warnings, closedLink(r.Heartbeat.NodeID, to)+
 				": check the firewalls of the HA port, and the secrets and certificates of both")
 		}
@@ -159,6 +182,8 @@ func gossipWarnings(now time.Time, voters []protocol.NodeID, members []gossip.Me
 		i := slices.IndexFunc(reports, func(r core.Readiness) bool { return r.Heartbeat.NodeID == m.NodeID })
 		switch {
 		case m.Local || !slices.Contains(voters, m.NodeID):
+		case slices.ContainsFunc(reports, func(r core.Readiness) bool { return slices.Contains(r.Narrow, m.NodeID) }):
+			// It runs, and linkWarnings has the cause.
 		case i >= 0 && min(reports[i].At.Sub(reports[i].Since), reports[i].At.Sub(m.Reported)) > pace.Patience:
 			tcpOnly = append(tcpOnly, m.NodeID)
 		case !m.Alive && now.Sub(m.Seen) > pace.Patience:

@@ -154,7 +154,12 @@ type NodeInfo struct {
 	Condition *Condition `json:"condition,omitempty"` // of its database; absent on a witness, or if unknown
 	// NotReady is why the node could not take over soon. It is absent if the node could, or has not said.
 	NotReady string `json:"not_ready,omitempty"`
+	// RoundTrips has those between this node and the others. It is absent if none is measured.
+	RoundTrips *RoundTrips `json:"round_trips_us,omitempty"`
 }
+
+// RoundTrips has round trips in µs, by node. Each is the shortest of the last seconds in which both nodes answered.
+type RoundTrips map[protocol.NodeID]int64
 
 // Switchover asks for another primary.
 type Switchover struct {

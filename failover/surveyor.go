@@ -165,6 +165,9 @@ func (s *surveyor) weigh(ctx context.Context, in *machine.Prepared) {
 	in.Voters, in.Reachable = t.Voters, t.Alive()
 	in.Lag, in.Successor = t.Lag(in.Position)
 	s.plan(func(p *succession.Planner) { in.Unelectable = p.Withheld(t) })
+	if in.Previous == protocol.NoNode {
+		s.plan(func(p *succession.Planner) { in.Sooner, in.Obstacle = p.Founder(t) })
+	}
 	if in.Previous == protocol.NoNode || in.Previous == t.Local {
 		return // a new cluster has no ready node, and a primary that only begins a new epoch stays
 	}

@@ -167,5 +167,8 @@ func (a *app) showNodes(list api.Nodes, shown notation) error {
 		tab.Row(n.NodeID.String(), role, count(n.Epoch), shown.lsn(n.LSN), lag, rtt, seen,
 			term.Safe(n.DatabaseAddress), term.Safe(n.APIAddress), style.Dim(strings.Join(notes, ", ")))
 	}
-	return tab.Write(a.stdout, style)
+	if err := tab.Write(a.stdout, style); err != nil {
+		return err
+	}
+	return a.showRoundTrips(list.Nodes)
 }

@@ -28,7 +28,7 @@ func (n *Node) Restore(ctx context.Context, from *fsm.State) (changed int, err e
 // RestoreWith carries out fsm.State.PlanRestore, and returns how many changes that took. It may be called on
 // any node, and again after an error. ha.Node.RestoreWith has the whole contract.
 func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (changed int, err error) {
-	r := restoration{node: n, patience: cmp.Or(o.Patience, DefaultRequestTimeout)}
+	r := restoration{node: n, patience: cmp.Or(o.Patience, n.env.distance().Work())}
 	plan, err := r.prepare(ctx, from, o)
 	if err != nil {
 		return 0, err

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -38,7 +37,7 @@ func (t *membership) checkClone(others map[protocol.NodeID]introduction) error {
 			slices.Contains(other.Nodes, t.cfg.Address) || t.roster.removed(id) {
 			continue
 		}
-		ctx, cancel := context.WithTimeout(t.life, pace.Near.Answer())
+		ctx, cancel := context.WithTimeout(t.life, t.distance().Answer())
 		if t.cfg.Port.Twin(ctx, old) {
 			original = old
 		}

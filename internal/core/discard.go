@@ -21,7 +21,7 @@ type discardOrder struct {
 
 // Discard orders a node to give up data that is not the cluster's. ha.Node.DiscardData has the whole contract.
 func (o *Orders) Discard(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := o.bounded(ctx)
 	defer cancel()
 	s, err := o.leader.latest(ctx)
 	if err != nil {

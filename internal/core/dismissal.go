@@ -24,7 +24,7 @@ const dismissalInterval = pace.PollSlow / 2
 // (ErrOldCopy). Other running nodes know that, and the first two are also stored in the identity.
 func (t *membership) checkDirectory(stores consensus.Stores) error {
 	// This delays the start only if another node accepts connections and does not answer yet.
-	others := t.roster.introduce(t.life, pace.Near.Echo()*3/2)
+	others := t.roster.introduce(t.life, t.distance().Extend(pace.Near.Echo()*3/2))
 	dismissed := t.dismissed(others)
 	if dismissed != nil {
 		t.rememberDismissal()
@@ -69,11 +69,8 @@ func (t *membership) rememberDismissal() {
 // of several old nodes that still have a majority among themselves, after an operator has given
 // them up.
 func (t *membership) watchDismissal() {
-	for t.tick(dismissalInterval) {
-		if t.dir.waits() != "" {
-			continue
-		}
-		others := t.roster.introduce(t.life, pace.Near.Answer())
+	for id, other := range t.roster.exchange() {
+		others := map[protocol.NodeID]introduction{id: other}
 		if err := t.dismissed(others); err != nil {
 			t.leave(err)
 			t.rememberDismissal()

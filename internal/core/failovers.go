@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -16,7 +15,7 @@ const maxFailovers = 20
 // Failovers returns the latest failovers in the journals of all members, oldest first. silent has the reasons why
 // members did not return theirs.
 func (n *Node) Failovers(ctx context.Context) (all []failover.Failover, silent map[protocol.NodeID]error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
+	ctx, cancel := context.WithTimeout(ctx, n.env.distance().Answer())
 	defer cancel()
 	others, silent := askAll(n.env.cfg.Local, n.env.listed(), func(id protocol.NodeID) ([]failover.Failover, error) {
 		return ask[[]failover.Failover](ctx, n.env.cfg.Peers, id, protocol.ForwardFailovers)

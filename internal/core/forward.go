@@ -17,7 +17,7 @@ import (
 
 // Bounds of a request to the Raft leader.
 const (
-	// DefaultRequestTimeout bounds a request whose context has no deadline.
+	// DefaultRequestTimeout bounds a request whose context has no deadline. It grows with distance.
 	DefaultRequestTimeout = pace.Patience
 	// MaxRequestTimeout bounds what a forwarded request may ask for.
 	MaxRequestTimeout = 2 * pace.PatienceLong
@@ -45,10 +45,10 @@ type budget struct {
 	cancel   func()
 }
 
-func newBudget(ctx context.Context) budget {
-	all, cancelAll := bounded(ctx)
+func (e *env) newBudget(ctx context.Context) budget {
+	all, cancelAll := e.bounded(ctx)
 	deadline, _ := all.Deadline()
-	try, cancel := context.WithDeadline(all, deadline.Add(-min(pace.Near.Echo(), time.Until(deadline)/4)))
+	try, cancel := context.WithDeadline(all, deadline.Add(-min(e.glance(), time.Until(deadline)/4)))
 	return budget{all, try, func() { cancel(); cancelAll() }}
 }
 
@@ -57,7 +57,7 @@ func (l router) do(ctx context.Context, r request) error {
 	if l.life.Err() != nil {
 		return l.closed()
 	}
-	limit := newBudget(ctx)
+	limit := l.newBudget(ctx)
 	defer limit.cancel()
 	return l.insist(limit, nil, r)
 }
@@ -91,11 +91,11 @@ func (l router) insist(limit budget, err error, r request) error {
 }
 
 // bounded returns ctx with a deadline.
-func bounded(ctx context.Context) (context.Context, context.CancelFunc) {
+func (e *env) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, has := ctx.Deadline(); has {
 		return ctx, func() {}
 	}
-	return context.WithTimeout(ctx, DefaultRequestTimeout)
+	return context.WithTimeout(ctx, e.distance().Work())
 }
 
 // askLeader tries once.

@@ -27,7 +27,7 @@ func (h *Handovers) start(ctx context.Context, to protocol.NodeID) error {
 func (h *Handovers) Switchover(ctx context.Context, to protocol.NodeID) error {
 	return h.leader.do(ctx, request{
 		what: "switchover",
-		here: func(ctx context.Context) error { return h.start(ctx, to) },
+		here: func(ctx context.Context) error { return h.obey(ctx, to) },
 		forward: protocol.ForwardRequest{Kind: protocol.ForwardSwitchover,
 			Payload: binary.LittleEndian.AppendUint64(nil, uint64(to))},
 	})

@@ -11,7 +11,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/custody"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -231,7 +230,7 @@ func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
 
 // meet learns what a primary remembers of this node, reads this node's position, and returns the primary's copy.
 func (i *inspector) meet(ctx context.Context, primary protocol.NodeID) (custody.Copy, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(i.times.Load().Ballot, pace.Near.Answer()))
+	ctx, cancel := context.WithTimeout(ctx, max(i.times.Load().Ballot, i.distance(primary).Answer()))
 	defer cancel()
 	other, err := i.roster.introduceTo(ctx, primary)
 	if err != nil {

@@ -25,7 +25,7 @@ func (r *Reports) watchLinks() {
 	var round time.Time // when all were last dialed
 	for wait := dialInterval; r.cfg.Dial != nil && r.tick(wait); {
 		living := slices.DeleteFunc(slices.Clone(r.raft.Voters()), func(id protocol.NodeID) bool {
-			return id == r.cfg.Local || time.Since(r.lastSignOfLife(id)) > maxReadinessAge
+			return id == r.cfg.Local || !r.counts(id, r.lastSignOfLife(id))
 		})
 		maps.DeleteFunc(dials, func(id protocol.NodeID, _ plan.Dials) bool { return !slices.Contains(living, id) })
 		due := slices.Clone(living)
@@ -59,14 +59,74 @@ func (r *Reports) watchLinks() {
 
 // dialTimeout returns how long an attempt may take, with time for one lost packet.
 func (r *Reports) dialTimeout(id protocol.NodeID) time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	distance := pace.Near
-	if other := r.others[id]; other != nil {
-		distance = pace.Distance(other.roundTrip)
-	}
-	return distance.Answer() + pace.PatienceBrief
+	return r.distance(id).Answer() + pace.PatienceBrief
 }
+
+// sizer is implemented by Peers that can try a link with small packets and with large ones. Neither attempt needs more
+// of the other node than its open port.
+type sizer interface {
+	TrySmall(context.Context, protocol.NodeID) error
+	TryLarge(context.Context, protocol.NodeID) error
+}
+
+// watchPackets finds the links that drop large packets. It tries only those that fail otherwise, because reports and
+// handshakes are large.
+func (r *Reports) watchPackets() {
+	link, tries := r.cfg.Peers.(sizer)
+	var suspects []protocol.NodeID // of the last round, because one lost packet can look the same
+	for tries && r.tick(dialInterval) {
+		r.mu.Lock()
+		closed, before := r.closed, r.narrow
+		r.mu.Unlock()
+		failing := slices.DeleteFunc(slices.Clone(r.cfg.Others()), func(id protocol.NodeID) bool {
+			return !r.roster.lastContact(id).silent && !slices.Contains(closed, id) || r.roster.removed(id)
+		})
+		drops, _ := askAll(r.cfg.Local, failing, func(id protocol.NodeID) (bool, error) {
+			return r.dropsLarge(link, id), nil
+		})
+		now := slices.DeleteFunc(failing, func(id protocol.NodeID) bool { return !drops[id] })
+		isNew := func(id protocol.NodeID) bool { return !slices.Contains(suspects, id) }
+		narrow := slices.DeleteFunc(slices.Clone(now), isNew)
+		for _, id := range narrow {
+			if !slices.Contains(before, id) {
+				r.cfg.Logger.Warn(NarrowLink(r.cfg.Local, id) + NarrowCure)
+			}
+		}
+		r.mu.Lock()
+		r.narrow, suspects = narrow, now
+		r.mu.Unlock()
+	}
+}
+
+// dropsLarge reports whether large packets to or from a node hang, while small ones pass before and afterwards.
+func (r *Reports) dropsLarge(link sizer, id protocol.NodeID) bool {
+	try := func(attempt func(context.Context, protocol.NodeID) error, limit time.Duration) (passes, hangs bool) {
+		ctx, cancel := context.WithTimeout(r.life, limit)
+		defer cancel()
+		err := attempt(ctx, id)
+		deadline, _ := ctx.Deadline()
+		return err == nil, err != nil && !time.Now().Before(deadline)
+	}
+	began := time.Now()
+	if passes, _ := try(link.TrySmall, r.dialTimeout(id)); !passes {
+		return false
+	}
+	// Such a link may never have been measured. Both attempts take two round trips.
+	if _, hangs := try(link.TryLarge, r.dialTimeout(id)+2*time.Since(began)); !hangs {
+		return false
+	}
+	passes, _ := try(link.TrySmall, r.dialTimeout(id))
+	return passes
+}
+
+// NarrowLink names a link that drops large packets.
+func NarrowLink(a, b protocol.NodeID) string {
+	return fmt.Sprintf("the link between node %s and node %s drops large packets", min(a, b), max(a, b))
+}
+
+// NarrowCure follows NarrowLink in a warning.
+const NarrowCure = ", although small ones pass: lower the MTU of both machines to that of the path, or let ICMP " +
+	"\"fragmentation needed\" and \"packet too big\" through"
 
 // lastSignOfLife returns when the last report or heartbeat of another node has arrived.
 func (r *Reports) lastSignOfLife(id protocol.NodeID) time.Time {
@@ -89,11 +149,18 @@ func (r *Reports) lastSignOfLife(id protocol.NodeID) time.Time {
 func (r *Reports) shutOut(id protocol.NodeID) string {
 	links := plan.ClosedLinks{}
 	var hears []protocol.NodeID
+	cause := "check the firewalls of the HA port"
+	const narrow = "large packets are dropped"
 	r.mu.Lock()
 	for node, other := range r.others {
-		if len(other.Closed) > 0 && time.Since(other.At) <= maxReadinessAge {
-			links[node] = other.Closed
+		if len(other.Closed) > 0 && r.counts(node, other.At) {
+			if links[node] = other.Closed; slices.Contains(other.Narrow, id) {
+				cause = narrow
+			}
 		}
+	}
+	if slices.Contains(r.narrow, id) || id == r.cfg.Local && len(r.narrow) > 0 {
+		cause = narrow
 	}
 	if len(r.closed) > 0 {
 		links[r.cfg.Local] = r.closed
@@ -106,7 +173,7 @@ func (r *Reports) shutOut(id protocol.NodeID) string {
 		return ""
 	}
 	if nodes := links.ShutOut(id, r.raft.Voters(), hears); nodes != nil {
-		return fmt.Sprintf("new connections between it and the nodes %v fail; check the firewalls of the HA port", nodes)
+		return fmt.Sprintf("new connections between it and the nodes %v fail; %s", nodes, cause)
 	}
 	return ""
 }

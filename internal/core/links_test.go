@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,7 +15,7 @@ import (
 func (h *host) dial(ctx context.Context, to protocol.NodeID) error {
 	h.rig.hosts[to].dialed.Add(1)
 	switch other := h.rig.hosts[to]; {
-	case other.walled.Load() || other.hangs.Load():
+	case other.walled.Load() || other.hangs.Load() || other.narrow.Load():
 		<-ctx.Done()
 		return ctx.Err()
 	case other.running.Load() == nil:
@@ -23,8 +24,18 @@ func (h *host) dial(ctx context.Context, to protocol.NodeID) error {
 	return nil
 }
 
+func (h *host) TrySmall(ctx context.Context, to protocol.NodeID) error {
+	if h.rig.hosts[to].narrow.Load() {
+		return nil
+	}
+	return h.dial(ctx, to)
+}
+
+func (h *host) TryLarge(ctx context.Context, to protocol.NodeID) error { return h.dial(ctx, to) }
+
 func (r *rig) watchLinks() {
 	for _, h := range r.founders() {
+		h.tasks.Go(h.Reports.watchPackets)
 		h.tasks.Go(h.Reports.watchLinks)
 	}
 	r.exchange()
@@ -102,4 +113,28 @@ func TestFrozenNodeIsNoFirewall(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestOnlyLargePacketsThatHangMakeALinkNarrow(t *testing.T) {
+	for name, fault := range map[string]func(*host) *atomic.Bool{
+		"narrow": func(h *host) *atomic.Bool { return &h.narrow },
+		"walled": func(h *host) *atomic.Bool { return &h.walled },
+		"frozen": func(h *host) *atomic.Bool { return &h.hangs },
+	} {
+		inRig(t, func(r *rig) {
+			r.watchLinks()
+			for _, lasts := range []bool{true, false} {
+				fault(r.replica).Store(lasts)
+				time.Sleep(15 * time.Second)
+				own, _ := r.primary.Reports.Of(r.primary.id)
+				why, want := r.third.Reports.Obstacle(r.replica.id), lasts && name == "narrow"
+				if slices.Equal(own.Narrow, ids{r.replica.id}) != want || len(own.Narrow) > 1 {
+					t.Errorf("%s is %v: the links to %v are narrow", name, lasts, own.Narrow)
+				}
+				if want && strings.Contains(r.replica.Reports.shutOut(r.replica.id)+why, "firewall") {
+					t.Errorf("a firewall is blamed: %s", why)
+				}
+			}
+		})
+	}
 }

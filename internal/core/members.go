@@ -94,7 +94,7 @@ func (o MemberOptions) order(id protocol.NodeID, newcomer introduction, replaces
 // Remove takes a node out of the cluster for good. If it is primary, it hands over first.
 // Remove returns when the node has no vote and is not registered any more.
 func (m *Members) Remove(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := m.bounded(ctx)
 	defer cancel()
 	order := plan.Order{Change: fsm.MemberChange{NodeID: id, Mark: o.Mark}, Removes: true, AcceptRisk: o.AcceptRisk}
 	if err := m.order(ctx, order); err != nil {
@@ -171,7 +171,7 @@ func (m *Members) advance() (all error) {
 }
 
 func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
-	ctx, cancel := bounded(m.life)
+	ctx, cancel := m.bounded(m.life)
 	defer cancel()
 	p, id, address := m.planner(), consensus.ServerID(c.NodeID), raft.ServerAddress(c.Address)
 	for e.Reached = m.raft.Reached(c.NodeID); ; {

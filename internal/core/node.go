@@ -78,7 +78,7 @@ func Construct(cfg Config) *Parts {
 	n.Disk = &Disk{env: e, Store: cfg.Log, cancel: func() {}}
 	n.ledger = &ledger{env: e, unread: failover.ErrStarting, marks: map[protocol.NodeID]custody.Mark{}}
 	n.Roster = &Roster{env: e, ledger: n.ledger, heard: map[protocol.NodeID]seat{},
-		met: map[protocol.NodeID]introduction{}, silent: map[protocol.NodeID]time.Time{},
+		met: map[protocol.NodeID]introduction{}, contacts: map[protocol.NodeID]contact{},
 		strangers: strangers{of: map[protocol.NodeID]string{}}}
 	n.proposer = &proposer{env: e, roster: n.Roster}
 	n.Orders = &Orders{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer}
@@ -197,11 +197,11 @@ func (n *Node) startUpkeep(context.Context) error {
 	for _, task := range []func(){
 		n.membership.join, n.membership.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
 		n.Timing.takeTurns, n.Timing.spread, registry.register,
-		n.Reports.standInForGossip, n.Reports.watchLinks, n.membership.watchClaims, e.locateMembers,
+		n.Reports.watchLinks, n.Reports.watchPackets, n.membership.watchClaims, e.locateMembers,
 		e.every(pace.PollSlow, "the commit of the primary's position", registry.commitProgress),
 		e.every(pace.PollSlow, "the choice of the timeout", n.Timing.choose),
 		e.every(pace.Poll, "the change of a member", n.Members.advance),
-		e.every(pace.Poll, "the change of the write quorum", sets.adjust),
+		sets.keep,
 	} {
 		n.tasks.Go(task)
 	}

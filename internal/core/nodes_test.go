@@ -33,6 +33,8 @@ type rig struct {
 	primary, replica *host
 	third, blank     *host
 	end              atomic.Pointer[protocol.Position] // of every database that keeps up
+	// trips returns the round trip of the messages beside Raft's; nil: there is none.
+	trips shared[func(from, to protocol.NodeID) time.Duration]
 }
 
 // host is a node with its database, its port and its disk.
@@ -52,6 +54,7 @@ type host struct {
 	demotion shared[time.Duration]            // how long Demote takes
 	hangs    atomic.Bool                      // messages to the node get no answer
 	walled   atomic.Bool                      // the node accepts no new connections
+	narrow   atomic.Bool                      // its links drop large packets
 	dialed   atomic.Int32                     // the attempts to open one
 	full     atomic.Bool                      // the identity cannot be stored
 	twin     bool                             // what the port reports for Expected and Twin
@@ -202,6 +205,9 @@ func (h *host) says(i introduction) {
 func (h *host) Call(ctx context.Context, to protocol.NodeID, m protocol.Message) (protocol.Message, error) {
 	if h.rig.hosts[to].hangs.Load() {
 		<-ctx.Done()
+		return nil, ctx.Err()
+	}
+	if trip := h.rig.trips.load(); trip != nil && !pause(ctx, trip(h.id, to)) {
 		return nil, ctx.Err()
 	}
 	if answer := h.rig.hosts[to].answer.Load(); answer != nil {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -74,7 +73,7 @@ func askIdentity(ctx context.Context, peers failover.Peers, id protocol.NodeID) 
 
 // silent returns the other nodes that do not answer a message.
 func (e *env) silent(ctx context.Context, nodes []protocol.NodeID, m protocol.Message) []protocol.NodeID {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Echo())
+	ctx, cancel := context.WithTimeout(ctx, e.glance(nodes...))
 	defer cancel()
 	_, failures := askAll(e.cfg.Local, nodes, func(id protocol.NodeID) (any, error) {
 		return e.cfg.Peers.Call(ctx, id, m)
@@ -87,12 +86,17 @@ func (e *env) positions(ctx context.Context, timeout time.Duration, nodes ...pro
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	all, _ := askAll(e.cfg.Local, nodes, func(id protocol.NodeID) (protocol.Position, error) {
-		reply, err := e.cfg.Peers.Call(ctx, id, e.driver.Heartbeat())
-		ack, is := reply.(protocol.HeartbeatAck)
-		if err == nil && !is {
-			err = errors.ErrUnsupported
-		}
-		return protocol.Position{Timeline: ack.Epoch, LSN: ack.WALLSN}, err
+		return e.position(ctx, id)
 	})
 	return all
+}
+
+// position returns where the database of another node is.
+func (e *env) position(ctx context.Context, id protocol.NodeID) (protocol.Position, error) {
+	reply, err := e.cfg.Peers.Call(ctx, id, e.driver.Heartbeat())
+	ack, is := reply.(protocol.HeartbeatAck)
+	if err == nil && !is {
+		err = errors.ErrUnsupported
+	}
+	return protocol.Position{Timeline: ack.Epoch, LSN: ack.WALLSN}, err
 }

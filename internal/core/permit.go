@@ -40,7 +40,7 @@ func (o *Orders) PendingPermit() *fsm.Permit {
 
 // Permit lets a node become primary with the data that it has now. ha.Node.PermitFailover has the whole contract.
 func (o *Orders) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := o.bounded(ctx)
 	defer cancel()
 	s, err := o.leader.latest(ctx)
 	if err != nil {
@@ -71,7 +71,7 @@ func (o *Orders) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) 
 
 // ask returns the current report of any node. Its Copy is never nil. The error is a refusal.
 func (o *Orders) ask(ctx context.Context, id protocol.NodeID) (report, error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
+	ctx, cancel := context.WithTimeout(ctx, o.distance(id).Answer())
 	defer cancel()
 	held := report{Copy: &custody.Copy{}}
 	other, err := o.roster.introduction(), error(nil)
@@ -84,7 +84,7 @@ func (o *Orders) ask(ctx context.Context, id protocol.NodeID) (report, error) {
 	case !other.Joined:
 		return held, refuse("node %s takes no part in the cluster: `aiondb-ha status` there says why", id)
 	case other.Custody == nil: // an older version
-		held.Copy.Position = o.positions(o.life, pace.Near.Echo(), id)[id]
+		held.Copy.Position = o.positions(o.life, o.glance(id), id)[id]
 		return held, nil
 	case other.Custody.Copy == nil:
 		held.Discards, held.Unread = other.Custody.Discards, other.Custody.Unread

@@ -33,7 +33,7 @@ func (p *proposer) commitRule(ctx context.Context, c command.KvWrite, err error)
 	if err != nil {
 		return &fsm.RefusedError{Reason: err.Error()}
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := p.bounded(ctx)
 	defer cancel()
 	result, err := p.propose(ctx, c, nil)
 	if err == nil {
@@ -59,7 +59,7 @@ func (p *proposer) submit(ctx context.Context, c command.Command, revision *uint
 		return settled(fsm.Result{}, p.closed()), true
 	}
 	write, _ := c.(command.KvWrite)
-	e, limit := entry{data: data}, newBudget(ctx)
+	e, limit := entry{data: data}, p.newBudget(ctx)
 	forward := protocol.ForwardRequest{Kind: protocol.ForwardPropose, Payload: data}
 	var first outcome
 	if revision != nil {
@@ -113,7 +113,7 @@ func (p *proposer) commitHere(ctx context.Context, write command.KvWrite, e entr
 	if e.data, err = command.Encode(write); err != nil {
 		return err
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := p.bounded(ctx)
 	defer cancel()
 	result, err := p.appendHere(ctx, e)()
 	return cmp.Or(err, result.Err())

@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/health"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// The ages and waits that concern another node are floors, which grow with distance.
 const (
 	// maxReadinessAge is how long the readiness that another node has reported counts.
 	maxReadinessAge = pace.Patience
@@ -30,8 +30,6 @@ const (
 	successorWait = 2 * pace.PatienceBrief
 	// maxLogStill is how long the log of a replica's database may stand still behind that of this node.
 	maxLogStill = 2 * pace.PatienceBrief
-	// standInsPerAlive is how often a node looks for missing heartbeats within Timing.Alive.
-	standInsPerAlive = 6
 )
 
 // Readiness is what a node publishes about its ability to serve. It is part of the introduction, so it needs no UDP.
@@ -59,6 +57,12 @@ type Readiness struct {
 	RoundTrips map[protocol.NodeID]time.Duration `json:"round_trips,omitempty"`
 	// Closed has the voters that live but accept no new connection from it.
 	Closed []protocol.NodeID `json:"closed,omitempty"`
+	// Narrow has the nodes with which it can exchange small packets, but no large ones.
+	Narrow []protocol.NodeID `json:"narrow,omitempty"`
+	// Detour is why this primary's commits are slow, if another node is nearer to a write quorum.
+	Detour string `json:"detour,omitempty"`
+	// Ordered is the last epoch of this node that an operator has asked it to hand over.
+	Ordered protocol.Epoch `json:"ordered,omitempty"`
 	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.
 	CheckTimeout time.Duration `json:"check_timeout,omitempty"`
 	Strain       plan.Strain   `json:"strain,omitzero"`
@@ -88,7 +92,11 @@ type Reports struct {
 	mu     sync.Mutex // never held during a call of another part
 	replay plan.Backlog
 	closed []protocol.NodeID // replaced, never changed
+	narrow []protocol.NodeID // likewise
 	others map[protocol.NodeID]*reported
+
+	detour      string         // as of the last table
+	chosenAfter protocol.Epoch // the last epoch that an operator has ended in favor of this node
 }
 
 // reported is the last readiness of another node.
@@ -97,7 +105,9 @@ type reported struct {
 	log          plan.Backlog
 	catchesUp    bool          // it lacks entries of Raft's log, and has not shown that it gets them within successorWait
 	deadToGossip bool          // when the report arrived
-	roundTrip    time.Duration // of the request for it
+	roundTrip    time.Duration // of the request for it, unless that was a single long one
+	wal          plan.Backlog  // of its database, behind this node's
+	trails       bool          // see succession.Node
 	stillSince   time.Time     // from when its database has stayed at one position behind this node's; zero: it has not
 }
 
@@ -136,7 +146,7 @@ func (r *Reports) own() Readiness {
 	now := time.Now()
 	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
 		CheckTimeout: r.times.Load().settings.CheckTimeout, Strain: r.strain.load(),
-		RoundTrips: r.cfg.Meter.Paths(), At: now}
+		Ordered: protocol.Epoch(r.ordered.Load()), RoundTrips: r.cfg.Meter.Paths(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}
@@ -157,7 +167,10 @@ func (r *Reports) own() Readiness {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	own.Peers, own.Closed = r.heard(), r.closed
+	own.Peers, own.Closed, own.Narrow = r.heard(), r.closed, r.narrow
+	if status.Role == protocol.RolePrimary {
+		own.Detour = r.detour
+	}
 	for _, id := range own.Peers {
 		other := r.others[id]
 		if other.Obstacle == "" || other.AwaitsLeader {
@@ -204,6 +217,8 @@ func (r *Reports) backlog(db *failover.Condition) string {
 // learn stores the readiness of another node. It is nil if the version of that node has none.
 func (r *Reports) learn(id protocol.NodeID, other *Readiness, asked time.Time) {
 	now, applied, dead, own := time.Now(), r.fsm.Applied(), r.health.Dead(), r.driver.Status().Position
+	_, measured := r.cfg.Meter.Paths()[id]
+	far := r.distance() // Raft's log comes from the leader, which may be a third node
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if other == nil {
@@ -212,11 +227,14 @@ func (r *Reports) learn(id protocol.NodeID, other *Readiness, asked time.Time) {
 	}
 	other.Heartbeat.NodeID = id // a node speaks only for itself
 	last := r.others[id]
-	if last == nil || now.Sub(last.At) > maxReadinessAge {
+	if last == nil || !r.counts(id, last.At) {
 		last = &reported{Readiness: Readiness{Since: now}}
 		r.others[id] = last
 	}
-	switch at := other.Heartbeat.WALLSN; {
+	at := other.Heartbeat.WALLSN
+	behind := last.wal.Observe(now, uint64(own.LSN), uint64(at))
+	last.trails = at > last.Heartbeat.WALLSN && behind >= r.distance(id).Echo()
+	switch {
 	case at != last.Heartbeat.WALLSN || at >= own.LSN:
 		last.stillSince = time.Time{}
 	case last.stillSince.IsZero():
@@ -225,13 +243,21 @@ func (r *Reports) learn(id protocol.NodeID, other *Readiness, asked time.Time) {
 	since := last.Since
 	last.Readiness = *other
 	last.At, last.Since, last.deadToGossip = now, since, slices.Contains(dead, id)
-	last.roundTrip = now.Sub(asked)
+	if last.roundTrip = now.Sub(asked); measured {
+		last.roundTrip = min(last.roundTrip, r.cfg.Meter.Trip(id))
+	}
 	waited := last.log.Observe(now, applied, other.Applied)
-	last.catchesUp = waited >= successorWait || other.Applied < applied && now.Sub(since) < successorWait
-	if waited >= maxRaftWait {
+	patience := far.Extend(successorWait)
+	last.catchesUp = waited >= patience || other.Applied < applied && now.Sub(since) < patience
+	if waited >= far.Extend(maxRaftWait) {
 		last.Behind, last.CoolsDown = applied-other.Applied, false
 		last.Obstacle = cmp.Or(last.Obstacle, fmt.Sprintf("it is %d entries behind in Raft's log", last.Behind))
 	}
+}
+
+// counts reports whether what another node has said at some time still counts.
+func (r *Reports) counts(id protocol.NodeID, at time.Time) bool {
+	return time.Since(at) <= r.distance(id).Extend(maxReadinessAge)
 }
 
 // Of returns the readiness of a node, which may be this one. It returns false if that node has reported none lately.
@@ -241,7 +267,7 @@ func (r *Reports) Of(id protocol.NodeID) (Readiness, bool) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if last := r.others[id]; last != nil && time.Since(last.At) <= maxReadinessAge {
+	if last := r.others[id]; last != nil && r.counts(id, last.At) {
 		return last.Readiness, true
 	}
 	return Readiness{}, false
@@ -251,7 +277,7 @@ func (r *Reports) Of(id protocol.NodeID) (Readiness, bool) {
 // dead behind a slow link. A node that has died drops out before a resignation is due. The caller holds mu.
 func (r *Reports) heard() (nodes []protocol.NodeID) {
 	for id, other := range r.others {
-		if time.Since(other.At) < succession.ResignAfter {
+		if time.Since(other.At) < r.distance(id).Extend(succession.ResignAfter) {
 			nodes = append(nodes, id)
 		}
 	}
@@ -262,6 +288,8 @@ func (r *Reports) heard() (nodes []protocol.NodeID) {
 // Describe adds what the nodes have reported to the table of the driver's planner.
 func (r *Reports) Describe(t *succession.Table) {
 	t.CheckTimeout = r.times.Load().Heartbeat
+	t.Between, t.Firm, t.Distance = r.Distances().Between, r.cfg.Meter.Firm(), r.distanceOf(t.Quorum)
+	history := r.state().History()
 	if t.Promoting {
 		t.Backlog = r.backlog(r.Condition())
 	}
@@ -275,6 +303,7 @@ func (r *Reports) Describe(t *succession.Table) {
 	own.Hears = map[protocol.NodeID]succession.Link{}
 	for id, other := range r.others {
 		n := t.Nodes[id]
+		t.Upgrading = t.Upgrading || other.CheckTimeout == 0 && slices.Contains(t.Voters, id)
 		if len(other.Resigned) > 0 { // it counts even if the node is silent by now
 			n.Resigned = other.At.Add(-slices.Min(other.Resigned))
 		}
@@ -284,17 +313,20 @@ func (r *Reports) Describe(t *succession.Table) {
 			if other.AwaitsLeader && t.Primary == protocol.NoNode { // the node that asks is that leader
 				n.Obstacle = ""
 			}
-			n.Hears, n.CoolsDown, n.CatchesUp = other.links(t.CheckTimeout), other.CoolsDown, other.catchesUp
-			n.Still = other.Database != nil && !other.stillSince.IsZero() && other.At.Sub(other.stillSince) >= maxLogStill
+			n.Hears, n.CoolsDown, n.CatchesUp = other.Links(t.CheckTimeout), other.CoolsDown, other.catchesUp
+			n.Still = other.Database != nil && !other.stillSince.IsZero() &&
+				other.At.Sub(other.stillSince) >= r.distance(id).Extend(maxLogStill)
+			n.Trails = other.trails
 		}
 		t.Nodes[id] = n
 	}
-	t.Nodes[t.Local] = own
+	t.Nodes[t.Local], t.Chosen = own, r.chosen(history)
+	r.detour = t.Detour()
 }
 
-// links returns the nodes that another one hears, nil if it may not have asked any yet. A report only tells slow links
-// from the others, so their round trip is slow, and that of the others 0.
-func (r *reported) links(slow time.Duration) map[protocol.NodeID]succession.Link {
+// Links returns the nodes that another one hears, nil if it may not have asked any yet. It only tells slow links from
+// the others, queues included. So their round trip is slow, and that of the others 0.
+func (r Readiness) Links(slow time.Duration) map[protocol.NodeID]succession.Link {
 	if len(r.Peers) == 0 && r.At.Sub(r.Since) < succession.ResignAfter {
 		return nil
 	}
@@ -321,27 +353,4 @@ func (r *Reports) Obstacle(id protocol.NodeID) string {
 func (r *Reports) Refresh(ctx context.Context, id protocol.NodeID) error {
 	_, err := r.roster.introduceTo(ctx, id)
 	return err
-}
-
-// standInForGossip fetches the heartbeats that gossip has not delivered for half of the time that a node counts as
-// reachable. Without UDP, gossip finds nodes alive but carries no heartbeats.
-func (r *Reports) standInForGossip() {
-	for r.tick(r.times.Load().Alive / standInsPerAlive) {
-		alive, observed := r.times.Load().Alive, r.health.nodes()
-		unheard := slices.DeleteFunc(slices.Clone(r.cfg.Others()), func(id protocol.NodeID) bool {
-			_, reports := r.Of(id)
-			return !reports || slices.ContainsFunc(observed, func(s health.NodeStatus) bool {
-				return s.Node == id && (s.Dead || time.Since(s.LastSeen) < alive/2)
-			})
-		})
-		ctx, cancel := context.WithTimeout(r.life, alive/3)
-		askAll(r.cfg.Local, unheard, func(id protocol.NodeID) (any, error) {
-			other, err := r.roster.introduceTo(ctx, id)
-			if err == nil && other.Readiness != nil && !slices.Contains(r.health.Dead(), id) {
-				r.health.ObserveHeartbeat(time.Now(), other.Readiness.Heartbeat, 0)
-			}
-			return nil, err
-		})
-		cancel()
-	}
 }

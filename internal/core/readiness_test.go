@@ -28,7 +28,6 @@ func (r *rig) exchange() {
 		h.env.times.Store(&now)
 		h.Health.setTimeout(now.Alive)
 		h.tasks.Go(h.membership.watchDismissal)
-		h.tasks.Go(h.Reports.standInForGossip)
 	}
 	time.Sleep(2 * time.Second)
 }
@@ -396,7 +395,7 @@ func TestDurationsOfReadiness(t *testing.T) {
 		why         string
 		short, long time.Duration
 	}{
-		{"a node stays heard while another one hangs", dismissalInterval + pace.Near.Answer(), succession.ResignAfter},
+		{"a node stays heard although its answer is late", dismissalInterval + pace.Near.Answer(), succession.ResignAfter},
 		{"a report outlasts the time in which its node counts as heard", succession.ResignAfter, maxReadinessAge},
 		{"a node is no successor before it is called unready", successorWait, maxRaftWait},
 		{"a resignation waits for several rounds of the planner", 4 * pace.Poll, succession.ResignAfter},

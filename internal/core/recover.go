@@ -166,7 +166,7 @@ func (s Survey) Addresses(configured []string) map[protocol.NodeID][]string {
 // see admission. silent has the reasons why others did not answer; they may have state.
 func (s Survey) Empty(ctx context.Context, peers failover.Peers, running []protocol.NodeID) (
 	empty []protocol.NodeID, silent map[protocol.NodeID]error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work()) // nothing is measured, and they may be far
 	defer cancel()
 	answers, silent := askAll(protocol.NoNode, running, func(id protocol.NodeID) (introduction, error) {
 		return askIdentity(ctx, peers, id)

@@ -31,7 +31,7 @@ func (s Survey) Everywhere(configured []string) []string {
 // the members that this node knows.
 func (s Survey) Ask(ctx context.Context, peers failover.Peers, id protocol.NodeID,
 	views map[protocol.NodeID]custody.View) (addresses []string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer())
+	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work()) // nothing is measured, and it may be far
 	defer cancel()
 	other, err := askIdentity(ctx, peers, id)
 	switch {

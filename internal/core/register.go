@@ -42,7 +42,7 @@ func (r *registrar) entries(s *fsm.State) (address string, listed, witness bool)
 }
 
 func (r *registrar) registerOnce(ctx context.Context) error {
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := r.bounded(ctx)
 	defer cancel()
 	s, err := r.leader.latest(ctx)
 	if err != nil {

@@ -3,7 +3,6 @@ package core
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -54,10 +53,10 @@ type Roster struct {
 	strangers strangers
 	seats     shared[map[protocol.NodeID]seat] // of the replicated state
 
-	mu     sync.Mutex
-	heard  map[protocol.NodeID]seat         // the latest of each node that others know
-	met    map[protocol.NodeID]introduction // the last one of each other node
-	silent map[protocol.NodeID]time.Time    // when each other node last failed to answer
+	mu       sync.Mutex
+	heard    map[protocol.NodeID]seat         // the latest of each node that others know
+	met      map[protocol.NodeID]introduction // the last one of each other node
+	contacts map[protocol.NodeID]contact
 }
 
 // seats returns the changes of members after which no earlier directory has a vote.
@@ -124,7 +123,6 @@ func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduct
 	asked := time.Now()
 	other, err := askIdentity(ctx, r.cfg.Peers, id)
 	if err = r.admit(id, other, err); err == nil {
-		r.cfg.Meter.Observe(id, time.Since(asked))
 		r.reported(id, other.Readiness, asked)
 	}
 	return other, err
@@ -134,15 +132,9 @@ func (r *Roster) introduceTo(ctx context.Context, id protocol.NodeID) (introduct
 func (r *Roster) introduce(ctx context.Context, timeout time.Duration) map[protocol.NodeID]introduction {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answers, failed := askAll(r.cfg.Local, r.worthAsking(), func(id protocol.NodeID) (introduction, error) {
-		return r.introduceTo(ctx, id)
+	answers, _ := askAll(r.cfg.Local, r.worthAsking(), func(id protocol.NodeID) (introduction, error) {
+		return r.meet(ctx, id)
 	})
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	maps.Copy(r.met, answers)
-	for id := range failed {
-		r.silent[id] = time.Now()
-	}
 	return answers
 }
 
@@ -153,7 +145,7 @@ func (r *Roster) worthAsking() []protocol.NodeID {
 	defer r.mu.Unlock()
 	return slices.DeleteFunc(others, func(id protocol.NodeID) bool {
 		s, changed := known[id]
-		return changed && s.Identity == "" && time.Since(r.silent[id]) < removedInterval
+		return changed && s.Identity == "" && time.Since(r.contacts[id].failed) < removedInterval
 	})
 }
 
@@ -218,7 +210,7 @@ func (r *Roster) Downgraded() (warnings []string) {
 
 // census returns the voters that are no witnesses, and the copies of the others among them that answer now.
 func (r *Roster) census(ctx context.Context) (nodes []protocol.NodeID, copies map[protocol.NodeID]custody.Copy) {
-	answers := r.introduce(ctx, r.times.Load().Ballot)
+	answers := r.introduce(ctx, r.distance().Extend(r.times.Load().Ballot))
 	copies = map[protocol.NodeID]custody.Copy{}
 	var older []protocol.NodeID
 	for _, id := range protocol.NewWriteQuorum(r.raft.Voters(), r.rules().Witnesses).Nodes {
@@ -233,7 +225,7 @@ func (r *Roster) census(ctx context.Context) (nodes []protocol.NodeID, copies ma
 		}
 		nodes = append(nodes, id)
 	}
-	for id, position := range r.positions(r.life, pace.Near.Echo(), older...) {
+	for id, position := range r.positions(r.life, r.glance(older...), older...) {
 		copies[id] = custody.Copy{Position: position}
 	}
 	return nodes, copies

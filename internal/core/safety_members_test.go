@@ -148,7 +148,7 @@ func TestTimingIsNotShortenedBlindly(t *testing.T) {
 		})))
 		_, err := r.primary.Timing.Reset(r.Context(), short)
 		r.refused(err, "refused")
-		ctx, cancel := bounded(r.Context())
+		ctx, cancel := r.primary.env.bounded(r.Context())
 		defer cancel()
 		r.refused(r.primary.Timing.serveReset(ctx, []byte("{}")), "invalid")
 	})

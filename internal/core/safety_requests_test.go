@@ -123,7 +123,7 @@ func TestSubmitFailsLikePropose(t *testing.T) {
 		if !errors.Is(err, failover.ErrOutcomeUnknown) || errors.As(err, new(*failover.QuorumError)) || ctx.Err() != nil {
 			r.Errorf("got %v; context: %v", err, ctx.Err())
 		}
-		limit := newBudget(r.Context())
+		limit := r.primary.env.newBudget(r.Context())
 		defer limit.cancel()
 		_ = r.primary.env.leader.insist(limit, errors.Join(failover.ErrNotLeader, failover.ErrOutcomeUnknown),
 			request{here: func(context.Context) error { r.Error("repeated after an unknown outcome"); return nil }})

@@ -66,7 +66,7 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 			err = fmt.Errorf("the payload of a switchover has %d bytes, want 8", len(r.Payload))
 			break
 		}
-		err = n.Handovers.start(ctx, protocol.NodeID(binary.LittleEndian.Uint64(r.Payload)))
+		err = n.Handovers.obey(ctx, protocol.NodeID(binary.LittleEndian.Uint64(r.Payload)))
 		if errors.Is(err, failover.ErrNoQuorum) { // the target does not answer: repeating the request does not help
 			return protocol.ForwardReply{Status: protocol.ForwardRefused, Payload: []byte(err.Error())}
 		}

@@ -97,7 +97,7 @@ func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
 	if k.life.Err() != nil {
 		return k.closed()
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := k.bounded(ctx)
 	defer cancel()
 	change, _ := k.measureFor(ctx, t)
 	voters := len(k.raft.Voters())
@@ -127,7 +127,7 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	if why := k.dir.waits(); why != "" {
 		return nil, refuse("this node takes no part in the cluster, run the command on another: %s", why)
 	}
-	ctx, cancel := bounded(ctx)
+	ctx, cancel := k.bounded(ctx)
 	defer cancel()
 	change, revision := k.measureFor(ctx, t)
 	if change.Reset = true; change.Refusal() != "" {

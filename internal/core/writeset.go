@@ -8,6 +8,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // writeSets commits the write sets that plan.Copies decides.
@@ -15,6 +16,36 @@ type writeSets struct {
 	*env
 	proposer *proposer
 	copies   plan.Copies
+	inquiry  inquiry[protocol.Position]
+}
+
+// keep adjusts the write set until the node closes.
+func (w *writeSets) keep() {
+	w.every(pace.Poll, "the change of the write quorum", w.adjust)()
+	w.inquiry.wait()
+}
+
+// ask returns the positions that nodes have told since the last round. It waits for near nodes only, because a dead
+// one must not slow the rounds down. A question outlasts its round, since giving it up would close its connection.
+func (w *writeSets) ask(nodes []protocol.NodeID) plan.Positions {
+	began, open, positions := time.Now(), len(nodes), plan.Positions{}
+	for _, id := range nodes {
+		w.inquiry.ask(w.life, id, w.distance(id), w.position)
+	}
+	if open == 0 {
+		return positions
+	}
+	for o := range w.inquiry.within(w.life, pace.Near.Echo()) {
+		if o.err == nil && began.Sub(o.asked) < w.distance(o.node).Answer() { // not one of an earlier primacy
+			positions[o.node] = o.answer
+		}
+		if !o.asked.Before(began) {
+			if open--; open == 0 {
+				break
+			}
+		}
+	}
+	return positions
 }
 
 func (w *writeSets) adjust() error {
@@ -23,8 +54,8 @@ func (w *writeSets) adjust() error {
 	if !plans {
 		return nil
 	}
-	positions := w.positions(w.life, pace.Near.Echo(), others...)
-	v.Now = time.Now()
+	positions := w.ask(others)
+	v.Now, w.copies.Distance = time.Now(), w.distance(others...)
 	next := w.copies.Next(v, positions)
 	// Without a lease, fewer copies acknowledge nothing either, and the nodes that are left out could not take over.
 	if next.Equal(v.Rules.WriteSet) || !w.leased(v.Epoch) {

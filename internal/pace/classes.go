@@ -72,8 +72,11 @@ const Far = Distance(6 * Tick)
 // Echo returns the wait for a peer that answers from memory, on an open connection.
 func (d Distance) Echo() time.Duration { return 4*Tick + 2*time.Duration(d) }
 
+// Extend returns a wait that is floor for a Near peer, and also has the round trips of a dial and an answer.
+func (d Distance) Extend(floor time.Duration) time.Duration { return floor + 6*time.Duration(d) }
+
 // Answer returns the wait for a peer that may have to be dialed first, and answers from memory.
-func (d Distance) Answer() time.Duration { return PollSlow + 6*time.Duration(d) }
+func (d Distance) Answer() time.Duration { return d.Extend(PollSlow) }
 
 // Work returns the wait for a peer that has to write, commit or ask other peers before it answers.
 func (d Distance) Work() time.Duration { return Patience + 12*time.Duration(d) }

@@ -13,6 +13,8 @@ const (
 	samples = 8
 	// longestTrip bounds what a wait takes for a round trip, because a longer wait lets a longer one be measured.
 	longestTrip = PatienceShort
+	// spreadsOfDoubt is how often Firm takes the spread of the round trips off the shortest.
+	spreadsOfDoubt = 4
 )
 
 // Trips returns the round trip that a wait for a peer has to allow for, and for NoNode that of the farthest peer. With
@@ -62,6 +64,16 @@ func (m *Meter) Keep(peers []protocol.NodeID) {
 	}
 }
 
+// Settle keeps only the shortest round trip to a peer that has been silent for long. The queues of its last moments
+// would otherwise lengthen waits until it returns.
+func (m *Meter) Settle(peer protocol.NodeID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if recent := m.recent[peer]; recent != nil {
+		m.recent[peer] = slices.Repeat([]time.Duration{slices.Min(recent)}, min(len(recent), 2))
+	}
+}
+
 // Trip is a Trips. It returns the second longest recent round trip, which includes a queue, but not a single dial or
 // pause. It returns 0 for a peer that has never answered, and keeps its value for one that has fallen silent.
 func (m *Meter) Trip(peer protocol.NodeID) (trip time.Duration) {
@@ -84,4 +96,19 @@ func (m *Meter) Paths() map[protocol.NodeID]time.Duration {
 		paths[id] = slices.Min(recent)
 	}
 	return paths
+}
+
+// Firm returns the part of each of the Paths that is surely distance. Distance is steady, and the delay of a queue or
+// a busy machine varies. So it is less where the median lies above the shortest round trip, and 0 after one answer.
+func (m *Meter) Firm() map[protocol.NodeID]time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	firm := make(map[protocol.NodeID]time.Duration, len(m.recent))
+	for id, recent := range m.recent {
+		if firm[id] = 0; len(recent) > 1 {
+			sorted := slices.Sorted(slices.Values(recent))
+			firm[id] = max(sorted[0]-spreadsOfDoubt*(sorted[len(sorted)/2]-sorted[0]), 0)
+		}
+	}
+	return firm
 }

@@ -48,3 +48,36 @@ func TestTripsNameTheFarthestPeer(t *testing.T) {
 		t.Errorf("peers that have left still count: %v", m.Paths())
 	}
 }
+
+func TestOnlySteadyRoundTripsAreFirm(t *testing.T) {
+	for what, c := range map[string]struct {
+		took []time.Duration
+		firm time.Duration
+	}{
+		"one answer":       {[]time.Duration{150}, 0},
+		"distance":         {[]time.Duration{150, 151, 150, 152, 151, 150, 151, 153}, 146},
+		"two lost packets": {[]time.Duration{70, 340, 70, 70, 610, 70, 70, 70}, 70},
+		"a queue":          {[]time.Duration{170, 190, 210, 230, 250, 270, 290, 310}, 0},
+		"a busy machine":   {[]time.Duration{8, 40, 12, 25, 9, 60, 16, 20}, 0},
+	} {
+		var m Meter
+		for _, took := range c.took {
+			m.Observe(2, took*ms)
+		}
+		if got, known := m.Firm()[2]; got != c.firm*ms || !known {
+			t.Errorf("%s: %v is firm, want %v", what, got, c.firm*ms)
+		}
+	}
+}
+
+func TestSilentPeerKeepsItsPathAndNotItsQueue(t *testing.T) {
+	var m Meter
+	for _, took := range []time.Duration{20 * ms, 900 * ms, 900 * ms} {
+		m.Observe(2, took)
+	}
+	m.Settle(2)
+	m.Settle(3)
+	if m.Trip(2) != 20*ms || m.Firm()[2] != 20*ms || len(m.Paths()) != 1 {
+		t.Errorf("trip %v, firm %v, paths %v", m.Trip(2), m.Firm(), m.Paths())
+	}
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -103,6 +104,25 @@ func (p *player) answers() Positions {
 	return all
 }
 
+func (p *player) distance() pace.Distance {
+	return pace.Distance(p.number("distance-ms")) * pace.Distance(time.Millisecond)
+}
+
+// trips reads a list like 1-2:30,1-3:70, in milliseconds.
+func (p *player) trips(fact string) Distances {
+	all := Distances{}
+	for item := range strings.FieldsSeq(strings.ReplaceAll(p.facts[fact], ",", " ")) {
+		var a, b protocol.NodeID
+		var ms time.Duration
+		_, err := fmt.Sscanf(item, "%d-%d:%d", &a, &b, &ms)
+		if p.must(err); all[a] == nil {
+			all[a] = map[protocol.NodeID]time.Duration{}
+		}
+		all[a][b] = ms * time.Millisecond
+	}
+	return all
+}
+
 func (p *player) play(words []string) {
 	var verb string
 	for _, word := range words {
@@ -131,12 +151,14 @@ func (p *player) play(words []string) {
 	case "choose":
 		p.choose(v)
 	case "copies":
+		p.copies.Distance = p.distance()
 		if _, plans := p.copies.Watch(v); plans {
 			if p.set = p.copies.Next(v, p.answers()); !p.set.Equal(v.Rules.WriteSet) {
 				p.say("commit %+v", p.set)
 			}
 		}
-	case "lead", "offer", "instead", "target", "sooner", "restart", "stood", "replaced", "failed", "starting":
+	case "lead", "offer", "instead", "target", "sooner", "restart", "stood", "replaced", "failed", "starting", "found",
+		"detour":
 		p.succeed(verb, p.table(v))
 	default:
 		p.t.Fatalf("unknown input %q", verb)
@@ -163,6 +185,8 @@ func (p *player) table(v View) succession.Table {
 		CheckTimeout: 250 * time.Millisecond, BallotTimeout: time.Duration(p.number("ballot-s")) * time.Second,
 		Promoting: p.is("promoting"), Leased: !p.is("expired"), CannotCommit: text(p.is("stuck"), "commits wait"),
 		Backlog: text(p.is("backlog"), "it replays"), Recovery: text(p.is("recovers"), "it recovers")}
+	t.Between, t.Firm, t.Distance = p.trips("trips").Between, p.trips("firm")[1], p.distance()
+	t.Chosen, t.Upgrading, t.Pinned = p.is("chosen"), p.is("upgrading"), p.is("pinned")
 	if v.Primary {
 		t.Primary = 1
 	}
@@ -172,6 +196,7 @@ func (p *player) table(v View) succession.Table {
 			Alive: !has("silent", id) && !link("cut", 1, id), CatchesUp: has("behind", id), Still: has("still", id),
 			Obstacle: text(has("unready", id) || has("cooling", id), "it is busy"),
 			Fault:    text(has("silent", id), fmt.Sprintf("node %d does not answer", id))}
+		n.Trails = has("trails", id)
 		if minutes, has := p.values("resigned")[id]; has {
 			n.Resigned = v.Now.Add(-time.Duration(minutes) * time.Minute)
 		}
@@ -243,6 +268,11 @@ func (p *player) succeed(verb string, t succession.Table) {
 		}
 	case "starting":
 		p.say("node %d", p.planner.Standby(p.survey(t, without(t.Voters, 1))))
+	case "found":
+		to, why := p.planner.Founder(t)
+		p.say("node %d %q", to, why)
+	case "detour":
+		p.say("%q", t.Detour())
 	case "restart":
 		risk, of := t.RestartRisk()
 		p.say("%q, of node %d", risk, of)
@@ -253,6 +283,9 @@ func (p *player) lead(t succession.Table) {
 	step := p.planner.Next(t)
 	if step.Do == succession.Survey {
 		step = p.planner.Next(p.survey(t, without(t.Voters, 1)))
+	}
+	if step.Do == succession.Prefer && step.Why != "" {
+		p.say("%s", step.Why)
 	}
 	switch {
 	case step.Do == "":

@@ -17,6 +17,12 @@ const (
 	// A copy that has returned counts again when it was at most copyLag behind for copySteady.
 	copyLag    = copyPatience / 2
 	copySteady = pace.Patience
+	// Both copyPatience and copyLag grow by copyTrips round trips.
+	copyTrips = 2
+	// A copy that keeps advancing may fall behind by backlogTrips round trips more, up to maxCopyBacklog. The log of a
+	// bulk load fills the queue of a thin link, so its round trips are long just when the link is to blame.
+	backlogTrips   = 200
+	maxCopyBacklog = pace.Memory
 )
 
 // Copies lets a cluster with witnesses write while fewer nodes with data answer than a
@@ -31,6 +37,9 @@ const (
 //  4. A node that returns and has caught up is added in the same way.
 //  5. When a usual write quorum is complete, the set is removed.
 type Copies struct {
+	// Distance is that of the farthest node with data. The caller keeps it up to date.
+	Distance pace.Distance
+
 	marks []copyMark // where the primary was, oldest first
 	nodes map[protocol.NodeID]*copyOf
 }
@@ -43,6 +52,9 @@ type copyMark struct {
 type copyOf struct {
 	reached time.Time // when the primary was where this node is now
 	steady  time.Time // since when it has kept up
+
+	position protocol.Position // the furthest that it has told
+	advanced time.Time         // when that has last grown while it counted
 }
 
 // Watch returns the other nodes whose positions Next needs. If there is nothing to plan, it forgets all.
@@ -55,13 +67,13 @@ func (c *Copies) Watch(v View) (others []protocol.NodeID, plans bool) {
 	return without(data, v.Local), true
 }
 
-// Next returns the write set that should count, which may be the present one. The positions of the others were read
-// after v.Position.
+// Next returns the write set that should count, which may be the present one. The positions of the others may be
+// older than v.Position, which only makes them seem further behind.
 func (c *Copies) Next(v View, others Positions) machine.WriteSet {
 	c.observe(v.Now, v.Position, others)
 	set, data, needed := v.Rules.WriteSet, without(v.Voters, v.Rules.Witnesses...), majority(v.Voters)
 	keepsUp := func(id protocol.NodeID) bool {
-		return id == v.Local || slices.Contains(data, id) && v.Now.Sub(c.of(id, v.Now).reached) <= copyPatience
+		return id == v.Local || slices.Contains(data, id) && c.counts(c.of(id, v.Now), v.Now)
 	}
 	up := only(data, keepsUp)
 	switch {
@@ -97,23 +109,43 @@ func (v View) MayCommit(last protocol.Fork, set machine.WriteSet) error {
 	return nil
 }
 
-// observe takes the position of the primary, and those of other nodes that were read afterwards.
+// counts reports whether writes should wait for a copy: it is not far behind, or works off a backlog.
+func (c *Copies) counts(node *copyOf, now time.Time) bool {
+	behind, patience := now.Sub(node.reached), c.atDistance(copyPatience)
+	return behind <= patience || now.Sub(node.advanced) <= patience && behind <= c.backlog()
+}
+
+// backlog returns how far in time a copy that advances may be behind.
+func (c *Copies) backlog() time.Duration {
+	return min(c.atDistance(copyPatience)+backlogTrips*time.Duration(c.Distance), maxCopyBacklog)
+}
+
+func (c *Copies) atDistance(floor time.Duration) time.Duration {
+	return floor + copyTrips*time.Duration(c.Distance)
+}
+
+// observe takes the position of the primary, and those of other nodes.
 func (c *Copies) observe(now time.Time, own protocol.Position, others Positions) {
 	if c.nodes == nil {
 		c.nodes = map[protocol.NodeID]*copyOf{}
 	}
 	c.marks = append(c.marks, copyMark{now, own})
-	c.marks = slices.DeleteFunc(c.marks, func(m copyMark) bool { return now.Sub(m.at) > copyPatience })
+	c.marks = slices.DeleteFunc(c.marks, func(m copyMark) bool { return now.Sub(m.at) > c.backlog() })
 	for id, position := range others {
 		node := c.of(id, now)
+		if position.Compare(node.position) > 0 {
+			if node.position = position; c.counts(node, now) {
+				node.advanced = now
+			}
+		}
 		for _, m := range c.marks {
-			if position.Compare(m.position) >= 0 {
+			if position.Compare(m.position) >= 0 && m.at.After(node.reached) {
 				node.reached = m.at
 			}
 		}
 	}
 	for _, node := range c.nodes {
-		if now.Sub(node.reached) > copyLag {
+		if now.Sub(node.reached) > c.atDistance(copyLag) {
 			node.steady = now
 		}
 	}

@@ -81,10 +81,12 @@ func New() *Node {
 			{
 				NodeID: 1, DatabaseAddress: "127.0.0.1:7800", APIAddress: "127.0.0.1:7700", Alive: true,
 				Role: protocol.RolePrimary, Epoch: 7, LSN: 1200, Lag: new(uint64(0)), Leader: true, Primary: true, Voter: true,
+				RoundTrips: &api.RoundTrips{2: 840},
 			},
 			{
 				NodeID: 2, DatabaseAddress: "127.0.0.1:7801", APIAddress: "127.0.0.1:7701", Alive: true,
 				Role: protocol.RoleReplica, Epoch: 7, LSN: 1190, Lag: new(uint64(10)), RTTUS: 840, LastSeenMS: 12, Voter: true,
+				RoundTrips: &api.RoundTrips{1: 840},
 			},
 			{NodeID: 3, Role: protocol.RoleReplica, LastSeenMS: -1},
 		},

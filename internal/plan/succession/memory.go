@@ -31,7 +31,8 @@ const (
 // Memory is the record of the nodes that have failed. The zero value is empty.
 type Memory struct {
 	failures map[culprit][]time.Time
-	before   streak // the last other primary, until this node succeeds it
+	before   streak    // the last other primary, until this node succeeds it
+	place    placement // of this node's primacy since then
 }
 
 type culprit struct {
@@ -59,7 +60,7 @@ func (m *Memory) Stood(now time.Time, id protocol.NodeID) {
 
 // Replaced forgets the offers, because another node has become primary.
 func (m *Memory) Replaced(now time.Time, by protocol.NodeID) {
-	m.before = streak{node: by, since: now}
+	m.before, m.place = streak{node: by, since: now}, placement{doubted: true}
 	maps.DeleteFunc(m.failures, func(c culprit, _ []time.Time) bool { return c.kind == Offer || c.kind == Candidacy })
 }
 

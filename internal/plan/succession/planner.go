@@ -1,11 +1,12 @@
 // Package succession decides who leads next. It has no clock and does no I/O: the failover driver fills a [Table] of
 // the nodes, asks the [Planner], and carries out the answer.
 //
-//	Planner.Next       whether a primary resigns, or hands over for its maintenance or for a priority
+//	Planner.Next       whether a primary resigns, or hands over for its maintenance, a priority or its distance
 //	Planner.Target     who takes over in a switchover
 //	Planner.Offer      who is offered leadership, through which node, and for how long
 //	Planner.Sooner     whether an elected node that is not ready makes way
 //	Planner.Standby    for which node a leader makes way while its database starts
+//	Planner.Founder    for which nearer node the first leader of a cluster makes way
 //	Table.RestartRisk  whether a node can be restarted
 //
 // All of them read one table, one [Memory] of failures, one order of the candidates (Planner.Best) and one
@@ -36,6 +37,7 @@ func (p *Planner) Best(t Table, among []protocol.NodeID) protocol.NodeID {
 	if len(among) == 0 {
 		return protocol.NoNode
 	}
+	rivals := only(only(among, t.ready), t.keepsUp)
 	return slices.MinFunc(among, func(a, b protocol.NodeID) int {
 		prefer := func(is func(protocol.NodeID) bool) int { return count(is, b) - count(is, a) }
 		turn := p.Last(t.Now, a, Offer).Compare(p.Last(t.Now, b, Offer))
@@ -44,6 +46,7 @@ func (p *Planner) Best(t Table, among []protocol.NodeID) protocol.NodeID {
 		}
 		return cmp.Or(prefer(t.reachable), turn, prefer(t.ready), prefer(t.able),
 			prefer(func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) }),
+			prefer(func(id protocol.NodeID) bool { return !t.outdone(id, rivals) }),
 			t.Nodes[b].Position.Compare(t.Nodes[a].Position),
 			prefer(func(id protocol.NodeID) bool { return id == t.Freshest }), cmp.Compare(a, b))
 	})
@@ -167,7 +170,7 @@ func (p *Planner) Sooner(t Table) protocol.NodeID {
 }
 
 // RestartRisk returns why no node should be restarted now, and the only node to which that applies, if there is one.
-// A restart is a short loss of one node. Writes go on if all others can replace it.
+// A restart is a short loss of one node. Writes go on if all others can replace it, and are near enough for that.
 func (t Table) RestartRisk() (risk string, of protocol.NodeID) {
 	var fault, caveat string
 	for _, id := range append(slices.Clone(t.Voters), t.Local) { // a node without a vote knows its own caveat
@@ -175,6 +178,10 @@ func (t Table) RestartRisk() (risk string, of protocol.NodeID) {
 	}
 	t.Local = t.Primary // the successors are those of the primary, whichever node asks
 	others := only(without(t.Voters, t.Primary), func(id protocol.NodeID) bool { return !t.Nodes[id].Witness })
+	var stranded string
+	for _, id := range without(t.Voters, t.Primary) {
+		stranded = cmp.Or(stranded, t.stranded(id))
+	}
 	switch {
 	case t.Primary == protocol.NoNode:
 		return "there is no primary", protocol.NoNode
@@ -185,8 +192,12 @@ func (t Table) RestartRisk() (risk string, of protocol.NodeID) {
 			protocol.NoNode
 	case caveat != "":
 		return caveat, protocol.NoNode
+	case stranded != "":
+		return stranded, protocol.NoNode
 	case t.Paused:
 		return "failover is paused", t.Primary
+	case t.stranded(t.Primary) != "":
+		return t.stranded(t.Primary), t.Primary
 	case len(t.Candidates()) > 0 || len(others) == 0:
 		return "", protocol.NoNode
 	case count(func(id protocol.NodeID) bool { return t.Nodes[id].Maintenance }, others...) == len(others):

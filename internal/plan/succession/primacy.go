@@ -12,7 +12,7 @@ import (
 
 const (
 	// ResignAfter is how long a node must have been unable to commit, while another one was able, before it resigns.
-	// A replica that restarts or rewinds is not able, so this only has to outlast a reconnection.
+	// A replica that restarts or rewinds is not able, so this only has to outlast a reconnection. It grows with distance.
 	ResignAfter = pace.PatienceShort
 	// resignBallots is that time in ballot timeouts, for a cluster with long timeouts.
 	resignBallots = 2
@@ -34,14 +34,14 @@ const (
 	Survey Action = "survey" // ask all voters for their positions and their readiness, and call Next again
 	Resign Action = "resign"
 	Vacate Action = "vacate" // a switchover, which ends with the maintenance of this node
-	Prefer Action = "prefer" // a switchover to a node with a higher priority
+	Prefer Action = "prefer" // a switchover to a node with a higher priority, or to one that is nearer to a write quorum
 )
 
 // Step is the answer of Next.
 type Step struct {
 	Do  Action
 	To  protocol.NodeID // of a switchover; NoNode: Target chooses
-	Why string          // of a resignation
+	Why string          // of a resignation, and of a switchover to a nearer node
 }
 
 // streak measures for how long something has been true of one node in one epoch.
@@ -63,13 +63,13 @@ func (s *streak) lasts(t Table, id protocol.NodeID, length time.Duration) bool {
 func (p *Planner) Next(t Table) Step {
 	why, successors := t.stall(), only(t.Candidates(), t.relieves)
 	stalled := protocol.NoNode
-	if why != "" && !t.Paused && len(successors) > 0 {
+	if why != "" && !t.Paused && len(successors) > 0 && !t.loaded() {
 		stalled = t.Local
 	}
 	// Its own resignations are no sign of a shared fault: its successor may have died, or not have taken over.
 	own := p.Count(t.Now, t.Local, Resignation)
 	resigned := min(own, 1) + count(t.resigned, without(slices.Collect(maps.Keys(t.Nodes)), t.Local)...)
-	patience := max(ResignAfter, resignBallots*t.BallotTimeout) << max(own-1, 0)
+	patience := max(t.Distance.Extend(ResignAfter), resignBallots*t.BallotTimeout) << max(own-1, 0)
 	if p.stalled.lasts(t, stalled, patience) && resigned < MaxResignations {
 		if !t.Surveyed {
 			return Step{Do: Survey}
@@ -89,13 +89,11 @@ func (p *Planner) handover(t Table) Step {
 		p.Note(t.Now, p.before.node, Lapse)
 		p.before = streak{}
 	}
-	preferred, highest := protocol.NoNode, t.Nodes[t.Local].Priority
-	for _, id := range t.Candidates() {
-		if priority := t.Nodes[id].Priority; priority > highest && !t.Paused && t.ready(id) && t.keepsLease(id) {
-			preferred, highest = id, priority
-		}
-	}
-	due := p.preferred.lasts(t, preferred, priorityDelay)
+	step, delay := p.better(t, only(t.Candidates(), func(id protocol.NodeID) bool {
+		return !t.Paused && t.ready(id) && t.keepsLease(id)
+	}))
+	preferred := step.To
+	due := p.preferred.lasts(t, preferred, delay)
 	rested := only(t.Candidates(), func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) })
 	switch ready := only(rested, t.ready); {
 	case t.Primary != t.Local || p.backsOff(t.Now, t.Local, Handover):
@@ -105,9 +103,36 @@ func (p *Planner) handover(t Table) Step {
 		return Step{Do: Vacate, To: p.Best(t, ready)}
 	case due && slices.Contains(rested, preferred) && !p.backsOff(t.Now, preferred, Lapse):
 		p.preferred = streak{}
-		return Step{Do: Prefer, To: preferred}
+		return step
 	}
 	return Step{}
+}
+
+// better returns the switchover to the one of some nodes that should be primary instead of this one, if any. It is due
+// when it has been the answer for delay.
+func (p *Planner) better(t Table, fit []protocol.NodeID) (step Step, delay time.Duration) {
+	own, delay := p.place.judge(t)
+	top := t.foremost(fit)
+	if len(top) == 0 {
+		return Step{}, 0
+	}
+	switch lead := t.Nodes[top[0]].Priority - t.Nodes[t.Local].Priority; {
+	case lead > 0:
+		return Step{Do: Prefer, To: t.nearest(top)}, priorityDelay
+	case lead < 0 || t.Chosen:
+		return Step{}, 0
+	}
+	if to := t.nearest(t.nearer(own, top)); to != protocol.NoNode {
+		return Step{Do: Prefer, To: to, Why: t.gain(to)}, delay
+	}
+	return Step{}, 0
+}
+
+// loaded reports whether commits wait for replicas that work off this node's log, or would if it had a lease. That log
+// fills the queues of its links, and would fill those of any successor.
+func (t Table) loaded() bool {
+	moving := only(t.Quorum.Nodes, func(id protocol.NodeID) bool { return t.hears(t.Local, id) && !t.Nodes[id].Still })
+	return !t.Promoting && len(moving) >= t.Quorum.Copies && count(t.keepsUp, moving...) < t.Quorum.Copies
 }
 
 func (t Table) resigned(id protocol.NodeID) bool { return t.Now.Sub(t.Nodes[id].Resigned) < Window }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/election"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -29,9 +30,19 @@ type Table struct {
 	MaxLag             uint64
 
 	CheckTimeout, BallotTimeout time.Duration
+	Pinned                      bool // the cluster does not choose its timeouts
+
+	// Between returns the round trip between two nodes without queues, if it is measured; nil: none is. Firm has the
+	// part of the local node's round trips that is surely distance. Distance is that of its write quorum, with queues.
+	Between  func(a, b protocol.NodeID) (time.Duration, bool)
+	Firm     map[protocol.NodeID]time.Duration
+	Distance pace.Distance
+	// Upgrading means that a voter runs a version that measures no round trips.
+	Upgrading bool
 
 	// The state of the local node. The texts are empty if there is no such fault.
 	Promoting, Leased               bool
+	Chosen                          bool // an operator's switchover has made it primary
 	CannotCommit, Backlog, Recovery string
 }
 
@@ -48,6 +59,7 @@ type Node struct {
 	CoolsDown bool      // the only obstacle is a recent failure, of which nothing is left
 	CatchesUp bool      // it lacks a part of Raft's log, and Raft hands over only to a complete one
 	Still     bool      // the log of its database stands still behind that of the local node
+	Trails    bool      // that log advances, but is further behind than a round trip explains
 	Resigned  time.Time // the last resignation in its own memory
 
 	Answered bool              // it has told its position
