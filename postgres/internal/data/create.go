@@ -19,7 +19,7 @@ import (
 )
 
 // segmentMB is the size of the WAL files of a new database. A replica that changes to a new
-// timeline receives the current file again from its start, so large files delay a failover.
+// timeline writes the current file again from its start, so large files delay a failover.
 const segmentMB = "4"
 
 // defaults are the settings in a new database that operators may change.

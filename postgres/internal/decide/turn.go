@@ -46,7 +46,7 @@ type TurnState struct {
 	Outdated bool          // the primary has to restart for another write quorum
 	Idle     bool          // no commit has come lately
 	Repeated uint64        // the bytes that a new stream would send again
-	Distance pace.Distance // of the node that asks
+	Distance pace.Distance // of the node that asks; for a Handover, of the one that has had the turn
 
 	Quorum  protocol.WriteQuorum
 	Wanted  protocol.LSN                       // what the primary had flushed when it was asked; 0: unknown
@@ -62,6 +62,8 @@ func Turn(o TurnState, node protocol.NodeID, purpose Purpose) error {
 	}
 	switch {
 	case purpose == Handover && away != protocol.NoNode && (away == node || o.durableWithout(away) == 0):
+		return ErrNotItsTurn
+	case purpose == Handover && away != protocol.NoNode && Far(o.Distance): // the shutdown would wait for its last file
 		return ErrNotItsTurn
 	case purpose == Handover:
 		return nil

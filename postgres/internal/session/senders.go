@@ -2,6 +2,7 @@ package session
 
 import (
 	"context"
+	"slices"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
@@ -67,6 +68,13 @@ func (all Senders) best(id protocol.NodeID) (most Sender) {
 		}
 	}
 	return most
+}
+
+// CaughtUp reports whether a sender with a name counts, and its replica no longer receives WAL that it had.
+func (all Senders) CaughtUp(name string) bool {
+	return slices.ContainsFunc(all, func(s Sender) bool {
+		return s.Name == name && s.Node != protocol.NoNode && s.Written >= s.Flushed
+	})
 }
 
 // Beat returns what the direct stream with a name is told.

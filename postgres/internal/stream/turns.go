@@ -30,6 +30,9 @@ var ErrNoTurns = errors.New("the primary's node is of a release without direct s
 // have stopped serving that epoch, so that no replica gets the turn afterwards.
 func (u *Usher) AwaitHandover(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) {
 	patience := turnLength(u.host.Distances.To()) // by then, any turn is over
+	if deadline, has := ctx.Deadline(); has {     // the last commits need round trips too
+		patience = max(min(patience, time.Until(deadline)/2), turnLength(pace.Near))
+	}
 	_, _ = u.awaitTurn(ctx, decide.Handover, to, epoch, patience, pace.PollUrgent)
 }
 
@@ -62,7 +65,9 @@ func (u *Usher) tryTurn(ctx context.Context, purpose decide.Purpose, node protoc
 	}
 	o, names := u.host.Observe(ctx, epoch)
 	*wanted = cmp.Or(*wanted, o.Wanted)
-	o.Last, o.Wanted, o.Distance = last, *wanted, u.host.Distances.To(node)
+	if o.Last, o.Wanted, o.Distance = last, *wanted, u.host.Distances.To(node); purpose == decide.Handover {
+		o.Distance = u.host.Distances.To(last.Node)
+	}
 	if err := decide.Turn(o, node, purpose); err != nil || purpose == decide.Handover {
 		return "", err
 	}

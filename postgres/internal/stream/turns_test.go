@@ -75,6 +75,26 @@ func TestHandoverWaitsForATurnUntilItsTimeIsOver(t *testing.T) {
 	})
 }
 
+// A shutdown waits until a far replica has its last WAL file again, so clients had better go on meanwhile.
+func TestHandoverWaitsForAnyFarTurnWhileItHasTime(t *testing.T) {
+	waits := map[time.Duration]time.Duration{time.Hour: turnLength(farAway), 8 * time.Second: 4 * time.Second}
+	for limit, want := range waits {
+		synctest.Test(t, func(t *testing.T) {
+			u := turnGiver()
+			u.host.Distances = farDistances()
+			if err := askOf(t, u, decide.Insist, 2, 3); err != nil {
+				t.Fatal(err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), limit)
+			defer cancel()
+			began := time.Now()
+			if u.AwaitHandover(ctx, 3, 3); time.Since(began).Round(100*time.Millisecond) != want {
+				t.Errorf("a handover that has %v waits for %v, want %v", limit, time.Since(began), want)
+			}
+		})
+	}
+}
+
 // A node of f8a7d93c waits for 1.5 s, and a handover must not wait for a turn that nobody takes.
 func TestUsherAnswersInTime(t *testing.T) {
 	for _, d := range []pace.Distance{pace.Near, pace.Distance(300 * time.Millisecond)} {

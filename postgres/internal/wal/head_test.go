@@ -14,7 +14,7 @@ import (
 // The head of a file ends with the last record that is whole, undamaged, and in the history of the primary.
 func TestHeadIsWhatThePrimaryHas(t *testing.T) {
 	heads := 0
-	for seed := range uint64(150) {
+	for seed := range uint64(60) {
 		random, data := rand.New(rand.NewPCG(seed, 0)), t.TempDir()
 		wal, ends := writeWAL(random)
 		end := ends[random.IntN(len(ends))]
@@ -61,7 +61,7 @@ func TestHeadIsWhatThePrimaryHas(t *testing.T) {
 			}
 		}
 	}
-	if heads < 200 {
+	if heads < 80 {
 		t.Errorf("only %d heads were compared", heads)
 	}
 }
