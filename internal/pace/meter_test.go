@@ -40,7 +40,8 @@ func TestTripsNameTheFarthestPeer(t *testing.T) {
 	m.Observe(3, 70*ms)
 	m.Observe(4, 150*ms)
 	trips := Trips(m.Trip)
-	if trips.To(2, 3) != Distance(70*ms) || trips.To() != Distance(150*ms) || trips.To(5) != Near || Trips(nil).To() != Near {
+	if trips.To(2, 3) != Distance(70*ms) || trips.To() != Distance(150*ms) || trips.To(5) != Near ||
+		Trips(nil).To() != Near {
 		t.Errorf("to two peers %v, to all %v, to an unknown one %v", trips.To(2, 3), trips.To(), trips.To(5))
 	}
 	m.Keep([]protocol.NodeID{2, 5})

@@ -1,6 +1,7 @@
 package succession
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
