@@ -119,7 +119,7 @@ func (t Table) gain(nearer protocol.NodeID) string {
 }
 
 func rounded(trip time.Duration) time.Duration {
-	return max(trip.Round(time.Millisecond), time.Millisecond)
+	return cmp.Or(trip.Round(time.Millisecond), trip.Round(time.Microsecond))
 }
 
 // placement is what a primary remembers of its round trip to a write quorum.
