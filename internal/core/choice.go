@@ -117,7 +117,7 @@ func (k *Timekeeper) choose() error {
 // gauge passes the latest delays to the chooser, and publishes the strain of this node.
 func (k *Timekeeper) gauge(s plan.Situation, leader protocol.NodeID) {
 	for id, late := range k.raft.TakeDelays() {
-		k.chooser.Beat(s.Now, id, late, s.Timeout)
+		k.chooser.Beat(s, id, late)
 	}
 	// The first primary creates its database, which says nothing about the disk at work.
 	if took := k.disk.takeSlowest(); k.state().Established() != 0 || leader == protocol.NoNode {

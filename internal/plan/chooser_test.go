@@ -136,7 +136,7 @@ func TestChoicesAreFew(t *testing.T) {
 				m, late, write = onALine(0, draw(), draw()), draw()*time.Millisecond, draw()*time.Millisecond
 			}
 			s.Measurements = m.lacking(protocol.NodeID(2 + rng.IntN(20)))
-			c.Beat(s.Now, 2, late, s.Timeout)
+			c.Beat(*s, 2, late)
 			c.Wrote(s.Now, write)
 		})
 		if changes += len(all) - 1; !slices.IsSorted(all) || len(slices.Compact(slices.Clone(all))) != len(all) {
@@ -170,7 +170,7 @@ func TestNoOutageRaisesTheTimeout(t *testing.T) {
 			case since == 0:
 				victim = protocol.NodeID(2 + rng.IntN(len(places)-1))
 				length = time.Duration(rng.Int64N(int64([]time.Duration{s.Timeout, 25 * time.Second}[rng.IntN(2)])))
-				c.Beat(s.Now, victim, length, s.Timeout)
+				c.Beat(*s, victim, length)
 				c.Wrote(s.Now, length)
 			case since < length && since < 5*time.Second: // its last report still counts
 				s.Strains[victim] = Strain{Disk: time.Second, Late: time.Second}

@@ -47,7 +47,7 @@ func (s *series) in(count int, now time.Time) time.Duration {
 // Gauge turns the single delays that a node sees into its Strain. The zero value is ready to use.
 type Gauge struct {
 	writes series
-	beats  map[protocol.NodeID]series // by follower
+	beats  map[protocol.NodeID]series // by follower, without the round trip, which may change
 }
 
 // Wrote takes the duration of a write.
@@ -55,15 +55,16 @@ func (g *Gauge) Wrote(now time.Time, took time.Duration) { g.writes.note(now, to
 
 // Beat takes how late a follower has answered a heartbeat of this node. A delay beyond the timeout of the cluster is an
 // outage, and no measure of the load.
-func (g *Gauge) Beat(now time.Time, follower protocol.NodeID, late, timeout time.Duration) {
-	if late > min(timeout, longestDelay) {
+func (g *Gauge) Beat(at Situation, follower protocol.NodeID, late time.Duration) {
+	trip, _ := at.Distances.Between(at.Local, follower)
+	if late > min(at.Timeout, trip+longestDelay) {
 		return
 	}
 	if g.beats == nil {
 		g.beats = map[protocol.NodeID]series{}
 	}
 	s := g.beats[follower]
-	s.note(now, late)
+	s.note(at.Now, late-trip)
 	g.beats[follower] = s
 }
 
@@ -73,13 +74,20 @@ func (g *Gauge) Strain(now time.Time, m Measurements) Strain { return g.strain(n
 // strain returns the strain if this node needs the answers of so many voters, its own among them.
 func (g *Gauge) strain(now time.Time, m Measurements, voters int) Strain {
 	followers := without(m.heard(), m.Local)
-	late := func(id protocol.NodeID, count int) time.Duration { s := g.beats[id]; return s.in(count, now) }
+	late := func(id protocol.NodeID, count int) (excess, trip time.Duration) {
+		s := g.beats[id]
+		trip, _ = m.Distances.Between(m.Local, id)
+		return s.in(count, now), trip
+	}
 	return Strain{
 		Disk: g.writes.in(usual, now),
-		Late: nth(voters-1, followers, func(id protocol.NodeID) time.Duration { return late(id, recurring) }),
+		Late: nth(voters-1, followers, func(id protocol.NodeID) time.Duration {
+			excess, trip := late(id, recurring)
+			return excess + trip
+		}),
 		Busy: nth(voters-1, followers, func(id protocol.NodeID) time.Duration {
-			trip, _ := m.Distances.Between(m.Local, id)
-			return max(late(id, usual)-trip-trip/2, 0) // the rest of a long round trip is its jitter
+			excess, trip := late(id, usual)
+			return max(excess-trip/2, 0) // a long round trip has jitter
 		}),
 	}
 }

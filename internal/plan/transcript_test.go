@@ -327,7 +327,7 @@ func (p *player) choose(v View) {
 			}
 			if !slices.Contains(p.nodes("silent"), id) {
 				s.Strains[id] = Strain{}
-				p.chooser.Beat(p.now, id, time.Duration(p.values("late")[id])*ms, s.Timeout)
+				p.chooser.Beat(s, id, time.Duration(p.values("late")[id])*ms)
 			}
 		}
 		p.chooser.Wrote(p.now, time.Duration(p.number("write"))*ms)
