@@ -61,6 +61,18 @@ func (k *Timekeeper) reportOf(id protocol.NodeID) (Readiness, bool) {
 	return k.reports.Of(id)
 }
 
+// trailing returns the nodes whose databases advance, well behind that of this node.
+func (r *Reports) trailing() (nodes []protocol.NodeID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for id, other := range r.others {
+		if other.trails {
+			nodes = append(nodes, id)
+		}
+	}
+	return nodes
+}
+
 // PrimaryTimeout returns the health check timeout that the primary uses, 0 if that is unknown.
 func (k *Timekeeper) PrimaryTimeout() time.Duration {
 	primary := k.driver.Status().Primary
@@ -79,7 +91,7 @@ func (k *Timekeeper) choose() error {
 	own, status := k.times.Load(), k.driver.Status()
 	latest, revision := k.latest(own)
 	s := plan.Situation{Measurements: k.measurements(), Now: time.Now(), Epoch: status.Epoch,
-		Timeout: latest.CheckTimeout, Own: own.settings.CheckTimeout}
+		Timeout: latest.CheckTimeout, Own: own.settings.CheckTimeout, Trailing: k.reports.trailing()}
 	leader, _ := k.raft.Leader()
 	if leader == status.Primary && (leader != k.cfg.Local || status.Role == protocol.RolePrimary) {
 		s.Primary = leader

@@ -21,11 +21,12 @@ const (
 // Situation is what a Chooser decides by.
 type Situation struct {
 	Measurements
-	Now     time.Time
-	Primary protocol.NodeID // NoNode if there is none, or no leader
-	Epoch   protocol.Epoch
-	Timeout time.Duration // of the cluster, as far as this node knows
-	Own     time.Duration // that this node uses
+	Now      time.Time
+	Primary  protocol.NodeID // NoNode if there is none, or no leader
+	Epoch    protocol.Epoch
+	Timeout  time.Duration     // of the cluster, as far as this node knows
+	Own      time.Duration     // that this node uses
+	Trailing []protocol.NodeID // the nodes whose databases advance, well behind that of this node
 }
 
 // ChoiceAction is what a node does with a Choice.
@@ -59,6 +60,7 @@ type Chooser struct {
 	epoch        protocol.Epoch
 	began        time.Time // of the primacy in epoch
 	served       time.Time // when a primary had last lasted
+	loaded       time.Time // when the replicas last trailed
 	short, quiet time.Time // since when the timeout has been too short, or longer than needed; zero: it is not
 	peak         Need      // since quiet
 }
@@ -70,7 +72,7 @@ func (c *Chooser) Next(s Situation) Choice {
 	if primary { // it may be farther away than the best leader
 		trip := s.reach(s.Local, s.heard())
 		need = need.or(Need{chosenTrips * trip, ByRoundTrip, trip})
-		choice.Danger = s.TooFar(s.Own) || c.strain(s.Now, s.Measurements, majority(s.Voters)).endangers(s.Own)
+		choice.Danger = c.endangered(s)
 	}
 	leaderless := c.leaderless(s) && slices.Contains(s.Voters, s.Local)
 	patience := raiseAfter
@@ -98,10 +100,18 @@ func (c *Chooser) Next(s Situation) Choice {
 	return choice
 }
 
-// endangers reports whether a primary with a timeout may soon lose its lease. A leader whose write takes four timeouts
-// stops its heartbeats.
-func (s Strain) endangers(timeout time.Duration) bool {
-	return s.delays().Exceeds(timeout) || s.Disk > 2*timeout
+// endangered reports whether this primary may soon lose its lease.
+//
+// A queue of its own WAL is no danger. It delays only commits that wait behind that WAL anyway, and ends with the load,
+// which a handover would abort.
+func (c *Chooser) endangered(s Situation) bool {
+	replicas := without(without(s.heard(), s.Local), s.Witnesses...)
+	if current := without(replicas, s.Trailing...); len(current) < min(len(replicas), majority(s.Voters)-1) {
+		c.loaded = s.Now
+	}
+	strain, since := c.strain(s.Now, s.Measurements, majority(s.Voters)), s.Now.Sub(c.loaded)
+	return s.TooFar(s.Own) && since >= urgentAfter || strain.delays().Exceeds(s.Own) && since >= pace.Memory ||
+		strain.Disk > 2*s.Own // a leader whose write takes four timeouts stops its heartbeats
 }
 
 // leaderless reports whether no primary has lasted lately.

@@ -319,7 +319,8 @@ func (p *player) choose(v View) {
 		p.now = p.now.Add(time.Duration(step) * time.Second)
 		s := Situation{Measurements: Measurements{Local: 1, Voters: v.Voters, Strains: map[protocol.NodeID]Strain{},
 			Distances: Distances{}}, Now: p.now, Primary: protocol.NodeID(p.number("led-by")), Epoch: v.Epoch,
-			Timeout: time.Duration(p.number("timeout")) * ms, Own: time.Duration(p.number("own")) * ms}
+			Timeout: time.Duration(p.number("timeout")) * ms, Own: time.Duration(p.number("own")) * ms,
+			Trailing: p.nodes("trailing")}
 		for _, id := range v.Voters {
 			s.Distances[id] = map[protocol.NodeID]time.Duration{}
 			for _, other := range v.Voters {
