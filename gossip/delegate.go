@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -12,7 +13,11 @@ import (
 // delegate receives memberlist's callbacks. memberlist holds its node lock while it
 // calls NotifyJoin, NotifyLeave, NotifyUpdate, NotifyAlive and NotifyConflict, so
 // they must not call memberlist.
-type delegate struct{ g *Gossip }
+type delegate struct {
+	g *Gossip
+	// retired is set when another memberlist has taken over. The timers of this one still declare nodes dead.
+	retired atomic.Bool
+}
 
 var (
 	_ memberlist.Delegate         = (*delegate)(nil)
@@ -123,14 +128,16 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 // NotifyJoin records that a node is alive or alive again.
 func (d *delegate) NotifyJoin(n *memberlist.Node) {
 	id, err := protocol.ParseNodeID(n.Name)
-	if err != nil {
+	if err != nil || d.retired.Load() {
 		return
 	}
 	now := time.Now()
 	var addr string
+	var known bool
 	d.g.view.update(id, true, func(m *entry) {
 		err = describe(m, n)
-		m.Alive, m.Seen = true, now
+		known = m.Alive && m.awaited
+		m.Alive, m.Seen, m.awaited = true, now, false
 		addr = m.Addr
 	})
 	if err != nil {
@@ -143,23 +150,27 @@ func (d *delegate) NotifyJoin(n *memberlist.Node) {
 	if d.g.config.Located != nil {
 		d.g.config.Located(addr, n.Address())
 	}
-	d.g.logger.Info("a node is alive", "node", id, "addr", addr)
-	d.g.emit(Evidence{NodeID: id, Kind: Alive, At: now})
+	if !known {
+		d.g.logger.Info("a node is alive", "node", id, "addr", addr)
+		d.g.emit(Evidence{NodeID: id, Kind: Alive, At: now})
+	}
 }
 
 // NotifyLeave records that a node has died or left.
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	id, err := protocol.ParseNodeID(n.Name)
-	if err != nil || id == d.g.config.Local {
+	if err != nil || id == d.g.config.Local || d.retired.Load() {
 		return
 	}
-	d.g.view.update(id, false, func(m *entry) { m.Alive = false })
-	d.g.logger.Info("a node is dead or has left", "node", id)
-	d.g.emit(Evidence{NodeID: id, Kind: Dead, At: time.Now()})
-	select {
-	case d.g.kick <- struct{}{}:
-	default:
-	}
+	d.g.view.update(id, false, func(m *entry) { m.Alive, m.awaited = false, false })
+	d.g.lost(id)
+}
+
+// lost reports that a node is dead.
+func (g *Gossip) lost(id protocol.NodeID) {
+	g.logger.Info("a node is dead or has left", "node", id)
+	g.emit(Evidence{NodeID: id, Kind: Dead, At: time.Now()})
+	g.wake()
 }
 
 // NotifyUpdate records new metadata of a node.

@@ -17,7 +17,8 @@
 // address is found by its ID.
 //
 // Gossip is only evidence: no node is promoted or fenced because of it. It may
-// wrongly consider a node alive or dead for about a second.
+// wrongly consider a node alive or dead for about a second, and for 15 round trips
+// more if nodes are far apart; see Config.RoundTrip.
 //
 // The name of a member is its node ID in decimal. Gossip joins the configured nodes
 // in the background until it sees all of them, and again after it has lost one,

@@ -46,6 +46,10 @@ type Config struct {
 
 	Interval time.Duration // between two probes; 0: DefaultInterval
 
+	// RoundTrip returns the recent round trip to the farthest node. Probes wait longer for their answers then. It is
+	// called about once a second, and must not block. nil: answers come within half of Interval.
+	RoundTrip func() time.Duration
+
 	// Heartbeat returns the current heartbeat of this node. It is called often and
 	// must not block. It is not called after Close has returned.
 	Heartbeat func() protocol.Heartbeat
@@ -166,8 +170,12 @@ type Gossip struct {
 
 	endpoint netip.AddrPort // what list advertises; after Start, only keep uses it
 
+	reach  atomic.Int64 // the round trip that list allows for, ns; see followDistance
+	needed time.Time    // when half of reach was last needed; after Start, only keep uses it
+
 	announce  sync.Mutex
-	member    bool // list runs; guarded by announce
+	retired   *atomic.Bool // of the delegate of list; guarded by announce
+	member    bool         // list runs; guarded by announce
 	closeOnce sync.Once
 	closeErr  error
 }
@@ -242,21 +250,26 @@ func (g *Gossip) Start() error {
 
 // startAt starts memberlist, which advertises endpoint.
 func (g *Gossip) startAt(endpoint netip.AddrPort) error {
-	conf, inward := g.memberlistConfig(endpoint), newGate(g.config.Transport)
+	d, reach := &delegate{g: g}, g.distance()
+	conf, inward := g.memberlistConfig(endpoint, d, reach), newGate(g.config.Transport)
 	conf.Transport = inward
 	list, err := memberlist.Create(conf)
+	// memberlist has started its ticker. From now on it takes the interval only for the wait for an answer, and it
+	// reads that only when it knows another node.
+	conf.ProbeInterval += probeTrips * reach
 	inward.open()
 	if err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
 	pace.Align() // with the tickers of memberlist
 	g.list.Store(list)
-	g.endpoint, g.member = endpoint, true
+	g.reach.Store(int64(reach))
+	g.endpoint, g.member, g.retired, g.needed = endpoint, true, &d.retired, time.Now()
 	return nil
 }
 
-// memberlistConfig returns memberlist's LAN configuration, adapted to our interval.
-func (g *Gossip) memberlistConfig(endpoint netip.AddrPort) *memberlist.Config {
+// memberlistConfig returns memberlist's LAN configuration, adapted to our interval and to a round trip.
+func (g *Gossip) memberlistConfig(endpoint netip.AddrPort, d *delegate, reach time.Duration) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name = g.config.Local.String()
 	c.Transport = g.config.Transport
@@ -266,10 +279,13 @@ func (g *Gossip) memberlistConfig(endpoint netip.AddrPort) *memberlist.Config {
 	c.EnableCompression = false // it takes time and saves little, because packets are small
 
 	c.ProbeInterval = g.config.Interval
-	c.ProbeTimeout = g.config.Interval / 2
+	c.ProbeTimeout = g.config.Interval/2 + answerTrips*reach
 	c.GossipInterval = g.config.Interval // probes and their answers carry the news too
 	c.PushPullInterval = 10 * pace.PollSlow
-	c.TCPTimeout = 2 * pace.Near.Answer()
+	c.TCPTimeout = 2 * pace.Distance(reach).Answer()
+	if reach > 0 {
+		c.SuspicionMult = 2 // of the longer wait for an answer
+	}
 	c.GossipToTheDeadTime = pace.PatienceLong
 	// A node in trouble probes more slowly, but at most by half, because probes
 	// also keep heartbeats recent.
@@ -277,7 +293,6 @@ func (g *Gossip) memberlistConfig(endpoint netip.AddrPort) *memberlist.Config {
 	// The ID of a dead node may return at another address immediately.
 	c.DeadNodeReclaimTime = time.Nanosecond
 
-	d := &delegate{g: g}
 	c.Delegate, c.Events, c.Ping, c.Alive, c.Conflict = d, d, d, d, d
 	c.LogOutput = nil
 	c.Logger = log.New(&bridge{logger: g.logger, ended: g.ctx.Done()}, "", 0)

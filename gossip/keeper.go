@@ -29,6 +29,7 @@ const (
 func (g *Gossip) keep() {
 	backoff := pace.Retry.First
 	for {
+		g.followDistance()
 		if !g.whole() {
 			g.join(g.absent())
 		}
@@ -56,6 +57,11 @@ func (g *Gossip) keep() {
 // nodes are alive, they are tried like those in Config.Peers. SetMembers may be called at any time.
 func (g *Gossip) SetMembers(addrs []string) {
 	g.wanted.Store(new(slices.Clone(addrs)))
+	g.wake()
+}
+
+// wake ends the pause of keep.
+func (g *Gossip) wake() {
 	select {
 	case g.kick <- struct{}{}:
 	default:

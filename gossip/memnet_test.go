@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -16,6 +17,7 @@ type memNet struct {
 	mu    sync.Mutex
 	nodes map[string]*memTransport // by IP:port
 	cut   func(from, to string) bool
+	trip  atomic.Int64 // of a packet and its answer, ns
 }
 
 // newTestNet must be called before the nodes of the test are started. Virtual time
@@ -84,15 +86,32 @@ func (t *memTransport) StreamCh() <-chan net.Conn           { return t.streams }
 func (t *memTransport) WriteTo(b []byte, addr string) (time.Time, error) {
 	if to := t.net.reach(t, addr); to != nil {
 		from, _ := net.ResolveUDPAddr("udp", t.addr)
-		select {
-		case to.packets <- &memberlist.Packet{Buf: append([]byte(nil), b...), From: from, Timestamp: time.Now()}:
-		default:
+		packet := &memberlist.Packet{Buf: append([]byte(nil), b...), From: from}
+		deliver := func() {
+			packet.Timestamp = time.Now()
+			select {
+			case to.packets <- packet:
+			default:
+			}
+		}
+		if trip := t.net.roundTrip(); trip > 0 {
+			time.AfterFunc(trip/2, deliver)
+		} else {
+			deliver()
 		}
 	}
 	return time.Now(), nil
 }
 
-func (t *memTransport) DialTimeout(addr string, _ time.Duration) (net.Conn, error) {
+func (n *memNet) roundTrip() time.Duration { return time.Duration(n.trip.Load()) }
+
+// DialTimeout takes the round trips of the dial, and that of the exchange which follows.
+func (t *memTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	if takes := 3 * t.net.roundTrip(); takes > 0 {
+		if time.Sleep(min(takes, timeout)); takes > timeout {
+			return nil, errors.New("timeout")
+		}
+	}
 	to := t.net.reach(t, addr)
 	if to == nil {
 		return nil, errors.New("nobody there")

@@ -36,6 +36,9 @@ func (g *Gossip) spreadReports() {
 			return
 		case <-time.After(pace.Next(g.config.Local, 2*g.config.Interval)):
 		}
+		if g.outOfReach() { // keep may sleep for seconds
+			g.wake()
+		}
 		if !g.begin() {
 			return
 		}

@@ -42,6 +42,7 @@ type view struct {
 type entry struct {
 	Member
 	endpoint string // IP:port
+	awaited  bool   // a new memberlist has not found it yet; see followDistance
 }
 
 func newView(local protocol.NodeID) *view {
