@@ -84,6 +84,7 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 	if p.mux, err = transport.Listen(p.config.BindAddr, id, p.config.Logger.Named("transport")); err != nil {
 		return nil, err
 	}
+	p.mux.Meter = p.meter
 	p.access = httpapi.NewAccess(set.Secrets(), set.API)
 	keeperConfig := credentials.Config{Node: cfg.NodeID, Port: p.mux, Access: p.access, Logger: p.config.Logger}
 	if cfg.Reload != nil {
@@ -128,6 +129,9 @@ func (p *Prepared) checkSecret(ctx context.Context) error {
 		if id != protocol.NoNode { // it may be starting
 			p.nodes.learn(map[protocol.NodeID]string{id: addr})
 		}
+		if id != protocol.NoNode && id != p.config.NodeID {
+			p.meter.Guess(id, found.RoundTrips[addr])
+		}
 	}
 	if len(found.Rejected) == 0 {
 		return nil
@@ -152,7 +156,7 @@ func (p *Prepared) checkTwin(ctx context.Context) error {
 	if uint64(id) > uint64(len(nodes)) || nodes[id-1] == p.config.AdvertiseAddr {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Answer()/2)
+	ctx, cancel := context.WithTimeout(ctx, pace.Trips(p.meter.Trip).To().Answer()/2)
 	defer cancel()
 	listed := nodes[id-1]
 	found := transport.CheckPeers(ctx, p.mux, []string{listed})
@@ -337,6 +341,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Version:      n.config.Version,
 		Heartbeat:    func() protocol.Heartbeat { return n.core.Driver.Heartbeat() },
 		Report:       func() []byte { return encodeCondition(n.condition()) },
+		RoundTrip:    func() time.Duration { return p.meter.Trip(protocol.NoNode) },
 		Located:      n.mux.Hosts.Learn,
 		Evidence:     n.observe,
 		Logger:       log.Named("gossip"),
@@ -376,7 +381,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Floor:          p.files.Floor,
 		Wire:           wire,
 		Peers:          n.messenger,
-		Dial:           n.messenger.Dial,
+		Dial:           n.dialAhead(wire),
 		Meter:          p.meter,
 		Database:       db,
 		Clock:          clock.Boot,
@@ -403,6 +408,19 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 	n.auth = httpapi.NewAuth(n.access, log.Named("api"))
 	n.handler = httpapi.New(backend{n}, n.auth, log.Named("api"))
 	return n, nil
+}
+
+// dialAhead returns core.Config.Dial. The core calls that regularly for each voter that lives, so it also keeps the
+// connections open that an election needs.
+func (n *Node) dialAhead(wire *transport.RaftTransport) func(context.Context, protocol.NodeID) error {
+	return func(ctx context.Context, id protocol.NodeID) error {
+		if err := n.messenger.Dial(ctx, id); err != nil {
+			wire.CloseSpares(id)
+			return err
+		}
+		wire.DialSpares(id)
+		return nil
+	}
 }
 
 // start starts the parts in their order.

@@ -50,7 +50,8 @@ type Config struct {
 	Peers    failover.Peers    // carries all other messages
 	Database failover.Database // failover.Witness{} for a voter without data
 
-	// Dial opens a new connection for Peers to a node, and closes it. nil: firewalls are not looked for.
+	// Dial opens a new connection for Peers to a node. It is called regularly for each voter that lives, so it may also
+	// keep connections open for a failover. nil: firewalls are not looked for.
 	Dial func(context.Context, protocol.NodeID) error
 
 	// Meter gets the round trips that the node measures. The caller may add its own. nil: a new one.

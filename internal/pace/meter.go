@@ -1,6 +1,7 @@
 package pace
 
 import (
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -40,6 +41,18 @@ func (t Trips) To(peers ...protocol.NodeID) Distance {
 type Meter struct {
 	mu     sync.Mutex
 	recent map[protocol.NodeID][]time.Duration // the oldest first
+	guess  map[protocol.NodeID]time.Duration   // see Guess
+}
+
+// Guess notes the time of a handshake with a peer. Trip returns it until that peer has answered, so that the first
+// call can succeed at any distance. Paths ignores it, because a handshake on a busy machine is slow too.
+func (m *Meter) Guess(peer protocol.NodeID, took time.Duration) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.guess == nil {
+		m.guess = map[protocol.NodeID]time.Duration{}
+	}
+	m.guess[peer] = took
 }
 
 // Observe notes how long a peer has taken to answer from memory.
@@ -62,6 +75,7 @@ func (m *Meter) Keep(peers []protocol.NodeID) {
 			delete(m.recent, id)
 		}
 	}
+	maps.DeleteFunc(m.guess, func(id protocol.NodeID, _ time.Duration) bool { return !slices.Contains(peers, id) })
 }
 
 // Settle keeps only the shortest round trip to a peer that has been silent for long. The queues of its last moments
@@ -82,6 +96,11 @@ func (m *Meter) Trip(peer protocol.NodeID) (trip time.Duration) {
 	for id, recent := range m.recent {
 		if id == peer || peer == protocol.NoNode {
 			trip = max(trip, slices.Sorted(slices.Values(recent))[max(len(recent)-2, 0)])
+		}
+	}
+	for id, took := range m.guess {
+		if (id == peer || peer == protocol.NoNode) && m.recent[id] == nil {
+			trip = max(trip, took)
 		}
 	}
 	return min(trip, longestTrip)

@@ -82,3 +82,16 @@ func TestSilentPeerKeepsItsPathAndNotItsQueue(t *testing.T) {
 		t.Errorf("trip %v, firm %v, paths %v", m.Trip(2), m.Firm(), m.Paths())
 	}
 }
+
+func TestGuessCountsOnlyForWaitsBeforeAnAnswer(t *testing.T) {
+	var m Meter
+	m.Guess(2, 300*ms)
+	m.Guess(3, 400*ms)
+	m.Keep([]protocol.NodeID{2})
+	if m.Trip(2) != 300*ms || m.Trip(protocol.NoNode) != 300*ms || len(m.Paths()) > 0 {
+		t.Errorf("before an answer: trip %v, the longest %v, paths %v", m.Trip(2), m.Trip(protocol.NoNode), m.Paths())
+	}
+	if m.Observe(2, 20*ms); m.Trip(2) != 20*ms {
+		t.Errorf("after an answer: trip %v", m.Trip(2))
+	}
+}

@@ -13,7 +13,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -114,22 +113,27 @@ func (s *Messenger) connectForPool(ctx context.Context, p *peer, to protocol.Nod
 	}
 }
 
-// Dial opens a new connection to a node as Call would, and closes it.
+// Dial opens a new connection to a node as Call would, and keeps it for later calls. A ballot would otherwise wait
+// three round trips for one.
 //
-// After a whole handshake, the next knocksPerHandshake attempts only knock.
+// After a whole handshake, the next knocksPerHandshake attempts only knock, if warmCalls connections are open.
 func (s *Messenger) Dial(ctx context.Context, to protocol.NodeID) error {
-	knocks, proto := &s.peer(to).knocks, ALPNMessage
-	if knocks.Add(-1) >= 0 {
+	p, proto := s.peer(to), ALPNMessage
+	if p.knocks.Add(-1) >= 0 && p.open() >= warmCalls {
 		proto = alpnKnock
 	}
 	dialed, err := s.mux.DialNode(ctx, to, s.lookup(to), proto)
 	if conn, is := dialed.(*peerConn); is && !conn.knocked {
-		err = s.greet(ctx, conn, conn, to, conn.dialed)
-		_ = conn.Close()
-		knocks.Store(knocksPerHandshake)
+		var c *callConn
+		if c, err = s.begin(ctx, conn, to); err == nil && proto == ALPNMessage {
+			p.keep(c, s.mux.Identity()) // the older ones end after clientIdle
+		} else {
+			_ = conn.Close() // an earlier release has taken a knock for a handshake
+		}
+		p.knocks.Store(knocksPerHandshake)
 	}
 	if err != nil {
-		knocks.Store(0)
+		p.knocks.Store(0)
 	}
 	return err
 }
@@ -168,6 +172,19 @@ func (s *Messenger) peer(id protocol.NodeID) *peer {
 		s.peers[id] = p
 	}
 	return p
+}
+
+// open returns about how many connections are open: the idle ones, and one for each running call.
+func (p *peer) open() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	open := len(p.calls)
+	for _, c := range p.idle {
+		if !c.isDead() {
+			open++
+		}
+	}
+	return open
 }
 
 // take returns the newest idle connection to one of addrs that is alive, nil if there is
@@ -243,7 +260,11 @@ func (s *Messenger) connect(ctx context.Context, to protocol.NodeID, addrs []str
 	if err != nil {
 		return nil, err
 	}
-	conn := dialed.(*peerConn)
+	return s.begin(ctx, dialed.(*peerConn), to)
+}
+
+// begin is connect after the dial. After an error the connection is closed.
+func (s *Messenger) begin(ctx context.Context, conn *peerConn, to protocol.NodeID) (*callConn, error) {
 	addr := conn.dialed
 	r := bufio.NewReader(conn)
 	if err := s.greet(ctx, conn, r, to, addr); err != nil {
@@ -268,7 +289,7 @@ func (s *Messenger) connect(ctx context.Context, to protocol.NodeID, addrs []str
 
 // greet sends the IDs of both nodes and checks that the right node answers.
 func (s *Messenger) greet(ctx context.Context, conn net.Conn, r io.Reader, to protocol.NodeID, addr string) error {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work())
+	ctx, cancel := context.WithTimeout(ctx, s.mux.distance(to).Work())
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
 	defer context.AfterFunc(s.ctx, cancel)()

@@ -4,8 +4,11 @@ import (
 	"context"
 	"io"
 	"net"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // A handshake that takes longer than its caller waits is not wasted.
@@ -66,9 +69,11 @@ func TestDialKnocksBetweenHandshakes(t *testing.T) {
 			t.Fatalf("%d handshakes, want %d", got.Accepted, handshakes)
 		}
 	}
-	expect(1+knocksPerHandshake, 1)
-	expect(1, 2)
-	eventually(t, "all connections are closed", func() bool { return m.Stats().Open+s.mux.Stats().Open == 0 })
+	expect(warmCalls+knocksPerHandshake, warmCalls)
+	expect(1, warmCalls+1)
+	eventually(t, "the knocks are closed", func() bool {
+		return m.Stats().Open == warmCalls+1 && s.mux.Stats().Open == warmCalls+1
+	})
 	if rejected := m.Stats().Rejected; rejected != 0 {
 		t.Errorf("%d connections count as rejected", rejected)
 	}
@@ -82,6 +87,40 @@ func TestDialKnocksBetweenHandshakes(t *testing.T) {
 			t.Errorf("the knock at the wrong port %d has succeeded", i)
 		}
 		book.set(2, m.Addr().String())
-		expect(1, 3+uint64(i)) // only a handshake ends a failure
+		expect(1, warmCalls+2+uint64(i)) // only a handshake ends a failure
+	}
+}
+
+// The calls of a ballot find open connections and need no handshake.
+func TestDialKeepsConnectionsForCalls(t *testing.T) {
+	noLeaks(t)
+	var arrived sync.WaitGroup
+	arrived.Add(warmCalls)
+	id, book := identity(t, "a"), &phonebook{}
+	m, _ := answerer(t, id, book, "127.0.0.1:0", func(ctx context.Context, from protocol.NodeID,
+		request protocol.Message) (protocol.Message, error) {
+		arrived.Done()
+		arrived.Wait()
+		return ack(ctx, from, request)
+	})
+	s := caller(t, id, book)
+	for range warmCalls {
+		if err := s.Dial(within(t, patience), 2); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if s.mux.Meter.Trip(2) == 0 {
+		t.Error("the handshakes have not told the distance")
+	}
+	var calls sync.WaitGroup
+	for range warmCalls {
+		calls.Go(func() {
+			if _, err := s.Call(within(t, patience), 2, ballot); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	if calls.Wait(); m.Stats().Accepted != warmCalls {
+		t.Errorf("%d handshakes for %d calls", m.Stats().Accepted, warmCalls)
 	}
 }

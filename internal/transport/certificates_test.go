@@ -216,7 +216,7 @@ func TestRaftSenders(t *testing.T) {
 			case rpc := <-tran.Consumer():
 				taken <- string(rpc.Command.(raft.WithRPCHeader).GetRPCHeader().ID)
 				rpc.Respond(&raft.AppendEntriesResponse{Success: true}, nil)
-			case <-tran.done:
+			case <-tran.life.Done():
 				return
 			}
 		}

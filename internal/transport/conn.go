@@ -29,9 +29,10 @@ type peerConn struct {
 
 	cluster string // that the dialing peer has named; empty if none
 
-	knocked bool        // the peer has only confirmed the knock, and the connection is closed; see alpnKnock
-	dialed  string      // the dialed address; empty on the accepting side
-	settled atomic.Bool // a first read has succeeded, so the peer has accepted our certificate
+	knocked bool          // the peer has only confirmed the knock, and the connection is closed; see alpnKnock
+	dialed  string        // the dialed address; empty on the accepting side
+	trip    time.Duration // of the handshake, on the dialing side. A proxy on the way would answer TCP's sooner
+	settled atomic.Bool   // a first read has succeeded, so the peer has accepted our certificate
 
 	once sync.Once
 	err  error

@@ -53,6 +53,11 @@
 // The client closes idle message connections right away, so that none is closed
 // later during a request.
 //
+// # Distance
+//
+// A dial takes two round trips, and three for messages. So connections that a failover needs are opened before it:
+// see Messenger.Dial and RaftTransport.DialSpares. Waits for a node grow with its round trip in Mux.Meter.
+//
 // # Guarantees of a call
 //
 // Messenger.Call distinguishes an answer, a request that was certainly not executed

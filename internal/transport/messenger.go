@@ -41,6 +41,8 @@ const (
 	// maxCallsPerPeer bounds the running requests to one peer, and with it the
 	// connections. Further calls wait within their context.
 	maxCallsPerPeer = 16
+	// warmCalls is for how many calls at once Dial keeps connections open: the two of a ballot, and a report.
+	warmCalls = 3
 	// clientIdle is when the client closes an idle connection, serverIdle when the
 	// server does. The first is much shorter, so that no request is sent on a
 	// closing connection.
@@ -252,7 +254,7 @@ func (s *Messenger) exchange(c net.Conn, r io.Reader, from protocol.NodeID, g *g
 		case <-s.ctx.Done():
 			return ErrClosed
 		}
-		return c.SetReadDeadline(time.Now().Add(6 * pace.Near.Work()))
+		return c.SetReadDeadline(time.Now().Add(6 * s.mux.distance(from).Work()))
 	})
 	if err == nil {
 		err = checkSender(from, request)
@@ -276,14 +278,14 @@ func (s *Messenger) exchange(c net.Conn, r io.Reader, from protocol.NodeID, g *g
 		s.warn("answer "+from.String(), "answer not sent", "node", from, "tag", answer.Tag(), "error", err)
 		return false
 	}
-	_ = c.SetWriteDeadline(time.Now().Add(pace.Near.Work()))
+	_ = c.SetWriteDeadline(time.Now().Add(s.mux.distance(from).Work()))
 	_, err = c.Write(frame)
 	return err == nil
 }
 
 // welcome reads the greeting and answers it.
 func (s *Messenger) welcome(c *peerConn, r io.Reader) (protocol.NodeID, error) {
-	_ = c.SetDeadline(time.Now().Add(pace.Near.Work()))
+	_ = c.SetDeadline(time.Now().Add(s.mux.distance(protocol.NoNode).Work()))
 	defer func() { _ = c.SetDeadline(time.Time{}) }()
 	var greeting [greetingSize]byte
 	if _, err := io.ReadFull(r, greeting[:]); err != nil {

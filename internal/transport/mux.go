@@ -53,6 +53,9 @@ var keepAlive = net.KeepAliveConfig{Enable: true, Idle: pace.Patience, Interval:
 type Mux struct {
 	// Hosts resolves the names that the Mux dials.
 	Hosts *hosts.Book
+	// Meter has the round trips by which waits for other nodes grow. It gets the time of each handshake with a node as a
+	// guess. Replace it before the first dial.
+	Meter *pace.Meter
 
 	logger hclog.Logger
 	tcp    *net.TCPListener
@@ -136,6 +139,7 @@ func listen(addr string, id *Identity, logger hclog.Logger, handshakeTimeout tim
 	ctx, cancel := context.WithCancel(context.Background())
 	m := &Mux{
 		Hosts:  hosts.NewBook(hosts.System),
+		Meter:  new(pace.Meter),
 		logger: logger, tcp: tcp, udp: udp,
 		handshakeTimeout: handshakeTimeout,
 		quiet:            logonce.New(time.Now),
@@ -394,12 +398,15 @@ func firstToAnswer(ctx context.Context, addrs []string,
 	return nil, failure
 }
 
+// distance returns that of a node, and for NoNode that of the farthest.
+func (m *Mux) distance(node protocol.NodeID) pace.Distance { return pace.Distance(m.Meter.Trip(node)) }
+
 // nextAddress is how long DialNode waits for one address before it also tries the next. A
 // leader must reach its followers again before they elect another one.
 const nextAddress = pace.Tick
 
 func (m *Mux) dial(ctx context.Context, want protocol.NodeID, addr, proto string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work())
+	ctx, cancel := context.WithTimeout(ctx, m.distance(want).Work())
 	defer cancel()
 	defer context.AfterFunc(m.ctx, cancel)()
 	endpoints, err := m.Hosts.Endpoints(ctx, addr)
@@ -448,6 +455,7 @@ func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint
 		config.CurvePreferences = []tls.CurveID{tls.CurveP256}
 	}
 	c.Conn = tls.Client(raw, config)
+	began := time.Now()
 	if err := c.HandshakeContext(ctx); err != nil {
 		_ = c.Close()
 		if c.knocked = knocks && isAlert(err, "no renegotiation"); c.knocked {
@@ -459,6 +467,7 @@ func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint
 		return nil, m.handshakeError(addr, err)
 	}
 	c.at = time.Now()
+	c.trip = c.at.Sub(began)
 	state := c.ConnectionState()
 	if state.NegotiatedProtocol != proto {
 		_ = c.Close()
@@ -475,6 +484,9 @@ func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint
 	if !m.keep(raw, c) {
 		_ = c.Close()
 		return nil, ErrClosed
+	}
+	if want != protocol.NoNode {
+		m.Meter.Guess(want, c.trip)
 	}
 	return c, nil
 }
@@ -520,6 +532,9 @@ func (m *Mux) keep(raw net.Conn, c *peerConn) bool {
 		return false
 	}
 	m.conns[raw] = openConn{proto: c.proto, peer: c}
+	if c.proto == ALPNWAL || c.proto == ALPNRaft { // they carry copies and snapshots too
+		keepQueuesShort(raw)
+	}
 	return true
 }
 

@@ -23,8 +23,11 @@ const (
 // Paced returns the connection with deadlines that follow progress. A deadline that was set d ahead passes only
 // when next to nothing has got through for d. So a large message takes as long as a slow link needs, and a dead
 // peer is noticed as early as without one.
-func (c *peerConn) Paced() net.Conn {
-	return &pacedPeerConn{&pacedConn{Conn: c, delivered: func() uint64 { return deliveredBytes(c.NetConn()) }}, c.node}
+func (c *peerConn) Paced() net.Conn { return c.paced(nil) }
+
+func (c *peerConn) paced(slack func() time.Duration) net.Conn {
+	delivered := func() uint64 { return deliveredBytes(c.NetConn()) }
+	return &pacedPeerConn{&pacedConn{Conn: c, delivered: delivered, slack: slack}, c.node}
 }
 
 // pacedPeerConn is a pacedConn that names its peer, as a peerConn does.
@@ -39,7 +42,8 @@ func (c *pacedPeerConn) PeerNode() protocol.NodeID { return c.node }
 // pacedConn renews the deadlines of a connection while bytes get through.
 type pacedConn struct {
 	net.Conn
-	delivered func() uint64 // bytes that the peer's kernel has acknowledged; constant if that is unknown
+	delivered func() uint64        // bytes that the peer's kernel has acknowledged; constant if that is unknown
+	slack     func() time.Duration // added to each deadline that lies ahead; nil: none
 
 	mu          sync.Mutex
 	read, write renewable
@@ -52,9 +56,12 @@ type renewable struct {
 	window time.Duration // how far ahead it was set; a deadline in the past is not renewed
 }
 
-func paceUntil(end time.Time) renewable {
+func (c *pacedConn) until(end time.Time) renewable {
 	if end.IsZero() {
 		return renewable{}
+	}
+	if c.slack != nil && time.Until(end) > 0 {
+		end = end.Add(c.slack())
 	}
 	return renewable{end, time.Until(end)}
 }
@@ -68,7 +75,7 @@ func (c *pacedConn) SetDeadline(t time.Time) error {
 func (c *pacedConn) SetReadDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.read = paceUntil(t)
+	c.read = c.until(t)
 	return c.armRead()
 }
 
@@ -76,8 +83,8 @@ func (c *pacedConn) SetReadDeadline(t time.Time) error {
 func (c *pacedConn) SetWriteDeadline(t time.Time) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.write, c.moved = paceUntil(t), 0
-	return c.Conn.SetWriteDeadline(t)
+	c.write, c.moved = c.until(t), 0
+	return c.Conn.SetWriteDeadline(c.write.end)
 }
 
 // armRead makes a Read return for its next look, or at its deadline. The caller holds mu.

@@ -36,6 +36,7 @@ type PeerReport struct {
 	Unreachable []string                   // no node, or no answer in time
 	Self        []string                   // this node; not in Accepted
 	Nodes       map[string]protocol.NodeID // IDs of those in Accepted and Self; 0 while a node starts
+	RoundTrips  map[string]time.Duration   // to those in Accepted
 	Errors      map[string]error           // reasons for Rejected and Unreachable
 }
 
@@ -59,7 +60,8 @@ func CheckPeers(ctx context.Context, m *Mux, addrs []string) PeerReport {
 		})
 	}
 	wg.Wait()
-	report := PeerReport{Nodes: make(map[string]protocol.NodeID), Errors: make(map[string]error)}
+	report := PeerReport{Nodes: make(map[string]protocol.NodeID), Errors: make(map[string]error),
+		RoundTrips: make(map[string]time.Duration)}
 	for i, addr := range addrs {
 		switch r := results[i]; {
 		case errors.Is(r.err, ErrWrongSecret), errors.Is(r.err, ErrCertificate):
@@ -73,7 +75,7 @@ func CheckPeers(ctx context.Context, m *Mux, addrs []string) PeerReport {
 			report.Nodes[addr] = r.node
 		default:
 			report.Accepted = append(report.Accepted, addr)
-			report.Nodes[addr] = r.node
+			report.Nodes[addr], report.RoundTrips[addr] = r.node, r.trip
 		}
 	}
 	return report
@@ -84,11 +86,12 @@ type probed struct {
 	node    protocol.NodeID
 	self    bool
 	cluster string
+	trip    time.Duration
 }
 
 // probe asks for the node ID at an address.
 func (m *Mux) probe(ctx context.Context, addr string) (probed, error) {
-	ctx, cancel := context.WithTimeout(ctx, pace.Near.Work())
+	ctx, cancel := context.WithTimeout(ctx, m.distance(protocol.NoNode).Work())
 	defer cancel()
 	conn, err := m.Dial(ctx, addr, ALPNProbe)
 	if err != nil {
@@ -109,7 +112,8 @@ func (m *Mux) probe(ctx context.Context, addr string) (probed, error) {
 	}
 	cluster, _ := io.ReadAll(io.LimitReader(conn, maxClusterLen)) // the connection ends without a TLS alert
 	node := protocol.NodeID(binary.LittleEndian.Uint64(answer[1:9]))
-	return probed{node, bytes.Equal(answer[9:], m.instance[:]), validCluster(string(cluster))}, nil
+	self := bytes.Equal(answer[9:], m.instance[:])
+	return probed{node, self, validCluster(string(cluster)), conn.(*peerConn).trip}, nil
 }
 
 // answerProbes answers each connection and closes it.

@@ -21,6 +21,9 @@ import (
 // maxRaftPeers bounds the nodes whose Raft messages are accepted.
 const maxRaftPeers = 64
 
+// raftTrips is how many round trips a dial or a message gets besides RaftConfig.Timeout.
+const raftTrips = 4
+
 // RaftConfig configures a RaftTransport.
 type RaftConfig struct {
 	// Advertise is this node's own address for Raft, host:port.
@@ -29,7 +32,7 @@ type RaftConfig struct {
 	Logger      hclog.Logger
 	MaxPool     int           // idle connections kept for each peer
 	MaxInFlight int           // AppendEntries requests in a pipeline
-	Timeout     time.Duration // for connecting, and for a message that makes no progress
+	Timeout     time.Duration // for connecting, and for a message that makes no progress; see raftTrips
 }
 
 // RaftTransport is the hashicorp/raft transport over the HA port. If nodes have
@@ -44,12 +47,14 @@ type RaftTransport struct {
 	listener net.Listener
 	config   RaftConfig
 	consumer chan raft.RPC
-	done     chan struct{}
+	life     context.Context // ends with Close
+	end      context.CancelFunc
 	wg       sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool
 	byPeer map[protocol.NodeID]*peerRaft
+	spares map[protocol.NodeID][]*spare
 }
 
 // peerRaft accepts the connections of one peer.
@@ -63,9 +68,10 @@ type peerRaft struct {
 func NewRaftTransport(m *Mux, config RaftConfig) *RaftTransport {
 	t := &RaftTransport{
 		mux: m, listener: m.Stream(ALPNRaft), config: config,
-		consumer: make(chan raft.RPC), done: make(chan struct{}),
-		byPeer: make(map[protocol.NodeID]*peerRaft),
+		consumer: make(chan raft.RPC),
+		byPeer:   make(map[protocol.NodeID]*peerRaft), spares: make(map[protocol.NodeID][]*spare),
 	}
+	t.life, t.end = context.WithCancel(context.Background())
 	t.NetworkTransport = t.listen(protocol.NoNode).transport
 	t.wg.Go(t.accept)
 	return t
@@ -107,7 +113,7 @@ func (t *RaftTransport) accept() {
 		}
 		select {
 		case e.layer.queue <- c:
-		case <-t.done:
+		case <-t.life.Done():
 			_ = c.Close()
 			return
 		}
@@ -132,10 +138,10 @@ func (t *RaftTransport) pass(node protocol.NodeID, incoming <-chan raft.RPC) {
 			}
 			select {
 			case t.consumer <- rpc:
-			case <-t.done:
+			case <-t.life.Done():
 				return
 			}
-		case <-t.done:
+		case <-t.life.Done():
 			return
 		}
 	}
@@ -163,7 +169,8 @@ func checkRaftSender(node protocol.NodeID, rpc raft.RPC) error {
 func (t *RaftTransport) afresh(call func() error) error {
 	for range t.config.MaxPool {
 		err := call()
-		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) {
+		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) &&
+			!errors.Is(err, syscall.ETIMEDOUT) { // the keepalives of an idle connection had no answer
 			return err
 		}
 	}
@@ -212,7 +219,7 @@ func (t *RaftTransport) Close() error {
 	t.mu.Unlock()
 	var errs []error
 	if first {
-		close(t.done)
+		t.end()
 		errs = append(errs, t.listener.Close())
 		for _, e := range byPeer {
 			errs = append(errs, e.transport.Close())
@@ -279,8 +286,6 @@ func (l *raftLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net
 	if timeout <= 0 {
 		timeout = pace.Near.Work()
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), timeout)
-	defer cancel()
 	id, _, named := strings.Cut(string(address), "@")
 	if !named {
 		return nil, fmt.Errorf("raft address %q names no node", address)
@@ -289,9 +294,16 @@ func (l *raftLayer) Dial(address raft.ServerAddress, timeout time.Duration) (net
 	if err != nil {
 		return nil, err
 	}
-	conn, err := l.t.mux.DialNode(ctx, node, l.t.config.Lookup(node), ALPNRaft)
+	slack := func() time.Duration { return raftTrips * time.Duration(l.t.mux.distance(node)) }
+	addrs := l.t.config.Lookup(node)
+	if conn := l.t.useSpare(node, addrs); conn != nil {
+		return conn.paced(slack), nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), timeout+slack())
+	defer cancel()
+	conn, err := l.t.mux.DialNode(ctx, node, addrs, ALPNRaft)
 	if err != nil {
 		return nil, err
 	}
-	return conn.(*peerConn).Paced(), nil
+	return conn.(*peerConn).paced(slack), nil
 }

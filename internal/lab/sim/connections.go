@@ -23,6 +23,10 @@ const (
 	messageIdle = pace.PatienceLong
 	// raftPool is how many idle connections Raft keeps for each peer. It does not close them.
 	raftPool = 3
+	// warmCalls and raftSpares are how many connections a node opens ahead, for messages and for Raft.
+	warmCalls, raftSpares = 3, 2
+	// raftTrips is how many round trips Raft waits besides rpcTimeout.
+	raftTrips = 4
 )
 
 // messageBytes is the size of a message without its entries or records, and recordBytes that of a record of the model
@@ -43,13 +47,59 @@ type connection struct {
 	since   time.Time
 }
 
+// spareService marks the connections that are ready for Raft, and that it has not used yet.
+const spareService = raftService + 1
+
+// count returns the number of idle connections to a service of a process.
+func (p *pool) count(there *process, s service) (n int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.idle {
+		if c.there == there && c.service == s && !c.closed() {
+			n++
+		}
+	}
+	return n
+}
+
+func (c connection) closed() bool {
+	return c.there.isDead() || c.service == haService && time.Since(c.since) > messageIdle
+}
+
+// dialAhead follows a regular dial of a node. If the node has accepted it, the process keeps that connection unless it
+// has enough, and dials spare ones for Raft. Otherwise it closes those.
+func (p *process) dialAhead(to protocol.NodeID, accepted bool) {
+	there := p.c.running(to)
+	if !accepted || there == nil {
+		for p.pool.take(to, spareService) {
+		}
+		return
+	}
+	ahead := func(s service, trips, want int) {
+		p.c.tasks.Go(func() {
+			if p.handshake(nil, to, haService, trips, pace.Near.Work()) == nil && p.pool.count(there, s) < want {
+				p.pool.keep(there, s)
+			}
+		})
+	}
+	if p.pool.count(there, haService) < warmCalls {
+		ahead(haService, greetedTrips-secureTrips, warmCalls)
+	}
+	for range raftSpares - p.pool.count(there, spareService) {
+		ahead(spareService, secureTrips, raftSpares)
+	}
+}
+
+// raftTimeout returns how long Raft waits for a dial of a node, or for its answer.
+func (p *process) raftTimeout(to protocol.NodeID) time.Duration {
+	return rpcTimeout + raftTrips*p.meter.Trip(to)
+}
+
 // take removes the newest connection to a service of a node, and reports whether there was one.
 func (p *pool) take(to protocol.NodeID, s service) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.idle = slices.DeleteFunc(p.idle, func(c connection) bool {
-		return c.there.isDead() || c.service == haService && time.Since(c.since) > messageIdle
-	})
+	p.idle = slices.DeleteFunc(p.idle, connection.closed)
 	for i, c := range slices.Backward(p.idle) {
 		if c.there.id == to && c.service == s {
 			p.idle = slices.Delete(p.idle, i, i+1)
@@ -98,10 +148,10 @@ func callUntil[A any](ended <-chan struct{}, from *process, to protocol.NodeID, 
 // connect takes an idle connection to a service of a node, or dials one.
 func (p *process) connect(ended <-chan struct{}, to protocol.NodeID, s service, timeout time.Duration) error {
 	switch {
-	case p.c.links == nil || p.pool.take(to, s):
+	case p.c.links == nil || p.pool.take(to, s) || s == raftService && p.pool.take(to, spareService):
 		return nil
 	case s == raftService:
-		return p.handshake(ended, to, s, secureTrips, rpcTimeout)
+		return p.handshake(ended, to, s, secureTrips, p.raftTimeout(to))
 	case s != haService:
 		return p.handshake(ended, to, s, secureTrips, timeout)
 	}
@@ -146,9 +196,13 @@ func (p *process) handshake(ended <-chan struct{}, to protocol.NodeID, s service
 	}
 	deadline := time.Now().Add(timeout)
 	for i := range trips {
+		began := time.Now()
 		if _, err := exchange(ended, p, to, s, time.Until(deadline), parcel{syn: i == 0},
 			func(*process) (any, error) { return nil, nil }); err != nil {
 			return err
+		}
+		if i == secureTrips-1 && s != gossipService {
+			p.meter.Guess(to, time.Since(began))
 		}
 	}
 	return nil

@@ -14,6 +14,8 @@ const (
 	deadlyMisses = 3
 	// suspicionIntervals is for how many intervals a suspected node can still show that it lives.
 	suspicionIntervals = 4
+	// An answer may take answerTrips of the reach longer, and a node is dead deathTrips of it later.
+	answerTrips, deathTrips = 2, 15
 	// stateExchange is the time between two exchanges of the whole state, over a new connection.
 	stateExchange = 10 * pace.PollSlow
 )
@@ -27,8 +29,8 @@ type prober struct {
 
 // gossip asks the other nodes in turn for their heartbeats, one per interval, as memberlist does.
 //
-// With a layout an answer can take longer than half an interval. It then shows that the node lives, but memberlist
-// drops its heartbeat. Only the exchanges of the whole state bring the heartbeats of such a node.
+// With a layout an answer can take longer than half an interval and answerTrips. It then shows that the node lives, but
+// memberlist drops its heartbeat.
 func (p *process) gossip() {
 	<-p.ready
 	g := &prober{p: p, misses: map[protocol.NodeID]int{}}
@@ -46,10 +48,18 @@ func (p *process) gossip() {
 			if p.c.links == nil {
 				g.probe(m.id, settings.GossipInterval/2)
 			} else {
-				p.c.tasks.Go(func() { g.probe(m.id, suspicionIntervals*settings.GossipInterval) })
+				p.c.tasks.Go(func() { g.probe(m.id, suspicionIntervals*settings.GossipInterval+deathTrips*g.reach()) })
 			}
 		}
 	}
+}
+
+// reach returns the round trip that gossip allows for.
+func (g *prober) reach() time.Duration {
+	if trip := g.p.meter.Trip(protocol.NoNode); trip > settings.GossipInterval/4 {
+		return trip
+	}
+	return 0
 }
 
 // probe asks a node for its heartbeat, and waits for at most patience.
@@ -72,7 +82,7 @@ func (g *prober) probe(id protocol.NodeID, patience time.Duration) {
 		p.Health.ObserveAlive(time.Now(), id, true)
 	}
 	g.misses[id] = 0
-	if took := time.Since(began); p.c.links == nil || took <= settings.GossipInterval/2 {
+	if took := time.Since(began); p.c.links == nil || took <= settings.GossipInterval/2+answerTrips*g.reach() {
 		p.Health.ObserveHeartbeat(time.Now(), hb, took)
 	}
 }
@@ -81,7 +91,7 @@ func (g *prober) probe(id protocol.NodeID, patience time.Duration) {
 func (g *prober) exchangeStates() {
 	p, others := g.p, g.p.others()
 	with := func(id protocol.NodeID) {
-		patience := 2 * pace.Near.Answer()
+		patience := 2 * pace.Distance(g.reach()).Answer()
 		if p.handshake(nil, id, gossipService, secureTrips, patience) != nil {
 			return
 		}
