@@ -49,7 +49,8 @@ type DriverConfig struct {
 	MaxFailoverLag uint64
 }
 
-// Timeouts bound the driver's calls. Zero values mean the defaults.
+// Timeouts bound the driver's calls. Zero values mean the defaults. The driver adds some round trips to Commit,
+// Handover and Resign; see DriverConfig.RoundTrip.
 type Timeouts struct {
 	// Database bounds one call of the database. Promote has no deadline, but ends if the
 	// database does not return its position for that long. 0: DefaultDatabaseTimeout.

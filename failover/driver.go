@@ -22,7 +22,7 @@ import (
 // Driver are safe for concurrent use.
 type Driver struct {
 	cfg     DriverConfig
-	times   atomic.Pointer[times]
+	times   pacer
 	machine *machine.Orchestrator // owned by run after Start
 	journal journal
 
@@ -68,6 +68,7 @@ func NewDriver(cfg DriverConfig) (*Driver, error) {
 	d := &Driver{cfg: cfg.withDefaults(), tally: Tally{Failovers: map[string]uint64{}, Steps: map[string]StepTally{}},
 		wake: make(chan struct{}, 1), promised: make(chan struct{}, 1), promising: make(chan struct{}, 1)}
 	d.ctx, d.cancel = context.WithCancelCause(context.Background())
+	d.times.cfg = &d.cfg
 	d.times.Store(&times{d.cfg.Timing, d.cfg.Timeouts.Stall, d.cfg.PollInterval})
 	d.board = newBoard(&d.cfg)
 	d.surveyor = &surveyor{cfg: &d.cfg, times: &d.times, board: d.board}
@@ -213,6 +214,10 @@ func (d *Driver) drain(due *time.Timer) {
 // step feeds one input to the machine, starts its actions and sets the timer due.
 func (d *Driver) step(in machine.Input, due *time.Timer) {
 	var out machine.Output
+	switch in.(type) {
+	case machine.LeadershipChanged, machine.Prepared, machine.LeadershipOffered: // the machine may begin a wait
+		d.step(machine.TimingChanged{Timing: d.times.far().Timing}, due)
+	}
 	d.surveyor.plan(func(*succession.Planner) { out = d.machine.Step(time.Now(), in) })
 	for _, action := range out.Actions {
 		d.perform(action)

@@ -26,14 +26,14 @@ func (d *Driver) perform(action machine.Action) {
 		d.databaseCalls.promote(a)
 	case machine.Send:
 		for _, m := range a.Messages {
-			d.call(maxNotifications*d.times.Load().BallotTimeout, func(ctx context.Context) { d.notify(ctx, m) })
+			d.call(maxNotifications*d.times.far().BallotTimeout, func(ctx context.Context) { d.notify(ctx, m) })
 		}
 	case machine.SendBallots:
 		for _, m := range a.Messages {
-			d.call(d.times.Load().BallotTimeout, func(ctx context.Context) { d.post(d.askVoter(ctx, a.Round, m)) })
+			d.call(d.times.far().BallotTimeout, func(ctx context.Context) { d.post(d.askVoter(ctx, a.Round, m)) })
 		}
 	case machine.CommitNoop:
-		d.attempt(d.cfg.Timeouts.Commit, a.Attempt, func(ctx context.Context) (machine.Input, error) {
+		d.attempt(d.times.far().Commit, a.Attempt, func(ctx context.Context) (machine.Input, error) {
 			d.calls.Go(d.promiseEarly)
 			epoch, err := d.cfg.Raft.CommitNoop(ctx)
 			previous := d.previous(epoch)
@@ -45,7 +45,7 @@ func (d *Driver) perform(action machine.Action) {
 	case machine.Prepare:
 		// The deadline is that of a ballot, not of a promotion: a node whose disk or database
 		// stalls must hand leadership on soon.
-		d.attempt(2*d.times.Load().BallotTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {
+		d.attempt(2*d.times.far().BallotTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {
 			if err := d.databaseCalls.ready(); err != nil {
 				return nil, err
 			}
@@ -75,7 +75,7 @@ func (d *Driver) perform(action machine.Action) {
 			return in, nil
 		})
 	case machine.CommitFork:
-		d.attempt(d.cfg.Timeouts.Commit, a.Attempt, func(ctx context.Context) (machine.Input, error) {
+		d.attempt(d.times.far().Commit, a.Attempt, func(ctx context.Context) (machine.Input, error) {
 			if err := d.cfg.Inspector.Fork(ctx, a.Fork); err != nil {
 				return unfit(a.Attempt, err, protocol.NoNode), nil
 			}
@@ -86,12 +86,12 @@ func (d *Driver) perform(action machine.Action) {
 			return machine.TokenAcquired{Attempt: a.Attempt}, d.acquire(a.Epoch)
 		})
 	case machine.OfferLeadership:
-		limit := d.times.Load().StepDownTimeout + d.cfg.Timeouts.Handover // includes the time for a snapshot
+		limit := d.times.far().StepDownTimeout + d.times.far().Handover // includes the time for a snapshot
 		d.attempt(limit, a.Attempt, func(ctx context.Context) (machine.Input, error) {
 			return machine.LeadershipOffered{Attempt: a.Attempt}, d.surveyor.offer(ctx, a.To)
 		})
 	case machine.NewTerm:
-		d.attempt(d.times.Load().StepDownTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {
+		d.attempt(d.times.far().StepDownTimeout, a.Attempt, func(ctx context.Context) (machine.Input, error) {
 			return machine.LeadershipOffered(a), d.cfg.Raft.NewTerm(ctx)
 		})
 	default:
@@ -105,7 +105,7 @@ const maxNotifications = 3
 // notify sends a message until it is answered, at most maxNotifications times.
 func (d *Driver) notify(ctx context.Context, m protocol.DirectedMessage) {
 	for try := 1; ; try++ {
-		once, cancel := context.WithTimeout(ctx, d.times.Load().BallotTimeout)
+		once, cancel := context.WithTimeout(ctx, d.times.far().BallotTimeout)
 		_, err := d.cfg.Peers.Call(once, m.To, m.Message)
 		cancel()
 		if err == nil {

@@ -139,7 +139,7 @@ func (d *Driver) pollEstablished() {
 		!d.establishing.CompareAndSwap(false, true) {
 		return
 	}
-	d.call(d.cfg.Timeouts.Commit, func(ctx context.Context) {
+	d.call(d.times.far().Commit, func(ctx context.Context) {
 		defer d.establishing.Store(false)
 		if err := d.cfg.Raft.CommitEstablished(ctx, status.Epoch); err != nil { // the next poll tries again
 			d.cfg.Logger.Debug("cannot commit that a quorum has the new timeline", "epoch", status.Epoch, "error", err)

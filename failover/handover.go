@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -16,8 +15,10 @@ const (
 	// maxPreparation bounds a preparation for which no caller has a deadline, so that a database that hangs in it
 	// does not prevent all later handovers. The next attempt profits from the work that is done.
 	maxPreparation = 3 * pace.MemoryLong
-	// minDrain is the time that open transactions get even if a proxy has used up the drain's time.
-	minDrain = 4 * pace.Tick
+	// minDrain is the time that open transactions get even if a proxy has used up the drain's time. They get drainTrips
+	// round trips besides, for their commits.
+	minDrain   = 4 * pace.Tick
+	drainTrips = 3
 	// handoverPoll is the interval at which a handover looks at what it waits for, while clients continue.
 	handoverPoll = 2 * pace.Tick
 	// lateShares divides the time that a caller has left. One share is kept for the later steps.
@@ -34,7 +35,7 @@ var (
 // handovers carries out the planned ends of this primary's sessions, one at a time. It is safe for concurrent use.
 type handovers struct {
 	cfg      *DriverConfig
-	times    *atomic.Pointer[times]
+	times    *pacer
 	board    *board
 	surveyor *surveyor
 	post     func(machine.Input)
@@ -123,7 +124,7 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 
 	s.reportProgress(h, "switching")
 	if holds = stops; stops {
-		ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(ends))+s.cfg.Timeouts.Handover)
+		ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(ends))+s.times.far().Handover)
 		defer cancel()
 		if err := stopper.StopWrites(ctx); err != nil {
 			return fmt.Errorf("%w: %w", errStopWrites, err)
@@ -140,14 +141,14 @@ func (s *handovers) share(ctx context.Context, otherwise time.Duration) time.Dur
 		return otherwise
 	}
 	left := time.Until(deadline)
-	return left - min(left/lateShares, s.cfg.Timeouts.Handover)
+	return left - min(left/lateShares, s.times.far().Handover)
 }
 
 // prepare makes the successor and the database ready, while clients continue.
 func (s *handovers) prepare(ctx context.Context, h handover) error {
 	limit := s.share(ctx, maxPreparation)
 	if h.final && s.cfg.Timeouts.Resign > 0 {
-		limit = min(limit, s.cfg.Timeouts.Resign)
+		limit = min(limit, s.times.far().Resign)
 	}
 	limited, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -192,7 +193,7 @@ func (s *handovers) prepareDatabase(ctx context.Context, h handover) error {
 // drainSessions waits until the proxies have parked their sessions, and then until the open transactions have ended.
 // The database comes second, because it may hold back requests that a proxy needs to park.
 func (s *handovers) drainSessions(ctx context.Context, h handover, ends time.Time) error {
-	began := time.Now()
+	began, commits := time.Now(), drainTrips*s.times.far().trip
 	if !began.Before(ends) {
 		return context.Cause(ctx)
 	}
@@ -206,13 +207,13 @@ func (s *handovers) drainSessions(ctx context.Context, h handover, ends time.Tim
 	}
 	if drainer, drains := s.cfg.Database.(Drainer); drains {
 		s.reportProgress(h, "draining: waiting for open transactions")
-		limited, cancel := context.WithTimeout(ctx, max(time.Until(ends), minDrain))
+		limited, cancel := context.WithTimeout(ctx, max(time.Until(ends), minDrain+commits))
 		defer cancel()
 		if drainer.Drain(limited); limited.Err() != nil && ctx.Err() == nil {
 			s.noteLate(h, "transactions are still open")
 		}
 	}
-	if ctx.Err() == nil && time.Since(began) > handoverPoll {
+	if ctx.Err() == nil && time.Since(began) > handoverPoll+commits { // clients wait for the check too
 		return s.checkTarget(ctx, h)
 	}
 	return context.Cause(ctx)

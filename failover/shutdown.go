@@ -29,7 +29,7 @@ func (d *Driver) Resign(ctx context.Context) {
 	defer limit.Stop()
 	stopped := sync.OnceFunc(func() {
 		if d.cfg.Timeouts.Resign > 0 {
-			limit.Reset(d.cfg.Timeouts.Resign)
+			limit.Reset(d.times.far().Resign)
 		}
 	})
 	d.handovers.endSessions(ctx, stopped)

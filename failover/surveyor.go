@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -18,7 +17,7 @@ import (
 // surveyor fills the table of the nodes, and asks the planner who leads next. It is safe for concurrent use.
 type surveyor struct {
 	cfg   *DriverConfig
-	times *atomic.Pointer[times]
+	times *pacer
 	board *board
 
 	mu      sync.Mutex // also held during a step of the machine, which shares the planner's memory
@@ -86,7 +85,7 @@ func (s *surveyor) table() succession.Table {
 
 // survey asks other nodes for their positions and their readiness, and returns the table with their answers.
 func (s *surveyor) survey(ctx context.Context, nodes []protocol.NodeID) succession.Table {
-	ctx, cancel := context.WithTimeout(ctx, s.times.Load().BallotTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.times.far().BallotTimeout)
 	defer cancel()
 	answers := make([]struct {
 		position           protocol.Position
@@ -119,7 +118,7 @@ func (s *surveyor) survey(ctx context.Context, nodes []protocol.NodeID) successi
 
 // positionOf asks another node for the position of its database.
 func (s *surveyor) positionOf(ctx context.Context, id protocol.NodeID) (protocol.Position, error) {
-	ctx, cancel := context.WithTimeout(ctx, s.times.Load().BallotTimeout)
+	ctx, cancel := context.WithTimeout(ctx, s.times.far().BallotTimeout)
 	defer cancel()
 	reply, err := s.cfg.Peers.Call(ctx, id, s.board.heartbeat())
 	if err != nil {
@@ -155,8 +154,9 @@ func (s *surveyor) target(ctx context.Context, to protocol.NodeID) (best protoco
 	return best, nil
 }
 
-// surveysPerBallot divides the ballot timeout into the time that a failover may spend on finding a ready node.
-const surveysPerBallot = 4
+// surveysPerBallot divides the ballot timeout into the time that a failover may spend on finding a ready node. The two
+// questions of a survey get surveyTrips round trips besides.
+const surveysPerBallot, surveyTrips = 4, 3
 
 // weigh adds to in what the planner says of the other voters. A ready node sends no message for that, and neither
 // does one that knows of no ready node.
@@ -174,7 +174,7 @@ func (s *surveyor) weigh(ctx context.Context, in *machine.Prepared) {
 	if in.Obstacle = s.cfg.Readiness.Obstacle(t.Local); in.Obstacle == "" {
 		in.Unready = t.Unready(in.Previous)
 	} else if rivals := t.Rivals(in.Previous); len(rivals) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, t.BallotTimeout/surveysPerBallot)
+		ctx, cancel := context.WithTimeout(ctx, t.BallotTimeout/surveysPerBallot+surveyTrips*s.times.far().trip)
 		defer cancel()
 		t = s.survey(ctx, rivals)
 		s.plan(func(p *succession.Planner) { in.Sooner = p.Sooner(t) })
@@ -196,7 +196,7 @@ func (s *surveyor) offer(ctx context.Context, to protocol.NodeID) (err error) {
 		return err
 	}
 	if !way.Patient {
-		ctx, cancel := context.WithTimeout(ctx, s.times.Load().StepDownTimeout)
+		ctx, cancel := context.WithTimeout(ctx, s.times.far().StepDownTimeout)
 		defer cancel()
 		return s.cfg.Raft.Transfer(ctx, way.To)
 	}

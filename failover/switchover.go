@@ -36,7 +36,7 @@ func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
 
 // switchover is Switchover. It calls begun with the target of each attempt.
 func (s *handovers) switchover(ctx context.Context, to protocol.NodeID, begun func(protocol.NodeID)) error {
-	for end, waited := time.Now().Add(s.share(ctx, s.cfg.Timeouts.Handover)), false; ; waited = true {
+	for end, waited := time.Now().Add(s.share(ctx, s.times.far().Handover)), false; ; waited = true {
 		err := s.inTurn(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
 			target, err := s.surveyor.target(ctx, to)
 			if err != nil {
@@ -124,7 +124,7 @@ func (s *handovers) checkTarget(ctx context.Context, h handover) error {
 
 // handOver waits until the target has all writes, and offers it the primacy.
 func (s *handovers) handOver(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeouts.Handover)
+	ctx, cancel := context.WithTimeout(ctx, s.times.far().Handover)
 	defer cancel()
 	if err := s.catchUp(ctx, to); err != nil {
 		return err
@@ -142,7 +142,7 @@ func (s *handovers) handOver(ctx context.Context, epoch protocol.Epoch, to proto
 // timeline, which can take seconds. A node that shuts down waits only for that.
 func (s *handovers) awaitFollower(ctx context.Context, h handover) error {
 	s.reportProgress(h, fmt.Sprintf("preparing: node %d catches up", h.to))
-	limited, cancel := context.WithTimeout(ctx, s.cfg.Timeouts.Handover)
+	limited, cancel := context.WithTimeout(ctx, s.times.far().Handover)
 	defer cancel()
 	for {
 		own, err := s.board.readPosition(limited)
@@ -180,7 +180,7 @@ func (s *handovers) catchUp(ctx context.Context, to protocol.NodeID) error {
 		behind := func(why error) error {
 			return fmt.Errorf("node %d did not catch up in time: it is at %v, this node at %v: %w", to, last, own, why)
 		}
-		if patience := s.times.Load().BallotTimeout; time.Since(advanced) >= patience {
+		if patience := s.times.far().BallotTimeout; time.Since(advanced) >= patience {
 			return behind(cmp.Or(err, fmt.Errorf("no progress for %v", patience)))
 		}
 		if !pause(ctx, min(s.times.Load().poll, pace.PollUrgent)) {
@@ -192,7 +192,7 @@ func (s *handovers) catchUp(ctx context.Context, to protocol.NodeID) error {
 // awaitSuccessor waits until a node has completed its promotion in a later epoch. An entry in
 // the timeline history is not enough, because the database of that node may still refuse.
 func (s *handovers) awaitSuccessor(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeouts.Handover)
+	ctx, cancel := context.WithTimeout(ctx, s.times.far().Handover)
 	defer cancel()
 	var promoted machine.EpochSeen
 	succeeded := func(now DriverStatus) bool { promoted = s.board.lastPromotion(now); return promoted.Epoch > epoch }

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -13,6 +14,37 @@ type times struct {
 	machine.Timing
 	stall time.Duration // see Timeouts.Stall
 	poll  time.Duration // see DriverConfig.PollInterval
+}
+
+// pacer holds the times of a driver, and adds the distance to those that wait for other nodes.
+type pacer struct {
+	atomic.Pointer[times]
+	cfg *DriverConfig
+}
+
+// waits are the times of a driver at the present distance.
+type waits struct {
+	machine.Timing
+	Timeouts
+	trip time.Duration // to the farthest node
+}
+
+// far returns the times for a wait for other nodes. Each is the configured one plus some round trips.
+func (p *pacer) far() waits {
+	distance := pace.Trips(p.cfg.RoundTrip).To()
+	answer, work := distance.Extend(0), distance.Work()-pace.Near.Work()
+	w := waits{p.Load().Timing, p.cfg.Timeouts, time.Duration(distance)}
+	w.BallotTimeout += answer
+	w.StepDownTimeout += work
+	w.Commit += work
+	w.Handover += work
+	if w.Resign > 0 {
+		w.Resign += answer
+	}
+	if p.cfg.MaxFailoverLag > 0 { // an operator who sets a limit wants the longest log, even that of the farthest node
+		w.Grace += w.trip
+	}
+	return w
 }
 
 // maxPollInterval is half of the shortest stall limit. A poll that was planned under long timeouts must come

@@ -1,6 +1,12 @@
 package consensus
 
-import "github.com/hashicorp/raft"
+import (
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
+)
 
 // maxMessageBytes limits the data of the entries in a message, unless one entry has more. The
 // receiver stores them in the loop that also answers votes.
@@ -37,5 +43,30 @@ func fill(message *raft.AppendEntriesRequest, log raft.LogStore, last uint64) {
 			return
 		}
 		message.Entries = append(message.Entries, entry)
+	}
+}
+
+// awaitFirstEntries delays the first requests of a leader to a far node until they can carry the first two entries of
+// its term, for at most a quarter of the round trip.
+//
+// Raft begins a term with an entry of its own, and the entry of CommitNoop follows at once. Raft sends its first
+// request before that, often without any entry, and the next one only after the answer. That costs a round trip.
+func (r *replication) awaitFirstEntries(id raft.ServerID, message *raft.AppendEntriesRequest) {
+	limit := time.Duration(r.distance(id)) / 4
+	if limit < pace.PollUrgent || r.proven.Load() == message.Term {
+		return
+	}
+	<-r.running
+	ofTerm := func(index uint64) (*raft.Log, bool) {
+		entry := new(raft.Log)
+		return entry, index <= r.current().LastIndex() && r.log.GetLog(index, entry) == nil && entry.Term == message.Term
+	}
+	for began := time.Now(); time.Since(began) < limit; time.Sleep(pace.PollUrgent) {
+		if _, both := ofTerm(r.current().LastIndex() - 1); both {
+			break
+		}
+	}
+	if first, there := ofTerm(message.PrevLogEntry + 1); there && len(message.Entries) == 0 {
+		message.Entries = append(message.Entries, first)
 	}
 }

@@ -1,22 +1,23 @@
 package consensus
 
 import (
+	"bytes"
 	"cmp"
+	"fmt"
 	"math"
 	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
 
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // campaigns decides who stands if two followers notice at the same moment that their
 // leader is gone. In plain Raft each grants the other's pre-vote and then votes for
 // itself. Nobody is elected, and both wait for an election timeout. Here the follower
-// with the longer log, or else with the lower ID, does not grant the other's pre-vote. It
-// stands for election, and the other votes for it.
+// with the higher rank does not grant the other's pre-vote. It stands for election, and
+// the other votes for it. See also polls.
 //
 // Before it refuses, it waits for the answer to its own request. The other node may have
 // been asked just before it noticed the silence itself, and have refused. Then neither
@@ -32,22 +33,39 @@ type campaigns struct {
 	since    time.Time
 }
 
-// rank orders candidates: the longer log goes first, and then the lower ID.
+// rank orders candidates: the longer log goes first, then the higher merit if both have told theirs, and then the
+// lower ID.
 type rank struct {
 	logTerm, logIndex uint64
+	merit             string
 	id                protocol.NodeID
 }
 
+// meritMark separates a candidate's merit from its address in a pre-vote request, which has no other room. An earlier
+// release takes both for the address. It only compares that with its leader's, to let that one stand again at once.
+const meritMark = " merit="
+
+// withMerit returns a request with a text that is higher for a node that may become primary, and then for a better
+// position.
+func withMerit(q raft.RequestPreVoteRequest, eligible bool, at protocol.Position) *raft.RequestPreVoteRequest {
+	q.Addr = fmt.Appendf(nil, "%s%s%t/%016x/%016x", q.Addr, meritMark, eligible, uint64(at.Timeline), uint64(at.LSN))
+	return &q
+}
+
 func rankOf(id protocol.NodeID, q *raft.RequestPreVoteRequest) rank {
-	return rank{q.LastLogTerm, q.LastLogIndex, id}
+	_, merit, _ := bytes.Cut(q.Addr, []byte(meritMark))
+	return rank{q.LastLogTerm, q.LastLogIndex, string(merit), id}
 }
 
 // standing returns the rank of a node that has begun to vote for itself. No other goes before it.
 func standing(id protocol.NodeID) rank { return rank{logTerm: math.MaxUint64, id: id} }
 
 func (r rank) before(other rank) bool {
+	if r.merit == "" || other.merit == "" { // an earlier release must come to the same result
+		r.merit, other.merit = "", ""
+	}
 	return cmp.Or(cmp.Compare(r.logTerm, other.logTerm), cmp.Compare(r.logIndex, other.logIndex),
-		cmp.Compare(other.id, r.id)) > 0
+		cmp.Compare(r.merit, other.merit), cmp.Compare(other.id, r.id)) > 0
 }
 
 // favor records that this node would vote for a candidate.
@@ -105,13 +123,14 @@ func (c *campaigns) settled(q *raft.RequestPreVoteRequest) <-chan struct{} {
 	return c.asked[ParseServerID(raft.ServerID(q.ID))].answered
 }
 
-// goesFirst reports whether the node local takes precedence over the sender of q.
-func (c *campaigns) goesFirst(local protocol.NodeID, q *raft.RequestPreVoteRequest) bool {
+// goesFirst reports whether the node local takes precedence over the sender of q, by a request that is at most within
+// old.
+func (c *campaigns) goesFirst(local protocol.NodeID, q *raft.RequestPreVoteRequest, within time.Duration) bool {
 	peer := ParseServerID(raft.ServerID(q.ID))
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	own, there := c.asked[peer]
-	if !there || own.Term != q.Term || time.Since(own.at) > pace.Near.Echo()/2 {
+	if !there || own.Term != q.Term || time.Since(own.at) > within {
 		return false
 	}
 	return rankOf(local, &own.RequestPreVoteRequest).before(rankOf(peer, q))

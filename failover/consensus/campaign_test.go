@@ -8,6 +8,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // If two nodes ask each other at the same time, exactly one is refused.
@@ -16,41 +17,51 @@ func TestOneOfTwoCampaignsGoesFirst(t *testing.T) {
 		return &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte(id)}, Term: 7, LastLogIndex: index,
 			LastLogTerm: logTerm}
 	}
+	with := func(q *raft.RequestPreVoteRequest, eligible bool, timeline protocol.Epoch,
+		lsn protocol.LSN) *raft.RequestPreVoteRequest {
+		return withMerit(*q, eligible, protocol.Position{Timeline: timeline, LSN: lsn})
+	}
 	for _, c := range []struct {
 		one, two *raft.RequestPreVoteRequest
 		oneFirst bool
 	}{
 		{ask("1", 10, 6), ask("2", 10, 6), true}, // the lower ID
+		{with(ask("1", 10, 6), false, 3, 9), with(ask("2", 10, 6), true, 3, 8), false},
+		{with(ask("1", 10, 6), true, 3, 15), with(ask("2", 10, 6), true, 3, 16), false},
+		{with(ask("1", 10, 6), true, 4, 1), with(ask("2", 10, 6), true, 3, 16), true},
+		{with(ask("1", 11, 6), false, 0, 0), with(ask("2", 10, 6), true, 3, 16), true},
+		{ask("1", 10, 6), with(ask("2", 10, 6), true, 3, 16), true}, // an earlier release
 		{ask("1", 10, 6), ask("2", 11, 6), false},
 		{ask("1", 11, 6), ask("2", 10, 6), true},
 		{ask("1", 11, 5), ask("2", 10, 6), false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			const within = time.Second
 			var one, two campaigns
-			if one.goesFirst(1, c.two) || two.goesFirst(2, c.one) {
+			if one.goesFirst(1, c.two, within) || two.goesFirst(2, c.one, within) {
 				t.Error("takes precedence without a pre-vote request of its own")
 			}
 			answered := one.ask("2", c.one)
 			two.ask("1", c.two)
-			if one.goesFirst(1, c.two) != c.oneFirst || two.goesFirst(2, c.one) == c.oneFirst {
+			if one.goesFirst(1, c.two, within) != c.oneFirst || two.goesFirst(2, c.one, within) == c.oneFirst {
 				t.Errorf("%+v against %+v", c.one, c.two)
 			}
 			later := *c.two
 			later.Term++
-			if one.goesFirst(1, &later) {
+			if one.goesFirst(1, &later, within) {
 				t.Error("of another term")
 			}
 			answered(true)
-			if one.goesFirst(1, c.two) != c.oneFirst {
+			if one.goesFirst(1, c.two, within) != c.oneFirst {
 				t.Error("a granted request does not take precedence")
 			}
 			answered(false)
-			if one.goesFirst(1, c.two) {
+			if one.goesFirst(1, c.two, within) {
 				t.Error("a refused request still takes precedence")
 			}
 			one.ask("2", c.one)
-			time.Sleep(2 * pace.Near.Echo() / 2)
-			if one.goesFirst(1, c.two) {
+			time.Sleep(2 * within)
+			if one.goesFirst(1, c.two, within) {
 				t.Error("an unanswered request still takes precedence")
 			}
 		})

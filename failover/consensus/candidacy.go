@@ -14,41 +14,47 @@ import (
 // would vote for it.
 type candidacy struct {
 	mu       sync.Mutex
-	term     uint64 // the highest term that this node stood for
+	term     uint64                      // of the last campaign; 0: there was none since the last leader
+	poll     *raft.RequestPreVoteRequest // of that campaign
 	campaign machine.Campaign
 }
 
-func (c *candidacy) note(term uint64, at *time.Time) {
-	if at.IsZero() && term == c.term {
-		*at = time.Now()
-	}
-}
-
-// begin starts a new campaign if the term is new. It also does if this node has heard a leader
-// at heard, after the campaign began: that has ended the campaign, and the next one may be for
-// the same term.
-func (c *candidacy) begin(term uint64, heard time.Time) {
-	began := c.campaign.AskedPreVote
-	if began.IsZero() {
-		began = c.campaign.AskedVote
-	}
-	if term > c.term || term == c.term && began.Before(heard) {
-		c.term, c.campaign = term, machine.Campaign{}
-	}
-}
-
-func (c *candidacy) asked(term uint64, heard time.Time) {
+// end is called when there is a leader. The next campaign may be for the same term.
+func (c *candidacy) end() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.begin(term, heard)
-	c.note(term, &c.campaign.AskedPreVote)
+	c.term, c.poll, c.campaign = 0, nil, machine.Campaign{}
 }
 
-func (c *candidacy) stood(term uint64, heard time.Time) {
+// begin starts a campaign. If there was one since the last leader, that one is lost.
+func (c *candidacy) begin(term uint64, poll *raft.RequestPreVoteRequest) {
+	if last := &c.campaign; c.term != 0 {
+		if last.Lost++; last.Lost == 1 {
+			last.FirstPreVote, last.FirstVote = last.AskedPreVote, last.AskedVote
+		}
+		last.AskedPreVote, last.AskedVote = time.Time{}, time.Time{}
+	}
+	c.term, c.poll = term, poll
+}
+
+func (c *candidacy) asked(poll *raft.RequestPreVoteRequest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.begin(term, heard)
-	c.note(term, &c.campaign.AskedVote)
+	if poll != c.poll {
+		c.begin(poll.Term, poll)
+		c.campaign.AskedPreVote = time.Now()
+	}
+}
+
+func (c *candidacy) stood(term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if term > c.term {
+		c.begin(term, nil)
+	}
+	if term == c.term && c.campaign.AskedVote.IsZero() {
+		c.campaign.AskedVote = time.Now()
+	}
 }
 
 // OwnVote returns this node's vote for itself, as Raft stores it, if Raft is about to cast it in

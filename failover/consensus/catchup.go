@@ -6,7 +6,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -69,7 +68,7 @@ func (r *replication) awaitsCatchUp() bool {
 			delete(c.nodes, id)
 		case node.installed.IsZero():
 		case reached+now.ReloadableConfig().TrailingLogs > now.LastIndex() && reached > node.reached,
-			reached <= node.reached && time.Since(node.installed) >= pace.Near.Work():
+			reached <= node.reached && time.Since(node.installed) >= r.distance(id).Work():
 			delete(c.nodes, id)
 		default:
 			node.reached = max(node.reached, reached)

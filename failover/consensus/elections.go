@@ -1,6 +1,7 @@
 package consensus
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,17 +14,20 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // elections decides which requests for votes leave this node, and which reach its Raft.
 type elections struct {
 	*host
 	campaigns   campaigns
+	polls       polls
 	candidacy   candidacy
 	prospects   prospects
-	knownCommit func() uint64        // see Options.Committed
-	writeTime   func() time.Duration // see Options.WriteTime
-	timeout     atomic.Int64         // Raft's configured election timeout, ns; see patience
+	knownCommit func() uint64                    // see Options.Committed
+	writeTime   func() time.Duration             // see Options.WriteTime
+	prospect    func() (bool, protocol.Position) // see Options.Prospect
+	timeout     atomic.Int64                     // Raft's configured election timeout, ns; see patience
 }
 
 // requestVote asks for a vote, unless the disk hangs.
@@ -32,7 +36,7 @@ func (e *elections) requestVote(id raft.ServerID, target raft.ServerAddress,
 	if err := cmp.Or(e.mayAsk(), e.checkLog(args.LastLogIndex)); err != nil {
 		return err
 	}
-	e.candidacy.stood(args.Term, e.lastContact())
+	e.candidacy.stood(args.Term)
 	return exchange(e.outbox.Load(), Inner.RequestVote, id, target, args, resp)
 }
 
@@ -43,17 +47,19 @@ func (e *elections) requestPreVote(id raft.ServerID, target raft.ServerAddress,
 	if err := cmp.Or(e.mayAsk(), e.checkLog(args.LastLogIndex)); err != nil {
 		return err
 	}
-	e.candidacy.asked(args.Term, e.lastContact())
-	answered := e.campaigns.ask(id, args)
-	err := exchange(e.outbox.Load(), Inner.RequestPreVote, id, target, args, resp)
-	answered(err == nil && resp.Granted)
+	<-e.running // Raft may call the transport before serve
+	e.candidacy.asked(args)
+	told := args
+	if e.prospect != nil {
+		eligible, at := e.prospect()
+		told = withMerit(*args, eligible, at)
+	}
+	told, counts := e.polls.join(args, told, len(votersOf(e.current()))/2)
+	answered := e.campaigns.ask(id, told)
+	err := exchange(e.outbox.Load(), Inner.RequestPreVote, id, target, told, resp)
+	resp.Granted = err == nil && resp.Granted && counts()
+	answered(resp.Granted)
 	return err
-}
-
-// lastContact returns when Raft last heard a leader. Raft may call the transport before serve.
-func (e *elections) lastContact() time.Time {
-	<-e.running
-	return e.current().LastContact()
 }
 
 // mayAsk returns an error if this node must ask for no votes.
@@ -85,38 +91,72 @@ func (e *elections) passVote(rpc raft.RPC, command raft.RequestVoteRequest) bool
 	return e.hand(rpc)
 }
 
-// passPreVote passes a request for a pre-vote to Raft, unless another candidate goes first; see campaigns.
+// passPreVote passes a request for a pre-vote to Raft, unless another candidate goes first; see campaigns and polls.
 func (e *elections) passPreVote(rpc raft.RPC, command *raft.RequestPreVoteRequest) bool {
 	if err := e.checkLog(command.LastLogIndex); err != nil {
 		return e.refuse(rpc, err)
 	}
 	question := *command
 	question.ID = e.entitled(command.ID)
+	question.Addr, _, _ = bytes.Cut(command.Addr, []byte(meritMark))
 	rpc.Command = &question
-	if e.campaigns.favorsOther(rankOf(ParseServerID(raft.ServerID(command.ID)), command), e.exclusive()) {
-		return e.reply(rpc, refusedPreVote(command))
-	}
-	crossing := e.campaigns.goesFirst(e.local, command)
-	e.tasks.Go(func() { e.preVote(rpc, command, crossing) })
+	e.tasks.Go(func() { e.preVote(rpc, command) })
 	return true
 }
 
-// preVote answers a pre-vote request. If it crosses one of this node, it first waits until that one
-// is answered, up to a limit.
-func (e *elections) preVote(rpc raft.RPC, command *raft.RequestPreVoteRequest, crossing bool) {
-	if crossing {
-		limit := time.NewTimer(pace.Near.Echo() / 2)
-		defer limit.Stop()
+// awaitVerdict waits while this node follows a leader other than the candidate, and has not heard of it since the call.
+// It returns false when the transport is closed.
+//
+// Followers notice a silence at different times, by as much as their distances from the leader differ. The first to
+// notice would be refused, and ask again only after an election timeout. With the longest log, it alone can win.
+func (e *elections) awaitVerdict(candidate raft.ServerID) bool {
+	r := e.current()
+	for heard := r.LastContact(); ; {
+		noticed := e.polls.next()
+		if _, leader := r.LeaderWithID(); r.State() != raft.Follower || leader == "" || leader == candidate ||
+			!r.LastContact().Equal(heard) {
+			return true
+		}
+		select {
+		case <-noticed:
+		case <-time.After(pace.PollBusy):
+		case <-e.done:
+			return false
+		}
+	}
+}
+
+// makesWay reports whether a candidate may get this node's pre-vote. If its request crosses one of this node, makesWay
+// first waits until that one is answered, up to a limit.
+func (e *elections) makesWay(command *raft.RequestPreVoteRequest) bool {
+	rival := rankOf(ParseServerID(raft.ServerID(command.ID)), command)
+	if e.campaigns.favorsOther(rival, e.exclusive()) {
+		return false
+	}
+	if limit := e.trips.To(rival.id).Echo() / 2; e.campaigns.goesFirst(e.local, command, limit) {
 		select {
 		case <-e.campaigns.settled(command):
-			if e.campaigns.goesFirst(e.local, command) {
-				e.reply(rpc, refusedPreVote(command))
-				return
+			if e.campaigns.goesFirst(e.local, command, limit) {
+				return false
 			}
-		case <-limit.C:
+		case <-time.After(limit):
 		case <-e.done:
-			return
+			return false
 		}
+	}
+	return e.polls.admits(command.Term, e.patience(), func(own *raft.RequestPreVoteRequest) bool {
+		return rival.before(rankOf(e.local, own))
+	})
+}
+
+// preVote answers a pre-vote request.
+func (e *elections) preVote(rpc raft.RPC, command *raft.RequestPreVoteRequest) {
+	if !e.awaitVerdict(raft.ServerID(command.ID)) {
+		return
+	}
+	if !e.makesWay(command) {
+		e.reply(rpc, refusedPreVote(command))
+		return
 	}
 	answer := make(chan raft.RPCResponse, 1)
 	question := rpc

@@ -21,6 +21,7 @@ import (
 type host struct {
 	local   protocol.NodeID
 	clock   func() time.Duration
+	trips   pace.Trips
 	inner   *Inner                        // Transport.Inner, which callers may replace before Raft runs
 	raft    atomic.Pointer[raft.Raft]     // set before running is closed; Restart replaces it
 	run     atomic.Pointer[failstop.Raft] // the same, for its end
@@ -43,7 +44,7 @@ type host struct {
 }
 
 func newHost(inner *Inner, o Options) *host {
-	h := &host{local: o.Local, clock: o.Clock, inner: inner, running: make(chan struct{}),
+	h := &host{local: o.Local, clock: o.Clock, trips: o.RoundTrip, inner: inner, running: make(chan struct{}),
 		log: earlyLog{stored: make(chan struct{})}, writeInFlight: o.WriteInFlight,
 		consumer: make(chan raft.RPC), done: make(chan struct{})}
 	h.failure = failstop.NewLatch(o.Failed)
@@ -57,6 +58,9 @@ func newHost(inner *Inner, o Options) *host {
 }
 
 func (h *host) wire() Inner { return *h.inner }
+
+// distance returns that of a node.
+func (h *host) distance(id raft.ServerID) pace.Distance { return h.trips.To(ParseServerID(id)) }
 
 // current returns the Raft that runs now, or the last one during a restart.
 func (h *host) current() *raft.Raft { return h.raft.Load() }

@@ -78,6 +78,9 @@ func (in *inbox) pass(rpc raft.RPC) bool {
 	}
 	switch command := rpc.Command.(type) {
 	case *raft.AppendEntriesRequest:
+		if command.Term >= in.current().CurrentTerm() {
+			in.elections.candidacy.end()
+		}
 		return in.replication.pass(rpc, command, in.handAndWait)
 	case *raft.InstallSnapshotRequest:
 		in.snapshots.receive(rpc, command)

@@ -48,6 +48,7 @@ func (c *Consensus) change(leading bool) machine.LeadershipChanged {
 	change := machine.LeadershipChanged{Leading: leading, Term: c.Raft().CurrentTerm()}
 	if leading {
 		change.Campaign = c.transport.elections.candidacy.of(change.Term)
+		c.transport.elections.candidacy.end()
 	}
 	return change
 }

@@ -13,26 +13,33 @@ const (
 	// writesPerVote is how many slow writes a candidate waits for at least: its own vote, the term and the vote of
 	// another node, and a write that each of the two was busy with.
 	writesPerVote = 5
+	// tripsPerVote is how many round trips it waits for besides: the order to stand and the vote may each need a dial.
+	tripsPerVote = 6
 	// maxPatience bounds that wait. If a vote was lost, the next election begins only then.
 	maxPatience = pace.Patience
 )
 
-// patience returns how long a candidate waits for votes at least. On a slow disk a vote takes longer than the
-// configured election timeout. All candidates would then begin the next term before they get the votes of the last
-// one, again and again.
+// patience returns how long a candidate waits for votes at least. On a slow disk or at a distance, a vote takes
+// longer than the configured election timeout. All candidates would then begin the next term before they get the votes
+// of the last one, again and again.
 func (e *elections) patience() time.Duration {
-	return max(time.Duration(e.timeout.Load()), min(writesPerVote*e.writeTime(), maxPatience))
+	return max(time.Duration(e.timeout.Load()), e.voteTime(tripsPerVote))
 }
 
-// minExclusive is the shortest time for which a pre-vote is exclusive. On an ordinary disk a vote
-// takes less, and crossing campaigns are settled by campaigns.goesFirst.
+// voteTime returns the time for the writes of a vote, and for some round trips to the farthest node.
+func (e *elections) voteTime(trips time.Duration) time.Duration {
+	return min(writesPerVote*e.writeTime()+trips*time.Duration(e.trips.To()), maxPatience)
+}
+
+// minExclusive is the shortest time for which a pre-vote is exclusive. On an ordinary disk and among near nodes
+// a vote takes less, and crossing campaigns are settled by campaigns.goesFirst.
 const minExclusive = pace.Tick
 
 // exclusive returns for how long a node that has granted a pre-vote refuses those of candidates with a lower rank.
-// On a slow disk all followers would otherwise stand before the first candidate has stored its vote,
+// On a slow disk or at a distance, all followers would otherwise stand before the first candidate asks for its votes,
 // and nobody would win. A pre-vote binds nobody, so a wrong refusal costs only that time.
 func (e *elections) exclusive() time.Duration {
-	if hold := min(writesPerVote*e.writeTime(), maxPatience); hold >= minExclusive {
+	if hold := e.voteTime(2); hold >= minExclusive {
 		return hold
 	}
 	return 0

@@ -8,13 +8,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 var (
 	// The file of such a snapshot is removed. The leader sends it again, or another leader does.
-	errReceptionStalled  = fmt.Errorf("no data of the snapshot for %v", pace.Near.Work())
+	errReceptionStalled  = errors.New("the data of the snapshot stands still")
 	errReceptionReplaced = errors.New("replaced by a newer snapshot")
 )
 
@@ -27,9 +25,10 @@ var (
 // snapshots and writes nothing. The state is read from the data as it arrives, so
 // the main loop does not wait for that either.
 type reception struct {
-	rpc     raft.RPC
-	request *raft.InstallSnapshotRequest
-	restore func() error // makes the snapshot the state of the FSM; nil: Raft reads the snapshot
+	rpc      raft.RPC
+	request  *raft.InstallSnapshotRequest
+	patience func() time.Duration // for the next data
+	restore  func() error         // makes the snapshot the state of the FSM; nil: Raft reads the snapshot
 
 	mu     sync.Mutex
 	sink   raft.SnapshotSink // nil: not needed, removed, or passed to Raft
@@ -44,7 +43,7 @@ func (r *reception) Write(data []byte) (int, error) {
 	if r.sink == nil {
 		return 0, r.failed
 	}
-	r.stall.Reset(pace.Near.Work())
+	r.stall.Reset(r.patience())
 	return r.sink.Write(data)
 }
 

@@ -32,6 +32,8 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	heartbeat := isHeartbeat(args)
 	if heartbeat {
 		args = r.withFreshness(id, args)
+	} else {
+		r.awaitFirstEntries(id, args)
 	}
 	r.fill(args)
 	if err := r.withhold(id, args); err != nil {

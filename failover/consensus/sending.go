@@ -29,7 +29,8 @@ func (r *replication) sendSnapshot(id raft.ServerID, target raft.ServerAddress,
 				return
 			case <-time.After(pace.Poll):
 			}
-			if moved := s.lastMoved(); time.Since(moved) >= pace.Near.Work() && r.absences.of(id).missed.After(moved) {
+			moved := s.lastMoved()
+			if time.Since(moved) >= r.distance(id).Work() && r.absences.of(id).missed.After(moved) {
 				out.abandon(errReceptionStalled)
 			}
 		}

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/failstop"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -30,7 +29,8 @@ type snapshots struct {
 // data arrives in a goroutine, which passes the complete snapshot to install. A newer
 // reception ends an earlier one, because the sender of that may have stopped.
 func (s *snapshots) receive(rpc raft.RPC, request *raft.InstallSnapshotRequest) {
-	r := &reception{rpc: rpc, request: request}
+	r := &reception{rpc: rpc, request: request,
+		patience: func() time.Duration { return s.distance(raft.ServerID(request.ID)).Work() }}
 	var previous *reception
 	wanted := request.Term >= s.current().CurrentTerm() && !s.overtook(request) &&
 		s.lease.barredFor(protocol.Epoch(request.Term)) == nil
@@ -77,7 +77,7 @@ func (s *snapshots) openSink(r, previous *reception, wanted bool) (err error) {
 		r.sink = nil
 		return err
 	}
-	r.stall = time.AfterFunc(pace.Near.Work(), func() { r.discard(errReceptionStalled) })
+	r.stall = time.AfterFunc(r.patience(), func() { r.discard(errReceptionStalled) })
 	return nil
 }
 

@@ -24,9 +24,9 @@ func (snapshotLagError) CatchesUp() {}
 func (e snapshotLagError) Unwrap() error { return e.error }
 
 // Transfer moves leadership to a voter, or to the one with the longest log if to is NoNode.
-// A nil error means that this node no longer leads. Transfer takes up to three of Raft's
-// election timeouts: one until all proposals are committed, one until the target has the
-// whole log, and one until it is elected. Proposals wait meanwhile.
+// A nil error means that this node no longer leads. Transfer waits three times as long as a
+// candidate, at most: once until all proposals are committed, once until the target has the
+// whole log, and once until it is elected. Proposals wait meanwhile.
 //
 // It does what Raft does: wait, then tell the voter to stand. hashicorp/raft's
 // LeadershipTransfer is not used, because it rejects all entries meanwhile and can do so

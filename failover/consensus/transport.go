@@ -67,6 +67,9 @@ type Options struct {
 	WriteTime func() time.Duration
 	// RoundTrip returns the recent round trip to a node, and for NoNode the longest. nil: all nodes are near.
 	RoundTrip func(protocol.NodeID) time.Duration
+	// Prospect returns whether this node may become primary, and the position of its database. They decide between
+	// candidates with equal logs, so that the winner need not hand the leadership on. nil: only the ID decides.
+	Prospect func() (eligible bool, at protocol.Position)
 
 	// Failed is called once if the stores fail so that Raft cannot go on. Raft and the transport end after it has
 	// returned. It must not wait for Raft. nil: only Consensus.Err reports the failure.
@@ -85,7 +88,7 @@ func NewTransport(inner Inner, opts Options) *Transport {
 	if opts.WriteTime == nil {
 		opts.WriteTime = func() time.Duration { return 0 }
 	}
-	t.elections = &elections{host: h, knownCommit: opts.Committed, writeTime: opts.WriteTime}
+	t.elections = &elections{host: h, knownCommit: opts.Committed, writeTime: opts.WriteTime, prospect: opts.Prospect}
 	t.replication = &replication{host: h, lease: t.lease, fresh: newFreshness(), applied: opts.Applied,
 		absences: absences{nodes: map[raft.ServerID]contact{}}}
 	t.snapshots = &snapshots{host: h, lease: t.lease, received: make(chan *reception)}

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 
@@ -14,8 +15,9 @@ import (
 // duration, so the steps of a failover add up to its total time.
 const (
 	EventLeaderSilent = "LeaderSilent" // the previous leader was silent for the whole timeout
-	// instead of the two around it: the leader handed over, or a new term was forced
+	// instead of LeaderSilent and PreVoteWon: the leader handed over, or a new term was forced
 	EventAskedToStand      = "AskedToStand"
+	EventRaftElectionLost  = "RaftElectionLost"  // one or more elections gave no leader, and this node stands again
 	EventPreVoteWon        = "PreVoteWon"        // a quorum would vote for this node
 	EventLeadershipGained  = "LeadershipGained"  // Raft elected this node
 	EventEpochBegun        = "EpochBegun"        // this leader's first entry is committed
@@ -114,20 +116,31 @@ func (o *Orchestrator) emitStep(name string, node protocol.NodeID, detail string
 
 // emitCampaign reports the steps of the election that this node has won.
 func (o *Orchestrator) emitCampaign(c Campaign) {
-	if !c.AskedPreVote.IsZero() {
-		detail := "the leader was silent for the whole timeout"
-		if !c.LastContact.IsZero() {
-			silence := max(0, c.AskedPreVote.Sub(c.LastContact)) // its last message may still have been in progress
-			detail = fmt.Sprintf("no message from the leader for %v", rounded(silence))
-		}
-		o.emit(Event{Name: EventLeaderSilent, Node: o.followed.Node, Detail: detail, Minor: true, At: c.AskedPreVote})
+	preVote, vote := c.AskedPreVote, c.AskedVote
+	if c.Lost > 0 {
+		preVote, vote = c.FirstPreVote, c.FirstVote
 	}
 	switch {
-	case c.AskedVote.IsZero():
-	case c.AskedPreVote.IsZero():
-		o.emit(Event{Name: EventAskedToStand, Node: o.local, Minor: true, At: c.AskedVote,
+	case !preVote.IsZero():
+		detail := "the leader was silent for the whole timeout"
+		if !c.LastContact.IsZero() {
+			silence := max(0, preVote.Sub(c.LastContact)) // its last message may still have been in progress
+			detail = fmt.Sprintf("no message from the leader for %v", rounded(silence))
+		}
+		o.emit(Event{Name: EventLeaderSilent, Node: o.followed.Node, Detail: detail, Minor: true, At: preVote})
+	case !vote.IsZero():
+		o.emit(Event{Name: EventAskedToStand, Node: o.local, Minor: true, At: vote,
 			Detail: "the leader handed over, or this node forced a new term"})
-	default:
+	}
+	if c.Lost > 0 {
+		detail := "this node lost an election of Raft, and stands again"
+		if c.Lost > 1 {
+			detail = fmt.Sprintf("this node lost %d elections of Raft, and stands again", c.Lost)
+		}
+		o.emit(Event{Name: EventRaftElectionLost, Node: o.local, Detail: detail,
+			At: cmp.Or(c.AskedPreVote, c.AskedVote)})
+	}
+	if !c.AskedPreVote.IsZero() && !c.AskedVote.IsZero() {
 		o.emit(Event{Name: EventPreVoteWon, Node: o.local, Minor: true, At: c.AskedVote,
 			Detail: "a quorum would vote for this node"})
 	}

@@ -170,6 +170,11 @@ type Campaign struct {
 	LastContact  time.Time // with the previous leader
 	AskedPreVote time.Time // the previous leader had been silent for too long
 	AskedVote    time.Time // a quorum had granted the pre-vote
+
+	// Lost is the number of earlier elections in which this node has stood since the last leader. FirstPreVote and
+	// FirstVote are the two times of the first of those.
+	Lost                    int
+	FirstPreVote, FirstVote time.Time
 }
 
 func (LeadershipChanged) input() {}

@@ -113,6 +113,10 @@ func Construct(cfg Config) *Parts {
 		WriteTime:     n.Disk.writeTime,
 		Failed:        n.fail,
 		RoundTrip:     cfg.Meter.Trip,
+		Prospect: func() (bool, protocol.Position) {
+			status := e.driver.Status()
+			return status.Ineligible == "", status.Position
+		},
 	})
 	n.Consensus = consensus.New(transport)
 	e.raft, e.guard, e.health, e.leader = n.Consensus, n.Guard, n.Health, router{e, newSharedReads()}
