@@ -113,6 +113,19 @@ func (r *Roster) lastContact(id protocol.NodeID) contact {
 	return r.contacts[id]
 }
 
+// silentSince returns, for each node that has answered before, when its next answer was due if that is over.
+func (r *Roster) silentSince() map[protocol.NodeID]time.Time {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	since := map[protocol.NodeID]time.Time{}
+	for id, c := range r.contacts {
+		if due := c.answered.Add(dismissalInterval); !c.answered.IsZero() && time.Now().After(due) {
+			since[id] = due
+		}
+	}
+	return since
+}
+
 // meet is introduceTo for the regular questions. It remembers the outcome, and measures the round trip.
 //
 // The first answer of a series is not measured, because it has waited for a dial, or for a node that started or was

@@ -197,7 +197,8 @@ func (n *Node) keepPromises(context.Context) error {
 }
 
 func (n *Node) startUpkeep(context.Context) error {
-	e, registry, sets := n.env, &registrar{n.env, n.proposer}, &writeSets{env: n.env, proposer: n.proposer}
+	e, registry := n.env, &registrar{n.env, n.proposer}
+	sets := &writeSets{env: e, proposer: n.proposer, roster: n.Roster}
 	for _, task := range []func(){
 		n.membership.join, n.membership.watchDismissal, n.Roster.watchQuorum, n.Custodian.keep,
 		n.Timing.takeTurns, n.Timing.spread, registry.register,

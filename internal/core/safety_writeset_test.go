@@ -18,7 +18,9 @@ func (h *host) alone() machine.WriteSet {
 	return machine.WriteSet{Nodes: ids{h.id}, Complete: ids{h.id}}
 }
 
-func (h *host) writeSets() *writeSets { return &writeSets{env: h.env, proposer: h.proposer} }
+func (h *host) writeSets() *writeSets {
+	return &writeSets{env: h.env, proposer: h.proposer, roster: h.Roster}
+}
 
 // halt commits a command that no node knows.
 func (r *rig) halt() { r.must(r.primary.Consensus.Raft().Apply([]byte(`"Unknown"`), 0).Error()) }

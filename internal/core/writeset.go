@@ -15,6 +15,7 @@ import (
 type writeSets struct {
 	*env
 	proposer *proposer
+	roster   *Roster
 	copies   plan.Copies
 	inquiry  inquiry[protocol.Position]
 }
@@ -55,7 +56,10 @@ func (w *writeSets) adjust() error {
 		return nil
 	}
 	positions := w.ask(others)
-	v.Now, w.copies.Distance = time.Now(), w.distance(others...)
+	v.Now, w.copies.Distance, w.copies.Silent = time.Now(), w.distance(others...), w.roster.silentSince()
+	for id := range positions { // its report may only be late after a partition
+		delete(w.copies.Silent, id)
+	}
 	next := w.copies.Next(v, positions)
 	// Without a lease, fewer copies acknowledge nothing either, and the nodes that are left out could not take over.
 	if next.Equal(v.Rules.WriteSet) || !w.leased(v.Epoch) {

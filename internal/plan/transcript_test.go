@@ -151,7 +151,10 @@ func (p *player) play(words []string) {
 	case "choose":
 		p.choose(v)
 	case "copies":
-		p.copies.Distance = p.distance()
+		p.copies.Distance, p.copies.Silent = p.distance(), map[protocol.NodeID]time.Time{}
+		for id, seconds := range p.values("silent-for") {
+			p.copies.Silent[id] = p.now.Add(-time.Duration(seconds) * time.Second)
+		}
 		if _, plans := p.copies.Watch(v); plans {
 			if p.set = p.copies.Next(v, p.answers()); !p.set.Equal(v.Rules.WriteSet) {
 				p.say("commit %+v", p.set)

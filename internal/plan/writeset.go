@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -37,8 +38,10 @@ const (
 //  4. A node that returns and has caught up is added in the same way.
 //  5. When a usual write quorum is complete, the set is removed.
 type Copies struct {
-	// Distance is that of the farthest node with data. The caller keeps it up to date.
+	// Distance is that of the farthest node with data, and Silent has since when nodes have failed to report. The caller
+	// keeps both up to date.
 	Distance pace.Distance
+	Silent   map[protocol.NodeID]time.Time
 
 	marks []copyMark // where the primary was, oldest first
 	nodes map[protocol.NodeID]*copyOf
@@ -151,10 +154,11 @@ func (c *Copies) observe(now time.Time, own protocol.Position, others Positions)
 	}
 }
 
-// of returns what is known about a node. A new one counts as up to date at first.
+// of returns what is known about a node. A new one counts as up to date at first, or until it fell silent. So the
+// time of a failover counts toward the wait for the dead primary.
 func (c *Copies) of(id protocol.NodeID, now time.Time) *copyOf {
 	if c.nodes[id] == nil {
-		c.nodes[id] = &copyOf{reached: now, steady: now}
+		c.nodes[id] = &copyOf{reached: cmp.Or(c.Silent[id], now), steady: now}
 	}
 	return c.nodes[id]
 }
