@@ -25,7 +25,32 @@ func TestResetBesideAPrimaryIsGradual(t *testing.T) {
 	}
 }
 
-func TestTimeoutIsChosenUntilItIsPinned(t *testing.T) {
+func TestOnlySettingsPinANewCluster(t *testing.T) {
+	for name, set := range map[string]func(*Config){
+		"":         func(*Config) {},
+		"profile":  func(c *Config) { c.Profile = ProfileDefault },
+		"interval": func(c *Config) { c.HealthCheckInterval = DefaultHealthCheckTimeout / 2 },
+		"timeout":  func(c *Config) { c.HealthCheckTimeout = DefaultHealthCheckTimeout },
+	} {
+		cfg := (&testCluster{addrs: []string{freeAddr(t)}, dir: t.TempDir()}).config(1)
+		cfg.HealthCheckInterval = 0
+		set(&cfg)
+		n, err := Open(t.Context(), cfg, &modelDatabase{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		await(t, "the first timing", func() bool { return n.Timing().Adopted })
+		want := timing(DefaultHealthCheckTimeout, cfg.withDefaults().HealthCheckInterval, DefaultElectionTimeout)
+		if got := n.Timing(); got.Automatic != (name == "") || got.Timing != want {
+			t.Errorf("with the setting %q: %+v", name, got)
+		}
+		if err := n.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+}
+
+func TestTimeoutIsFreedAndPinnedAgain(t *testing.T) {
 	c := newTestCluster(t)
 	c.primary(protocol.NoNode)
 	n := c.nodes[2]

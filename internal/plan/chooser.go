@@ -14,6 +14,8 @@ const (
 	raiseAfter = pace.MemoryShort
 	// urgentAfter replaces it while the lease is in danger, or no primary lasts for that time.
 	urgentAfter = 3 * pace.PollSlow
+	// loadAfter is how long replicas trail in a bulk load at least. Behind a lost packet they do so for a moment.
+	loadAfter = pace.PatienceShort
 	// lowerAfter is how long a shorter timeout must have been enough, with all voters: a day, with its backups and peaks.
 	lowerAfter = 24 * 6 * pace.MemoryLong
 )
@@ -57,12 +59,13 @@ type Choice struct {
 type Chooser struct {
 	Gauge
 
-	epoch        protocol.Epoch
-	began        time.Time // of the primacy in epoch
-	served       time.Time // when a primary had last lasted
-	loaded       time.Time // when the replicas last trailed
-	short, quiet time.Time // since when the timeout has been too short, or longer than needed; zero: it is not
-	peak         Need      // since quiet
+	epoch          protocol.Epoch
+	began          time.Time // of the primacy in epoch
+	served         time.Time // when a primary had last lasted
+	trail, trailed time.Time // since when the replicas trail, and when they last did
+	loaded         time.Time // when they last had for loadAfter
+	short, quiet   time.Time // since when the timeout has been too short, or longer than needed; zero: it is not
+	peak           Need      // since quiet
 }
 
 // Next returns what to do now.
@@ -106,11 +109,16 @@ func (c *Chooser) Next(s Situation) Choice {
 // which a handover would abort.
 func (c *Chooser) endangered(s Situation) bool {
 	replicas := without(without(s.heard(), s.Local), s.Witnesses...)
-	if current := without(replicas, s.Trailing...); len(current) < min(len(replicas), majority(s.Voters)-1) {
+	trail := len(without(replicas, s.Trailing...)) < min(len(replicas), majority(s.Voters)-1)
+	if trail {
+		c.trailed = s.Now
+	}
+	if lasts(&c.trail, s.Now, trail, loadAfter) {
 		c.loaded = s.Now
 	}
-	strain, since := c.strain(s.Now, s.Measurements, majority(s.Voters)), s.Now.Sub(c.loaded)
-	return s.TooFar(s.Own) && since >= urgentAfter || strain.delays().Exceeds(s.Own) && since >= pace.Memory ||
+	strain := c.strain(s.Now, s.Measurements, majority(s.Voters))
+	return s.TooFar(s.Own) && s.Now.Sub(c.trailed) >= urgentAfter ||
+		strain.delays().Exceeds(s.Own) && s.Now.Sub(c.loaded) >= pace.Memory ||
 		strain.Disk > 2*s.Own // a leader whose write takes four timeouts stops its heartbeats
 }
 
