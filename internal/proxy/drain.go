@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 )
 
@@ -18,10 +19,18 @@ const (
 	drainPoll = time.Millisecond
 )
 
+// dials has how long the last two connections to a primary have taken to open.
+type dials struct{ last, before atomic.Int64 }
+
+func (d *dials) note(took time.Duration) { d.before.Store(d.last.Swap(int64(took))) }
+
+// roundTrip returns the shorter time, because one lost packet adds a second to a dial.
+func (d *dials) roundTrip() time.Duration { return time.Duration(min(d.last.Load(), d.before.Load())) }
+
 // park holds new transactions until every session is idle and has its snapshot, or until the deadline.
 func (p *Proxy) park(ctx context.Context, deadline time.Time, admit func(admission), parked func()) {
 	began := time.Now()
-	deadline = deadline.Add(-drainMargin - min(2*time.Duration(p.roundTrip.Load()), deadline.Sub(began)/2))
+	deadline = deadline.Add(-drainMargin - min(2*p.dials.roundTrip(), deadline.Sub(began)/2))
 	for attempt := began; ; {
 		busy, waitsForClient := p.census()
 		if busy == 0 {

@@ -103,11 +103,11 @@ func TestLateCommitIsNotSent(t *testing.T) {
 func TestDrainEndsEarlierForAFarPrimary(t *testing.T) {
 	r := newRig(t)
 	r.connect("app").must("begin")
-	if r.roundTrip.Load() == 0 {
-		t.Error("a login has measured no round trip")
-	}
 	const drain, trip = 4 * time.Second, time.Second
-	r.roundTrip.Store(int64(trip))
+	if r.dials.note(trip); r.dials.roundTrip() == 0 || r.dials.roundTrip() == trip {
+		t.Errorf("after a login and one slow dial, the round trip is %v", r.dials.roundTrip())
+	}
+	r.dials.note(trip)
 	began := time.Now()
 	r.drain(drain)
 	eventually(t, "the drain is over", func() bool { return r.feed.view.Load().admission == admitNone })

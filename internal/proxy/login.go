@@ -136,7 +136,7 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 		began := time.Now() // the address is resolved
 		conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
 		if err == nil {
-			s.proxy.roundTrip.Store(int64(time.Since(began)))
+			s.proxy.dials.note(time.Since(began))
 		}
 		return quicken(conn), err
 	}

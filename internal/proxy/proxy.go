@@ -64,7 +64,7 @@ type Proxy struct {
 	connections atomic.Int64
 	admitted    atomic.Int64
 	stopping    atomic.Bool
-	roundTrip   atomic.Int64 // how long the last connection to a primary has taken to open
+	dials       dials
 }
 
 // New checks a configuration, and returns its proxy.
