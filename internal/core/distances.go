@@ -33,16 +33,26 @@ func (e *env) glance(nodes ...protocol.NodeID) time.Duration {
 	return e.distance(nodes...).Extend(pace.Near.Echo())
 }
 
-// obey is start for an operator. The reports tell the successor so, which then stays although it may be far.
+// order is an operator's switchover. The reports tell the successor of it, which then stays although it may be far.
+type order struct {
+	Epoch protocol.Epoch  `json:"epoch"` // that it ends
+	To    protocol.NodeID `json:"to"`    // NoNode: the node that the primary has chosen
+}
+
+// obey is start for an operator.
 func (h *Handovers) obey(ctx context.Context, to protocol.NodeID) error {
-	s := h.driver.Status()
+	s, before := h.driver.Status(), h.ordered.load()
 	if s.Role != protocol.RolePrimary {
 		return h.start(ctx, to)
 	}
-	before := h.ordered.Swap(uint64(s.Epoch))
+	h.ordered.store(order{s.Epoch, to})
 	err := h.start(ctx, to)
-	if now := h.driver.Status(); err != nil && now.Role == protocol.RolePrimary {
-		h.ordered.Store(before) // that of a switchover that is under way, if this one was refused for it
+	switch {
+	case err == nil:
+	case h.driver.Status().Role == protocol.RolePrimary:
+		h.ordered.store(before) // that of a switchover that is under way, if this one was refused for it
+	case to == protocol.NoNode: // an election has chosen the successor, or will
+		h.ordered.store(order{s.Epoch, h.cfg.Local})
 	}
 	return err
 }
@@ -54,10 +64,10 @@ func (r *Reports) chosen(history protocol.History) bool {
 		if fork.NodeID == r.cfg.Local {
 			continue
 		}
-		if other := r.others[fork.NodeID]; other != nil && other.Ordered == fork.Epoch {
-			r.chosenAfter = fork.Epoch // that node forgets it when it restarts
+		if other := r.others[fork.NodeID]; other != nil && other.Ordered.Epoch == fork.Epoch {
+			r.obeyed = other.Ordered // that node forgets it when it restarts
 		}
-		return r.chosenAfter == fork.Epoch
+		return r.obeyed == order{fork.Epoch, r.cfg.Local} || r.obeyed == order{fork.Epoch, protocol.NoNode}
 	}
 	return false
 }

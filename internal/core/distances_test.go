@@ -139,8 +139,41 @@ func TestRefusedSwitchoverIsNoChoice(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.replica.reports.store(failover.Condition{Fault: "broken"})
 		r.refused(r.primary.switchover(r.replica.id, time.Second), "broken")
-		if own, _ := r.primary.Reports.Of(r.primary.id); own.Ordered != 0 {
-			t.Errorf("the next primary would count as chosen after epoch %d", own.Ordered)
+		if own, _ := r.primary.Reports.Of(r.primary.id); own.Ordered != (order{}) {
+			t.Errorf("the next primary would count as chosen by %+v", own.Ordered)
+		}
+	})
+}
+
+func TestOnlyTheTargetOfASwitchoverIsChosen(t *testing.T) {
+	inRig(t, func(r *rig) {
+		history := protocol.History{{Epoch: 7, NodeID: r.replica.id}, {Epoch: 9, NodeID: r.third.id}}
+		for _, c := range []struct {
+			order
+			chosen bool
+		}{{order{6, r.third.id}, false}, {order{7, r.primary.id}, false}, {order{7, r.third.id}, true},
+			{order{}, true}, {order{7, protocol.NoNode}, true}, {order{7, r.replica.id}, false}} {
+			reports := r.third.Reports
+			reports.learn(r.replica.id, &Readiness{Ordered: c.order}, time.Now())
+			reports.mu.Lock()
+			if reports.chosen(history) != c.chosen {
+				t.Errorf("node %s is chosen by %+v: want %v", r.third.id, c.order, c.chosen)
+			}
+			reports.mu.Unlock()
+		}
+	})
+}
+
+func TestLeapInDistanceIsMeasured(t *testing.T) {
+	inRig(t, func(r *rig) {
+		const trip = 1500 * time.Millisecond
+		meter := r.primary.env.cfg.Meter
+		r.exchange()
+		r.distant(r.third, trip)
+		time.Sleep(3 * time.Second)
+		meter.Guess(r.third.id, trip) // as the port does after a dial
+		if time.Sleep(5 * trip); meter.Trip(r.third.id) != trip {
+			t.Errorf("the round trip is %v", meter.Trip(r.third.id))
 		}
 	})
 }

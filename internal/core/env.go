@@ -32,7 +32,7 @@ type env struct {
 	times  atomic.Pointer[times] // only Timekeeper changes it
 
 	strain  shared[plan.Strain] // of this node; only Timekeeper changes it
-	ordered atomic.Uint64       // see Readiness.Ordered
+	ordered shared[order]       // see Readiness.Ordered
 }
 
 // state returns the replicated state as far as this node has it. Later commands do not change the result.

@@ -76,7 +76,7 @@ func (r *Roster) exchange() iter.Seq2[protocol.NodeID, introduction] {
 		ask := func(id protocol.NodeID) {
 			if !open[id] && r.dir.waits() == "" {
 				open[id] = true
-				q.ask(life, id, r.distance(id), r.meet)
+				q.ask(life, id, r.cfg.Meter.Utmost(id), r.meet)
 			}
 		}
 		for life.Err() == nil {

@@ -61,8 +61,8 @@ type Readiness struct {
 	Narrow []protocol.NodeID `json:"narrow,omitempty"`
 	// Detour is why this primary's commits are slow, if another node is nearer to a write quorum.
 	Detour string `json:"detour,omitempty"`
-	// Ordered is the last epoch of this node that an operator has asked it to hand over.
-	Ordered protocol.Epoch `json:"ordered,omitempty"`
+	// Ordered is the last switchover that an operator has asked of it as primary.
+	Ordered order `json:"ordered,omitzero"`
 	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.
 	CheckTimeout time.Duration `json:"check_timeout,omitempty"`
 	Strain       plan.Strain   `json:"strain,omitzero"`
@@ -95,8 +95,8 @@ type Reports struct {
 	narrow []protocol.NodeID // likewise
 	others map[protocol.NodeID]*reported
 
-	detour      string         // as of the last table
-	chosenAfter protocol.Epoch // the last epoch that an operator has ended in favor of this node
+	detour string // as of the last table
+	obeyed order  // the last one of a predecessor of this node
 }
 
 // reported is the last readiness of another node.
@@ -146,7 +146,7 @@ func (r *Reports) own() Readiness {
 	now := time.Now()
 	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
 		CheckTimeout: r.times.Load().settings.CheckTimeout, Strain: r.strain.load(),
-		Ordered: protocol.Epoch(r.ordered.Load()), RoundTrips: r.cfg.Meter.Paths(), At: now}
+		Ordered: r.ordered.load(), RoundTrips: r.cfg.Meter.Paths(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}

@@ -62,6 +62,7 @@ func (m *Meter) Observe(peer protocol.NodeID, took time.Duration) {
 	if m.recent == nil {
 		m.recent = map[protocol.NodeID][]time.Duration{}
 	}
+	delete(m.guess, peer)
 	kept := m.recent[peer]
 	m.recent[peer] = append(kept[max(len(kept)-samples+1, 0):], took)
 }
@@ -104,6 +105,18 @@ func (m *Meter) Trip(peer protocol.NodeID) (trip time.Duration) {
 		}
 	}
 	return min(trip, longestTrip)
+}
+
+// Utmost returns the distance for the questions that measure. It also believes the last round trip and a later
+// handshake, because after a leap no answer would come within the waits that follow from Trip.
+func (m *Meter) Utmost(peer protocol.NodeID) Distance {
+	trip := m.Trip(peer)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if recent := m.recent[peer]; recent != nil {
+		trip = max(trip, recent[len(recent)-1], m.guess[peer])
+	}
+	return Distance(min(trip, longestTrip))
 }
 
 // Paths returns the shortest recent round trip to each peer that has answered. Decisions and people go by that.

@@ -208,7 +208,7 @@ func (t Table) stranded(gone protocol.NodeID) string {
 		return fmt.Sprintf("without node %d, no node that may be primary hears a majority: check the links between the "+
 			"others", gone)
 	}
-	cure := "wait until the cluster has raised it"
+	cure := "wait until all nodes use the longer one that the cluster chooses"
 	if t.Pinned {
 		cure = "`aiondb-ha timing auto` lets the cluster choose a longer one"
 	}
