@@ -21,7 +21,8 @@ func TestReplicaGivesAFarPrimaryTimeForADial(t *testing.T) {
 		}
 	}
 	g.start(1, 2)
-	g.dbs[2].UseRoundTrips(func(id protocol.NodeID) time.Duration { return map[protocol.NodeID]time.Duration{1: trip}[id] })
+	trips := map[protocol.NodeID]time.Duration{1: trip}
+	g.dbs[2].UseRoundTrips(func(id protocol.NodeID) time.Duration { return trips[id] })
 	g.promote(1, 1)
 	g.follow(1, 1, 2)
 	if got := <-allowed; got < dialTrips*trip {

@@ -27,6 +27,17 @@ func TestTortureInALayout(t *testing.T) {
 	d.noDirLeft(t)
 }
 
+func TestTortureAcrossRegions(t *testing.T) {
+	networktest.Require(t)
+	d := startIn(t, t.TempDir(), "torture", "--json", "--layout", "regions", "--target", "primary",
+		"--require", "kill,switchover,isolate", "--minutes", "0.33")
+	stdout, code := d.wait(t)
+	if v := tortureVerdict(t, stdout); code != 0 || len(v.Failovers) < 3 || v.WriteP50MS < 30 {
+		t.Errorf("status %d: %s%s", code, stdout, d.stderr)
+	}
+	d.nothingLeft(t, true)
+}
+
 // A demo at distance runs in namespaces, and a browser outside them can still watch it and kill a node.
 func TestDemoInALayout(t *testing.T) {
 	networktest.Require(t)
