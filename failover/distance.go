@@ -13,3 +13,9 @@ type DistanceAware interface {
 	// and is safe for concurrent use.
 	UseRoundTrips(roundTrip func(protocol.NodeID) time.Duration)
 }
+
+// PathAware is implemented by a Database that treats far nodes differently, so that a busy node does not pass for one.
+type PathAware interface {
+	// UsePaths is like UseRoundTrips, but path returns the shortest recent round trip.
+	UsePaths(path func(protocol.NodeID) time.Duration)
+}

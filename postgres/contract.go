@@ -29,6 +29,9 @@ func (db *DB) UseRoundTrips(roundTrip func(protocol.NodeID) time.Duration) {
 	db.server.Distances.Use(roundTrip)
 }
 
+// UsePaths implements failover.PathAware.
+func (db *DB) UsePaths(path func(protocol.NodeID) time.Duration) { db.server.Distances.UsePaths(path) }
+
 // Fence implements failover.Database.
 func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
 	var cutting protocol.Epoch

@@ -32,14 +32,15 @@ type wire struct {
 type wiredConn struct {
 	net.Conn
 	*wire
-	replicates atomic.Bool
+	replicates, asked atomic.Bool
 }
 
 func (c *wiredConn) Write(p []byte) (int, error) {
 	if bytes.Contains(p, []byte("\x00replication\x00")) {
 		c.replicates.Store(true)
 	}
-	if c.replicates.Load() && (p[0] != 'd' && p[0] != 'X' || bytes.HasSuffix(p, []byte("c\x00\x00\x00\x04"))) {
+	if c.replicates.Load() && (p[0] != 'd' && p[0] != 'X' || bytes.HasSuffix(p, []byte("c\x00\x00\x00\x04"))) &&
+		!c.asked.Swap(true) {
 		c.requests.Add(1)
 	}
 	return c.Conn.Write(p)
@@ -51,7 +52,7 @@ func (c *wiredConn) Read(p []byte) (int, error) {
 		_ = role.Sleep(context.Background(), 20*time.Millisecond)
 	}
 	n, err := c.Conn.Read(p)
-	if c.replicates.Load() {
+	if c.asked.Store(false); c.replicates.Load() {
 		c.bytes.Add(int64(n))
 	}
 	return n, err
@@ -160,6 +161,14 @@ func TestShortcutsEqualThePlainStream(t *testing.T) {
 		c.demote(3, epoch, next)
 		c.compareWithPlainStream(3, next)
 		c.compareWithPlainStream(primary, next)
+		for _, id := range []protocol.NodeID{3, primary} { // or they would archive that partial file after a promotion
+			w, err := wal.Open(c.nodes[id-1].server.Data())
+			check(t, err)
+			done := filepath.Join(w.Path, "archive_status", filepath.Base(w.File(fork.Timeline, fork.LSN))+".done")
+			if _, err := os.Stat(done); err != nil {
+				t.Errorf("%s: node %d has not marked the last file of the old timeline: %v", step.what, id, err)
+			}
+		}
 		requests, got = wires[3].requests.Load()-requests, wires[3].bytes.Load()-got
 		if requests > step.requests || (got > little) != step.damage {
 			t.Errorf("%s: node 3 follows after %d requests and %d bytes", step.what, requests, got)

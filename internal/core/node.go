@@ -73,6 +73,9 @@ func Construct(cfg Config) *Parts {
 	if db, waits := cfg.Database.(failover.DistanceAware); waits {
 		db.UseRoundTrips(cfg.Meter.Trip)
 	}
+	if db, decides := cfg.Database.(failover.PathAware); decides {
+		db.UsePaths(cfg.Meter.Path)
+	}
 	e := &env{cfg: cfg, fsm: fsm.New(cfg.Logger.Named("fsm"))}
 	n := &Node{Guard: fencing.NewQuickGuard(cfg.Clock, cfg.Quick), FSM: e.fsm, env: e}
 	n.Disk = &Disk{env: e, Store: cfg.Log, cancel: func() {}}

@@ -144,3 +144,13 @@ func (m *Meter) Firm() map[protocol.NodeID]time.Duration {
 	}
 	return firm
 }
+
+// Path is a Trips for the round trips of Paths.
+func (m *Meter) Path(peer protocol.NodeID) (path time.Duration) {
+	for id, shortest := range m.Paths() {
+		if id == peer || peer == protocol.NoNode {
+			path = max(path, shortest)
+		}
+	}
+	return path
+}

@@ -46,7 +46,7 @@ type TurnState struct {
 	Outdated bool          // the primary has to restart for another write quorum
 	Idle     bool          // no commit has come lately
 	Repeated uint64        // the bytes that a new stream would send again
-	Distance pace.Distance // of the node that asks; for a Handover, of the one that has had the turn
+	Distance pace.Distance // without queues, of the node that asks; for a Handover, of the one that has had the turn
 
 	Quorum  protocol.WriteQuorum
 	Wanted  protocol.LSN                       // what the primary had flushed when it was asked; 0: unknown

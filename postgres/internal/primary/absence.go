@@ -32,7 +32,7 @@ func (s *Streams) Observe(ctx context.Context, epoch protocol.Epoch) (decide.Tur
 	o := decide.TurnState{Repeated: math.MaxUint64,
 		Flushed: func(id protocol.NodeID) protocol.LSN { return all.Flushed(id) },
 		Works: func(name string) bool {
-			return len(all) > 0 && all.Beat(name).Written != 0 && (!decide.Far(s.Server.Distances.To()) || all.CaughtUp(name))
+			return len(all) > 0 && all.Beat(name).Written != 0 && (!s.Server.Distances.Far() || all.CaughtUp(name))
 		}}
 	if p == nil || now.Primacy == nil {
 		return o, stream.Names{}

@@ -12,7 +12,7 @@ import (
 
 // Distances tells how far the other nodes are. Before Use, and for a nil pointer, all are near. It is safe for
 // concurrent use.
-type Distances struct{ trips atomic.Pointer[pace.Trips] }
+type Distances struct{ trips, paths atomic.Pointer[pace.Trips] }
 
 // Use sets the source of the round trips.
 func (d *Distances) Use(trips pace.Trips) { d.trips.Store(&trips) }
@@ -24,6 +24,20 @@ func (d *Distances) To(nodes ...protocol.NodeID) pace.Distance {
 	}
 	return d.trips.Load().To(nodes...)
 }
+
+// UsePaths sets the source of the shortest round trips.
+func (d *Distances) UsePaths(paths pace.Trips) { d.paths.Store(&paths) }
+
+// Path is To for decisions. Once it has the shortest round trips, it leaves out queues and the pauses of a busy machine.
+func (d *Distances) Path(nodes ...protocol.NodeID) pace.Distance {
+	if d == nil || d.paths.Load() == nil {
+		return d.To(nodes...)
+	}
+	return d.paths.Load().To(nodes...)
+}
+
+// Far is decide.Far for Path.
+func (d *Distances) Far(nodes ...protocol.NodeID) bool { return decide.Far(d.Path(nodes...)) }
 
 // SenderTimeout returns the wal_sender_timeout for the stream of a node. Copies and other receivers have the server's.
 func SenderTimeout(d pace.Distance) string {

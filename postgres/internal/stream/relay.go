@@ -13,7 +13,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
-	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -265,7 +264,7 @@ func (r *Relay) plan(s *stream, primary Peer, hello pgwire.Startup) []byte {
 	if sound {
 		s.short.own = r.upstream.Own
 	}
-	if !decide.Far(d) {
+	if !r.upstream.Distances.Far(primary.Node) {
 		return hello.Bytes()
 	}
 	if sound && asks {

@@ -6,7 +6,9 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 )
 
@@ -21,12 +23,14 @@ const (
 )
 
 // copyReplies copies the messages of a receiver, except for replies that only say that WAL was written.
-// Another reply follows as soon as the WAL is flushed, and each wakes two processes at the primary.
+// Another reply follows as soon as the WAL is flushed, and each wakes two processes at the primary. No WAL is
+// flushed while a replica gets its last file again, so one of those replies passes at each poll.
 // Commands pass through edit, which drops one by returning nil. A reply asks for an answer if the primary is quiet,
 // because an idle primary sends nothing, like one that is cut off.
 func copyReplies(up io.Writer, down io.Reader, edit func([]byte) []byte, quiet func() bool) error {
 	in, out := bufio.NewReaderSize(down, relayBuffer), bufio.NewWriterSize(up, relayBuffer)
 	last := make([]byte, replyLen)
+	var skipping time.Time // since when all replies were left out
 	for {
 		head, err := in.Peek(messageHead)
 		if err != nil {
@@ -51,9 +55,13 @@ func copyReplies(up io.Writer, down io.Reader, edit func([]byte) []byte, quiet f
 				return err
 			}
 			if bytes.HasPrefix(reply, []byte(replyHead)) {
-				if onlyWritten(last, reply) {
+				needless := onlyWritten(last, reply)
+				if needless && skipping.IsZero() {
+					skipping = time.Now()
+				}
+				if needless && time.Since(skipping) < pace.Poll {
 					to = io.Discard
-				} else if bytes.Equal(last[:writtenEnd], reply[:writtenEnd]) && quiet() {
+				} else if skipping = (time.Time{}); bytes.Equal(last[:writtenEnd], reply[:writtenEnd]) && quiet() {
 					reply[replyLen-1] = 1 // in the buffer
 				}
 				copy(last, reply)

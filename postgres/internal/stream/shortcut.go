@@ -68,6 +68,7 @@ type shortcut struct {
 	own       OwnWAL   // nil: the primary sends all WAL
 	questions []string // that were sent with the login
 	cut       atomic.Bool
+	last      start // owned by shorten
 
 	mu      sync.Mutex
 	answers map[string][]byte // by question
@@ -91,9 +92,13 @@ func (c *shortcut) answer(command []byte) []byte {
 func (c *shortcut) shorten(epoch protocol.Epoch, command []byte) []byte {
 	c.dropHead()
 	s, is := parseStart(command)
+	if is && s == c.last { // the replay has not accepted what it got
+		c.own = nil
+	}
 	if !is || c.own == nil {
 		return command
 	}
+	c.last = s
 	file, until := c.own.Head(epoch, s.timeline, s.from)
 	if file == nil {
 		return command
@@ -113,7 +118,7 @@ func (c *shortcut) takeHead() *head {
 	return h
 }
 
-// dropHead forgets a head for which no WAL has come, because the timeline ends there or the primary has refused.
+// dropHead forgets a head for which no WAL has come, because the primary has refused.
 func (c *shortcut) dropHead() {
 	if h := c.takeHead(); h != nil {
 		_ = h.file.Close()
@@ -137,21 +142,32 @@ func (c *shortcut) greet(down io.Writer, up io.Reader, epoch protocol.Epoch) err
 // begins the WAL. Nothing follows a head that is incomplete: the receiver would confirm a file with a hole.
 func (c *shortcut) deliver(down io.Writer, up io.Reader, note func(kind byte, body []byte)) error {
 	var due *head
+	between := true // two messages
 	tap := pgwire.Tap{Seen: func(kind byte, body []byte) {
 		if note(kind, body); kind == 'W' {
 			due = c.takeHead()
 		}
+		between = true
 	}}
 	for buffer := make([]byte, relayBuffer); ; {
 		n, ended := up.Read(buffer)
 		for rest := buffer[:n]; len(rest) > 0; {
-			size := 0
+			size, whole := 0, false
 			for size < len(rest) && due == nil {
+				if between && rest[size] == 'T' { // the row with the next timeline: the head is all that is left of this one
+					if due = c.takeHead(); due != nil {
+						whole = true
+						break
+					}
+				}
+				between = false
 				size += tap.Next(rest[size:])
 			}
 			_, err := down.Write(rest[:size])
 			if due != nil {
-				if err == nil {
+				if err == nil && whole {
+					err = due.sendWhole(down, &c.cut, note)
+				} else if err == nil {
 					err = due.send(down, &c.cut)
 				}
 				_ = due.file.Close()
@@ -165,6 +181,21 @@ func (c *shortcut) deliver(down io.Writer, up io.Reader, note func(kind byte, bo
 			return ended
 		}
 	}
+}
+
+// sendWhole is send with the messages that begin and end the WAL, which a primary leaves out if it has none to add. So
+// the receiver does all that it does after a plain stream: above all, it keeps the partial file out of the archive. The
+// primary ignores its replies.
+func (h *head) sendWhole(down io.Writer, cut *atomic.Bool, note func(kind byte, body []byte)) error {
+	noted := io.MultiWriter(&pgwire.Tap{Seen: note}, down)
+	_, err := noted.Write(pgwire.Message('W', make([]byte, 3)))
+	if err == nil {
+		err = h.send(down, cut)
+	}
+	if err == nil {
+		_, err = noted.Write(pgwire.Message('c', nil))
+	}
+	return err
 }
 
 // send writes the head as a WAL sender would. It gives up when the stream is cut, because a fence waits.

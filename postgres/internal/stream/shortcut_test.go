@@ -17,6 +17,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -98,6 +99,58 @@ func TestReceiverGetsTheHeadAndThenThePrimarysWAL(t *testing.T) {
 				t.Errorf("%s: the receiver gets %d bytes, want %d, or they differ", name, len(got), len(c.want))
 			}
 		}
+	}
+}
+
+// A primary that has nothing to add to a timeline begins no stream. The receiver gets one nevertheless, but only once.
+func TestHeadMayBeAllOfATimeline(t *testing.T) {
+	const command = "START_REPLICATION 0/1000000 TIMELINE 2\x00"
+	notice, next := message('N', "T"), message('T', "columns")+rowOf("3", "0/1000003")
+	for _, up := range []io.Reader{strings.NewReader(notice + next), iotest.OneByteReader(strings.NewReader(notice + next))} {
+		s := shortcut{own: someWAL{3, []byte("old")}}
+		s.shorten(3, []byte(command))
+		var down bytes.Buffer
+		noted := ""
+		s.deliver(&down, up, func(kind byte, _ []byte) { noted += string(kind) })
+		if got := down.String(); string(received(t, down.Bytes(), 0x1000000)) != "old" || noted != "NWcTDZ" ||
+			!strings.HasPrefix(got, notice+beginsWAL) || !strings.HasSuffix(got, message('c', "")+next) {
+			t.Errorf("the receiver gets %q, and the relay notes %s", got, noted)
+		}
+		if again := s.shorten(3, []byte(command)); string(again) != command {
+			t.Errorf("a receiver asks for the same WAL again, and the primary is asked %q", again)
+		}
+	}
+}
+
+// While a replica gets its last file again, only the position that it has written shows its progress.
+func TestPrimaryHearsOfWALThatIsOnlyWritten(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		down, receiver := io.Pipe()
+		go func() {
+			for written := range uint64(100) {
+				receiver.Write(append(binary.BigEndian.AppendUint64([]byte(replyHead), 1+written), make([]byte, 25)...))
+				<-time.After(20 * time.Millisecond)
+			}
+			receiver.Close()
+		}()
+		var up bytes.Buffer
+		if copyReplies(&up, down, nil, nil); up.Len()/replyLen != 9 {
+			t.Errorf("%d of 100 replies in 2 s are passed on, want 9", up.Len()/replyLen)
+		}
+	})
+}
+
+func TestBusyMachineIsNotFar(t *testing.T) {
+	d := farDistances()
+	d.UsePaths(func(protocol.NodeID) time.Duration { return time.Millisecond })
+	u := turnGiver()
+	u.host.Distances = d
+	u.host.Observe = func(context.Context, protocol.Epoch) (decide.TurnState, Names) {
+		return decide.TurnState{Serving: true, Idle: true, Quorum: everybody,
+			Flushed: func(protocol.NodeID) protocol.LSN { return 0 }}, Names{"s"}
+	}
+	if _, err := u.tryTurn(t.Context(), decide.Move, 2, 3, new(protocol.LSN)); err != nil || d.Far(2) || d.To(2) != farAway {
+		t.Errorf("a move: %v; far: %t; waits allow for %v", err, d.Far(2), time.Duration(d.To(2)))
 	}
 }
 

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
-	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -44,10 +43,10 @@ func (s *Spares) Close() {
 
 // Prepare begins to dial a node, unless it is near or has a spare connection.
 func (s *Spares) Prepare(node protocol.NodeID) {
-	d := s.distances.To(node)
+	d, far := s.distances.To(node), s.distances.Far(node)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if !decide.Far(d) || s.offers[node] != nil || s.life.Err() != nil {
+	if !far || s.offers[node] != nil || s.life.Err() != nil {
 		return
 	}
 	offer := make(chan net.Conn)

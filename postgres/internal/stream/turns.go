@@ -65,8 +65,8 @@ func (u *Usher) tryTurn(ctx context.Context, purpose decide.Purpose, node protoc
 	}
 	o, names := u.host.Observe(ctx, epoch)
 	*wanted = cmp.Or(*wanted, o.Wanted)
-	if o.Last, o.Wanted, o.Distance = last, *wanted, u.host.Distances.To(node); purpose == decide.Handover {
-		o.Distance = u.host.Distances.To(last.Node)
+	if o.Last, o.Wanted, o.Distance = last, *wanted, u.host.Distances.Path(node); purpose == decide.Handover {
+		o.Distance = u.host.Distances.Path(last.Node)
 	}
 	if err := decide.Turn(o, node, purpose); err != nil || purpose == decide.Handover {
 		return "", err
@@ -79,6 +79,6 @@ func (u *Usher) tryTurn(ctx context.Context, purpose decide.Purpose, node protoc
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	u.turn, u.turnEnds = decide.Absence{Node: node}, time.Now().Add(turnLength(o.Distance))
+	u.turn, u.turnEnds = decide.Absence{Node: node}, time.Now().Add(turnLength(u.host.Distances.To(node)))
 	return name, nil
 }

@@ -152,7 +152,7 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 		AnswerOrder(node, u.host.Obey(order))
 		return nil
 	}
-	d := pace.Near // of a replica that counts
+	far := false // a replica that counts
 	if name := hello.Get("application_name"); Replicates(hello) && receiverName.MatchString(name) {
 		leave, err := u.seat(login, name, &seat{node: node})
 		if err != nil {
@@ -160,7 +160,8 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 		}
 		defer leave()
 		id, _ := protocol.ParseNodeID(strings.TrimPrefix(name, "node")) // NoNode stands for the farthest one
-		d = u.host.Distances.To(id)
+		d := u.host.Distances.To(id)
+		far = u.host.Distances.Far(id)
 		hello = hello.With("application_name", MemberPrefix+name, "wal_sender_timeout", SenderTimeout(d))
 	}
 	server, greeting, err := u.host.Login(login, hello)
@@ -169,7 +170,7 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	}
 	defer server.Close()
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })()
-	if inTime(); decide.Far(d) {
+	if inTime(); far {
 		u.awaitTimeline(ctx)
 	}
 	if len(greeting) > 0 {

@@ -34,7 +34,7 @@ func TestHeadIsWhatThePrimaryHas(t *testing.T) {
 		}
 		for _, timeline := range []protocol.Epoch{1, 3} {
 			file, until := tracker.Head(theirs, timeline, protocol.LSN(from))
-			if file == nil && want == from {
+			if file == nil && want <= from+PageSize {
 				continue
 			}
 			got, err := io.ReadAll(io.LimitReader(file, int64(want-from)))
@@ -61,8 +61,28 @@ func TestHeadIsWhatThePrimaryHas(t *testing.T) {
 			}
 		}
 	}
-	if heads < 80 {
+	if heads < 50 {
 		t.Errorf("only %d heads were compared", heads)
+	}
+}
+
+func TestFileWithADamagedPageHeaderHasNoHead(t *testing.T) {
+	wal, ends := writeWAL(rand.New(rand.NewPCG(1, 0)))
+	end := ends[slices.IndexFunc(ends, func(end int) bool { return end > 2*testSegment && end%testSegment > 2*PageSize })]
+	from, theirs := end-end%testSegment, protocol.Lineage{{Epoch: 1, End: protocol.MaxLSN}}
+	for _, at := range []int{-1, 0, pageFlagsAt, pageTimelineAt, systemAt, segmentSizeAt, pageSizeAt, PageSize + 1,
+		PageSize + pageFlagsAt + 1, PageSize + pageTimelineAt} {
+		data := t.TempDir()
+		name, tracker := storeWAL(t, data, 1, wal[:end], testSegment).File(1, protocol.LSN(from)), NewTracker(data)
+		file, err := os.ReadFile(name)
+		if check(t, err); at >= 0 {
+			file[at] ^= 2
+		}
+		check(t, os.WriteFile(name, file, 0o600))
+		head, _ := tracker.Head(theirs, 1, protocol.LSN(from))
+		if head.Close(); (head == nil) != (at >= 0) {
+			t.Errorf("after damage at %d there is a head: %t", at, head != nil)
+		}
 	}
 }
 

@@ -21,6 +21,7 @@ const (
 
 	pageFlagsAt, pageTimelineAt, pageAddressAt, pageRemainderAt    = 2, 4, 8, 16
 	recordPreviousAt, recordInfoAt, recordManagerAt, recordCheckAt = 8, 16, 17, 20
+	systemAt, segmentSizeAt, pageSizeAt                            = 24, 32, 36 // in a long header
 
 	pageContinues  = 0x1  // the page starts with the rest of a record
 	pageOverwrites = 0x8  // the rest of a record was lost in a crash, and a new record starts here

@@ -37,6 +37,7 @@ func writeWAL(random *rand.Rand) (wal []byte, ends []int) {
 					order.PutUint32(header[16:], uint32(len(record)-i))
 				}
 				if len(wal)%testSegment == 0 {
+					order.PutUint16(header[2:], order.Uint16(header[2:])|2)
 					header = order.AppendUint32(order.AppendUint32(order.AppendUint64(header, 1), testSegment), PageSize)
 				}
 				wal = append(wal, header...)

@@ -36,7 +36,6 @@ type Dir struct {
 
 // Open learns the size of the WAL files of a database, which it keeps for ever, from their headers.
 func Open(data string) (Dir, error) {
-	const systemAt, segmentSizeAt, pageSizeAt = 24, 32, 36
 	w := Dir{Path: filepath.Join(data, "pg_wal")}
 	names, err := files.List(w.Path, "", "")
 	if err != nil {
