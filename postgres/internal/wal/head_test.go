@@ -2,6 +2,8 @@ package wal
 
 import (
 	"bytes"
+	"encoding/binary"
+	"hash/crc32"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -83,6 +85,29 @@ func TestFileWithADamagedPageHeaderHasNoHead(t *testing.T) {
 		if head.Close(); (head == nil) != (at >= 0) {
 			t.Errorf("after damage at %d there is a head: %t", at, head != nil)
 		}
+	}
+}
+
+// What follows a switch to the next file is no record, so nobody knows whether it has arrived.
+func TestFileThatEndsWithASwitchHasNoHead(t *testing.T) {
+	wal, ends := writeWAL(rand.New(rand.NewPCG(1, 0)))
+	i := slices.IndexFunc(ends, func(end int) bool {
+		left := testSegment - end%testSegment
+		return left < PageSize && left > 2*recordHeader
+	})
+	record := make([]byte, recordHeader)
+	binary.NativeEndian.PutUint32(record, recordHeader)
+	binary.NativeEndian.PutUint64(record[recordPreviousAt:], uint64(ends[i-1]))
+	record[recordInfoAt] = switchInfo
+	binary.NativeEndian.PutUint32(record[recordCheckAt:], crc32.Checksum(record[:recordCheckAt], castagnoli))
+	data, from := t.TempDir(), protocol.LSN(ends[i]-ends[i]%testSegment)
+	storeWAL(t, data, 1, append(wal[:ends[i]], record...), testSegment)
+	tracker := NewTracker(data)
+	if end, err := tracker.End(); err != nil || end.LSN != from+testSegment {
+		t.Fatalf("the WAL ends at %v, %v", end.Position, err)
+	}
+	if file, until := tracker.Head(protocol.Lineage{{Epoch: 1, End: protocol.MaxLSN}}, 1, from); file != nil {
+		t.Errorf("it has a head up to %d", until)
 	}
 }
 
