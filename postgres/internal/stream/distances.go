@@ -28,7 +28,7 @@ func (d *Distances) To(nodes ...protocol.NodeID) pace.Distance {
 // UsePaths sets the source of the shortest round trips.
 func (d *Distances) UsePaths(paths pace.Trips) { d.paths.Store(&paths) }
 
-// Path is To for decisions. Once it has the shortest round trips, it leaves out queues and the pauses of a busy machine.
+// Path is To for decisions. After UsePaths, it leaves out queues and the pauses of a busy machine.
 func (d *Distances) Path(nodes ...protocol.NodeID) pace.Distance {
 	if d == nil || d.paths.Load() == nil {
 		return d.To(nodes...)

@@ -106,7 +106,8 @@ func TestReceiverGetsTheHeadAndThenThePrimarysWAL(t *testing.T) {
 func TestHeadMayBeAllOfATimeline(t *testing.T) {
 	const command = "START_REPLICATION 0/1000000 TIMELINE 2\x00"
 	notice, next := message('N', "T"), message('T', "columns")+rowOf("3", "0/1000003")
-	for _, up := range []io.Reader{strings.NewReader(notice + next), iotest.OneByteReader(strings.NewReader(notice + next))} {
+	sent := notice + next
+	for _, up := range []io.Reader{strings.NewReader(sent), iotest.OneByteReader(strings.NewReader(sent))} {
 		s := shortcut{own: someWAL{3, []byte("old")}}
 		s.shorten(3, []byte(command))
 		var down bytes.Buffer
@@ -149,7 +150,8 @@ func TestBusyMachineIsNotFar(t *testing.T) {
 		return decide.TurnState{Serving: true, Idle: true, Quorum: everybody,
 			Flushed: func(protocol.NodeID) protocol.LSN { return 0 }}, Names{"s"}
 	}
-	if _, err := u.tryTurn(t.Context(), decide.Move, 2, 3, new(protocol.LSN)); err != nil || d.Far(2) || d.To(2) != farAway {
+	_, err := u.tryTurn(t.Context(), decide.Move, 2, 3, new(protocol.LSN))
+	if err != nil || d.Far(2) || d.To(2) != farAway {
 		t.Errorf("a move: %v; far: %t; waits allow for %v", err, d.Far(2), time.Duration(d.To(2)))
 	}
 }
