@@ -7,7 +7,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -52,9 +51,7 @@ func (db *DB) Drain(ctx context.Context) {
 }
 
 // UseRoundTrips implements failover.DistanceAware.
-func (db *DB) UseRoundTrips(roundTrip func(protocol.NodeID) time.Duration) {
-	db.log.UseRoundTrips(roundTrip)
-}
+func (db *DB) UseRoundTrips(trips failover.RoundTrips) { db.log.UseRoundTrips(trips) }
 
 // StopWrites implements failover.WriteStopper. Transactions that are still open are rolled back.
 func (db *DB) StopWrites(ctx context.Context) error {

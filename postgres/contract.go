@@ -25,12 +25,10 @@ func (db *DB) PrepareQuorum(q protocol.WriteQuorum) {
 }
 
 // UseRoundTrips implements failover.DistanceAware.
-func (db *DB) UseRoundTrips(roundTrip func(protocol.NodeID) time.Duration) {
-	db.server.Distances.Use(roundTrip)
+func (db *DB) UseRoundTrips(trips failover.RoundTrips) {
+	db.server.Distances.Use(trips.Recent)
+	db.server.Distances.UsePaths(trips.Shortest)
 }
-
-// UsePaths implements failover.PathAware.
-func (db *DB) UsePaths(path func(protocol.NodeID) time.Duration) { db.server.Distances.UsePaths(path) }
 
 // Fence implements failover.Database.
 func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {

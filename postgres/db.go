@@ -29,7 +29,6 @@ import (
 var (
 	_ failover.Database          = (*DB)(nil)
 	_ failover.Configurable      = (*DB)(nil)
-	_ failover.PathAware         = (*DB)(nil)
 	_ failover.Drainer           = (*DB)(nil)
 	_ failover.QuorumPreparer    = (*DB)(nil)
 	_ failover.Identifier        = (*DB)(nil)

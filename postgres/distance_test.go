@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
@@ -73,7 +74,8 @@ func farCluster(t *testing.T, settings string) (*cluster, *[4]wire) {
 				return &wiredConn{Conn: conn, wire: &wires[id]}, nil
 			}
 		})
-		db.UseRoundTrips(func(protocol.NodeID) time.Duration { return 100 * time.Millisecond })
+		far := func(protocol.NodeID) time.Duration { return 100 * time.Millisecond }
+		db.UseRoundTrips(failover.RoundTrips{Recent: far, Shortest: far})
 		c.nodes = append(c.nodes, db)
 	}
 	return c.work(settings), wires

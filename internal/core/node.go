@@ -71,10 +71,7 @@ func New(cfg Config) (*Node, error) { return Construct(cfg).Connect() }
 func Construct(cfg Config) *Parts {
 	cfg.Meter = cmp.Or(cfg.Meter, new(pace.Meter))
 	if db, waits := cfg.Database.(failover.DistanceAware); waits {
-		db.UseRoundTrips(cfg.Meter.Trip)
-	}
-	if db, decides := cfg.Database.(failover.PathAware); decides {
-		db.UsePaths(cfg.Meter.Path)
+		db.UseRoundTrips(failover.RoundTrips{Recent: cfg.Meter.Trip, Shortest: cfg.Meter.Path})
 	}
 	e := &env{cfg: cfg, fsm: fsm.New(cfg.Logger.Named("fsm"))}
 	n := &Node{Guard: fencing.NewQuickGuard(cfg.Clock, cfg.Quick), FSM: e.fsm, env: e}

@@ -21,8 +21,8 @@ const (
 var _ failover.DistanceAware = (*DB)(nil)
 
 // UseRoundTrips implements failover.DistanceAware.
-func (db *DB) UseRoundTrips(roundTrip func(protocol.NodeID) time.Duration) {
-	db.trips.Store(new(pace.Trips(roundTrip)))
+func (db *DB) UseRoundTrips(trips failover.RoundTrips) {
+	db.trips.Store(new(pace.Trips(trips.Recent)))
 }
 
 // Distance returns that of the farthest of some nodes, and without arguments that of the farthest of all.

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -22,7 +23,8 @@ func TestReplicaGivesAFarPrimaryTimeForADial(t *testing.T) {
 	}
 	g.start(1, 2)
 	trips := map[protocol.NodeID]time.Duration{1: trip}
-	g.dbs[2].UseRoundTrips(func(id protocol.NodeID) time.Duration { return trips[id] })
+	recent := func(id protocol.NodeID) time.Duration { return trips[id] }
+	g.dbs[2].UseRoundTrips(failover.RoundTrips{Recent: recent})
 	g.promote(1, 1)
 	g.follow(1, 1, 2)
 	if got := <-allowed; got < dialTrips*trip {
@@ -33,7 +35,8 @@ func TestReplicaGivesAFarPrimaryTimeForADial(t *testing.T) {
 func TestFarReplicaGetsMoreBatchesBeforeItsFirstAck(t *testing.T) {
 	g := newGroup(t, 3)
 	g.preload(1)
-	g.dbs[1].UseRoundTrips(func(protocol.NodeID) time.Duration { return 150 * time.Millisecond })
+	recent := func(protocol.NodeID) time.Duration { return 150 * time.Millisecond }
+	g.dbs[1].UseRoundTrips(failover.RoundTrips{Recent: recent})
 	g.promote(1, 1)
 	end, _ := dialNode(t, g, hello{node: 2, epoch: 1}, address(1))
 	for range 5 * nearWindow { // keep-alives are batches too
