@@ -116,10 +116,10 @@ func (s *Messenger) connectForPool(ctx context.Context, p *peer, to protocol.Nod
 // Dial opens a new connection to a node as Call would, and keeps it for later calls. A ballot would otherwise wait
 // three round trips for one.
 //
-// After a whole handshake, the next knocksPerHandshake attempts only knock, if warmCalls connections are open.
+// After a whole handshake, the next knocksPerHandshake attempts only knock, if warmCalls connections are idle.
 func (s *Messenger) Dial(ctx context.Context, to protocol.NodeID) error {
 	p, proto := s.peer(to), ALPNMessage
-	if p.knocks.Add(-1) >= 0 && p.open() >= warmCalls {
+	if p.knocks.Add(-1) >= 0 && p.ready() >= warmCalls {
 		proto = alpnKnock
 	}
 	dialed, err := s.mux.DialNode(ctx, to, s.lookup(to), proto)
@@ -174,11 +174,10 @@ func (s *Messenger) peer(id protocol.NodeID) *peer {
 	return p
 }
 
-// open returns about how many connections are open: the idle ones, and one for each running call.
-func (p *peer) open() int {
+// ready returns the number of idle connections that are alive.
+func (p *peer) ready() (open int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	open := len(p.calls)
 	for _, c := range p.idle {
 		if !c.isDead() {
 			open++

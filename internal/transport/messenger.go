@@ -41,8 +41,9 @@ const (
 	// maxCallsPerPeer bounds the running requests to one peer, and with it the
 	// connections. Further calls wait within their context.
 	maxCallsPerPeer = 16
-	// warmCalls is for how many calls at once Dial keeps connections open: the two of a ballot, and a report.
-	warmCalls = 3
+	// warmCalls is how many idle connections Dial aims at: two for a ballot, one for a report at the same time, and
+	// one that may have ended since the last Dial.
+	warmCalls = 4
 	// clientIdle is when the client closes an idle connection, serverIdle when the
 	// server does. The first is much shorter, so that no request is sent on a
 	// closing connection.

@@ -24,7 +24,7 @@ const (
 	// raftPool is how many idle connections Raft keeps for each peer. It does not close them.
 	raftPool = 3
 	// warmCalls and raftSpares are how many connections a node opens ahead, for messages and for Raft.
-	warmCalls, raftSpares = 3, 2
+	warmCalls, raftSpares = 4, 2
 	// raftTrips is how many round trips Raft waits besides rpcTimeout.
 	raftTrips = 4
 )
