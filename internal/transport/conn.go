@@ -34,6 +34,7 @@ type peerConn struct {
 	trip    time.Duration // of the handshake, on the dialing side. A proxy on the way would answer TCP's sooner
 	settled atomic.Bool   // a first read has succeeded, so the peer has accepted our certificate
 
+	bulk atomic.Bool // see Write
 	once sync.Once
 	err  error
 }
@@ -118,6 +119,18 @@ func (c *peerConn) Read(p []byte) (int, error) {
 		err = c.id.refusedByPeer(err, c.dialed)
 	}
 	return n, err
+}
+
+// bulkBytes is the size of a write from which a connection may fill the queue of its link.
+const bulkBytes = 16 << 10
+
+// Write is tls.Conn.Write. A connection that carries only small messages keeps its congestion control, because BBR
+// holds some of them back every ten seconds.
+func (c *peerConn) Write(p []byte) (int, error) {
+	if len(p) >= bulkBytes && !c.bulk.Swap(true) {
+		keepQueuesShort(c.NetConn())
+	}
+	return c.Conn.Write(p)
 }
 
 // Close closes the TCP connection immediately and frees its place. It does not

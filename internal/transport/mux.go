@@ -532,9 +532,6 @@ func (m *Mux) keep(raw net.Conn, c *peerConn) bool {
 		return false
 	}
 	m.conns[raw] = openConn{proto: c.proto, peer: c}
-	if c.proto == ALPNWAL || c.proto == ALPNRaft { // they carry copies and snapshots too
-		keepQueuesShort(raw)
-	}
 	return true
 }
 

@@ -42,7 +42,7 @@ const minFarTrip = pace.PollBusy / 4
 // queue. BBR keeps it at about one round trip.
 func keepQueuesShort(conn net.Conn) {
 	onSocket(conn, func(fd int, info *unix.TCPInfo) {
-		if time.Duration(info.Rtt)*time.Microsecond >= minFarTrip {
+		if time.Duration(info.Min_rtt)*time.Microsecond >= minFarTrip {
 			_ = unix.SetsockoptString(fd, unix.IPPROTO_TCP, unix.TCP_CONGESTION, "bbr") // otherwise the default stays
 		}
 	})

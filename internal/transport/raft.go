@@ -43,13 +43,14 @@ type RaftConfig struct {
 type RaftTransport struct {
 	*raft.NetworkTransport // for dialing, and for peers without a certificate
 
-	mux      *Mux
-	listener net.Listener
-	config   RaftConfig
-	consumer chan raft.RPC
-	life     context.Context // ends with Close
-	end      context.CancelFunc
-	wg       sync.WaitGroup
+	mux       *Mux
+	listener  net.Listener
+	config    RaftConfig
+	spareIdle time.Duration // see DialSpares; shorter in tests
+	consumer  chan raft.RPC
+	life      context.Context // ends with Close
+	end       context.CancelFunc
+	wg        sync.WaitGroup
 
 	mu     sync.Mutex
 	closed bool
@@ -67,7 +68,7 @@ type peerRaft struct {
 // the Mux.
 func NewRaftTransport(m *Mux, config RaftConfig) *RaftTransport {
 	t := &RaftTransport{
-		mux: m, listener: m.Stream(ALPNRaft), config: config,
+		mux: m, listener: m.Stream(ALPNRaft), config: config, spareIdle: clientIdle,
 		consumer: make(chan raft.RPC),
 		byPeer:   make(map[protocol.NodeID]*peerRaft), spares: make(map[protocol.NodeID][]*spare),
 	}

@@ -23,7 +23,8 @@ func (t *RaftTransport) readySpares() (ready int) {
 	return ready
 }
 
-// A vote takes a connection that was opened before. Spare connections end with the other node, and on demand.
+// A vote takes a connection that was opened before. Spare connections end on demand, with their identity, when nobody
+// asks for them, and with the other node.
 func TestVoteNeedsNoDial(t *testing.T) {
 	noLeaks(t)
 	id, book := identity(t, "right"), &phonebook{}
@@ -58,6 +59,14 @@ func TestVoteNeedsNoDial(t *testing.T) {
 	near.CloseSpares(2)
 	eventually(t, "only the connection of the vote is open", func() bool { return near.mux.Stats().Open == 1 })
 	fill(2*sparesPerPeer + 1)
+	near.mux.Renew(identity(t, "right"))
+	fill(3*sparesPerPeer + 1)
+
+	near.spareIdle = time.Nanosecond
+	near.DialSpares(2)
+	eventually(t, "the end of spare connections that nobody asks for", func() bool { return near.mux.Stats().Open == 1 })
+	near.spareIdle = patience
+	fill(4*sparesPerPeer + 1)
 	if err := far.Close(); err != nil {
 		t.Fatal(err)
 	}
