@@ -33,6 +33,7 @@ func (g *Gossip) restartAt(endpoint netip.AddrPort) error {
 		return nil
 	}
 	g.leave()
+	g.retired.Store(true)
 	g.view.mu.Lock()
 	for _, m := range g.view.nodes {
 		m.Alive = m.Local // the new list reports those that it finds
