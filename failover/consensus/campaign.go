@@ -29,7 +29,8 @@ type campaigns struct {
 	mu    sync.Mutex
 	asked map[protocol.NodeID]question // by peer
 
-	favorite rank // of the last node that this one would vote for, or has begun to vote for
+	favorite rank   // of the last node that this one would vote for, or has begun to vote for
+	term     uint64 // for which
 	since    time.Time
 }
 
@@ -68,11 +69,15 @@ func (r rank) before(other rank) bool {
 		cmp.Compare(r.merit, other.merit), cmp.Compare(other.id, r.id)) > 0
 }
 
-// favor records that this node would vote for a candidate.
-func (c *campaigns) favor(candidate rank) {
+// favor records that this node would vote for a candidate in a term. A candidate that asks for the same term again has
+// found no quorum, and its claim is not renewed: it could otherwise keep those out for ever that would find one.
+func (c *campaigns) favor(candidate rank, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.favorite, c.since = candidate, time.Now()
+	if candidate.id != c.favorite.id || term != c.term {
+		c.since = time.Now()
+	}
+	c.favorite, c.term = candidate, term
 }
 
 // favorsOther reports whether this node would have voted for a node that goes before a candidate, less than hold ago.

@@ -65,7 +65,7 @@ func (c *Consensus) OwnVote(term uint64) (candidate []byte, is bool) {
 	if r == nil || r.State() != raft.Candidate || term != r.CurrentTerm()+1 {
 		return nil, false
 	}
-	t.elections.campaigns.favor(standing(t.local))
+	t.elections.campaigns.favor(standing(t.local), term)
 	t.elections.prospects.stood.Store(term)
 	return t.EncodePeer(ServerID(t.local), t.LocalAddr()), true
 }

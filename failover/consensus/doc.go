@@ -18,7 +18,7 @@
 // # Time
 //
 // A follower notices a dead leader one heartbeat timeout after its last message, plus up to
-// an eighth. Raft alone takes one to three timeouts; see keepTime. The lease is
+// a sixteenth. Raft alone takes one to three timeouts; see keepTime. The lease is
 // slightly shorter than the timeout, so after an ordinary election nobody waits for it.
 //
 // # Use

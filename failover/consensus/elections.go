@@ -27,6 +27,7 @@ type elections struct {
 	knownCommit func() uint64                    // see Options.Committed
 	writeTime   func() time.Duration             // see Options.WriteTime
 	prospect    func() (bool, protocol.Position) // see Options.Prospect
+	lastLeader  atomic.Uint64                    // the last other node that has led
 	timeout     atomic.Int64                     // Raft's configured election timeout, ns; see patience
 }
 
@@ -109,6 +110,7 @@ func (e *elections) passPreVote(rpc raft.RPC, command *raft.RequestPreVoteReques
 //
 // Followers notice a silence at different times, by as much as their distances from the leader differ. The first to
 // notice would be refused, and ask again only after an election timeout. With the longest log, it alone can win.
+// This node waits for the timeout, but not for the random delay of keepTime, which only chooses the first.
 func (e *elections) awaitVerdict(candidate raft.ServerID) bool {
 	r := e.current()
 	for heard := r.LastContact(); ; {
@@ -117,9 +119,15 @@ func (e *elections) awaitVerdict(candidate raft.ServerID) bool {
 			!r.LastContact().Equal(heard) {
 			return true
 		}
+		wait := pace.PollBusy
+		if left := time.Duration(e.heartbeat.Load()) - time.Since(heard); left > 0 {
+			wait = min(wait, left)
+		} else {
+			e.look(r)
+		}
 		select {
 		case <-noticed:
-		case <-time.After(pace.PollBusy):
+		case <-time.After(wait):
 		case <-e.done:
 			return false
 		}
@@ -167,7 +175,7 @@ func (e *elections) preVote(rpc raft.RPC, command *raft.RequestPreVoteRequest) {
 	select {
 	case reply := <-answer:
 		if a, is := reply.Response.(*raft.RequestPreVoteResponse); is && a.Granted {
-			e.campaigns.favor(rankOf(ParseServerID(raft.ServerID(command.ID)), command))
+			e.campaigns.favor(rankOf(ParseServerID(raft.ServerID(command.ID)), command), command.Term)
 		}
 		e.reply(rpc, reply)
 	case <-e.done:

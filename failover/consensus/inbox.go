@@ -80,6 +80,7 @@ func (in *inbox) pass(rpc raft.RPC) bool {
 	case *raft.AppendEntriesRequest:
 		if command.Term >= in.current().CurrentTerm() {
 			in.elections.candidacy.end()
+			in.elections.lastLeader.Store(uint64(ParseServerID(raft.ServerID(command.ID))))
 		}
 		return in.replication.pass(rpc, command, in.handAndWait)
 	case *raft.InstallSnapshotRequest:

@@ -13,9 +13,9 @@ const (
 	// beatsPerTimeout is how many heartbeats a leader sends within the heartbeat timeout. So a leader can pause for
 	// four fifths of it at any moment, and stay leader.
 	beatsPerTimeout = 5
-	// staggerParts spreads the followers' patience over an eighth of the heartbeat timeout. They get their heartbeats
-	// at the same moment, so all of them would otherwise stand at once and split the vote.
-	staggerParts = 8
+	// staggerParts spreads the followers' patience over a sixteenth of the heartbeat timeout. They get their heartbeats
+	// at the same moment, so all of them would otherwise stand at once. The first one ends the delay of the others.
+	staggerParts = 16
 )
 
 // keepTime sends the heartbeats of a leader on the node's tick, and makes a follower notice in time that they end.

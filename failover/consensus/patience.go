@@ -1,12 +1,14 @@
 package consensus
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -22,13 +24,32 @@ const (
 // patience returns how long a candidate waits for votes at least. On a slow disk or at a distance, a vote takes
 // longer than the configured election timeout. All candidates would then begin the next term before they get the votes
 // of the last one, again and again.
-func (e *elections) patience() time.Duration {
-	return max(time.Duration(e.timeout.Load()), e.voteTime(tripsPerVote))
+func (e *elections) patience() time.Duration { return e.patienceAt(e.quorumDistance()) }
+
+func (e *elections) patienceAt(d pace.Distance) time.Duration {
+	return max(time.Duration(e.timeout.Load()), e.voteTime(tripsPerVote*time.Duration(d)))
 }
 
-// voteTime returns the time for the writes of a vote, and for some round trips to the farthest node.
-func (e *elections) voteTime(trips time.Duration) time.Duration {
-	return min(writesPerVote*e.writeTime()+trips*time.Duration(e.trips.To()), maxPatience)
+// voteTime returns the time for the writes of a vote, and for messages that travel so long.
+func (e *elections) voteTime(travel time.Duration) time.Duration {
+	return min(writesPerVote*e.writeTime()+travel, maxPatience)
+}
+
+// quorumDistance returns the distance of the nearest quorum, if possible without the last leader, whose silence is the
+// usual reason for an election.
+func (e *elections) quorumDistance() pace.Distance {
+	voters, leader := votersOf(e.current()), protocol.NodeID(e.lastLeader.Load())
+	var others []pace.Distance
+	for _, id := range voters {
+		if id != e.local && (id != leader || len(voters) < 3) {
+			others = append(others, e.trips.To(id))
+		}
+	}
+	slices.Sort(others)
+	if needed := len(voters) / 2; needed > 0 {
+		return others[needed-1]
+	}
+	return pace.Near
 }
 
 // minExclusive is the shortest time for which a pre-vote is exclusive. On an ordinary disk and among near nodes
@@ -39,7 +60,7 @@ const minExclusive = pace.Tick
 // On a slow disk or at a distance, all followers would otherwise stand before the first candidate asks for its votes,
 // and nobody would win. A pre-vote binds nobody, so a wrong refusal costs only that time.
 func (e *elections) exclusive() time.Duration {
-	if hold := e.voteTime(2); hold >= minExclusive {
+	if hold := e.voteTime(2 * time.Duration(e.quorumDistance())); hold >= minExclusive {
 		return hold
 	}
 	return 0

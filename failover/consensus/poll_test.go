@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 func preVoteOf(id raft.ServerID, term, index uint64) *raft.RequestPreVoteRequest {
@@ -92,6 +94,43 @@ func TestPreVoteWaitsForTheVerdictOnTheLeader(t *testing.T) {
 		early.cons.Leave()
 		if synctest.Wait(); !ask() {
 			t.Error("refused, although the leader has never been heard of again")
+		}
+	})
+}
+
+// A candidate that finds no quorum asks for the same term again and again. That keeps no other candidate out.
+func TestHopelessCandidateRenewsNoClaim(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const hold = time.Second
+		var c campaigns
+		first, second := rankOf(1, preVoteOf("1", 7, 9)), rankOf(2, preVoteOf("2", 7, 9))
+		for i, want := range []bool{true, true, false, false} {
+			if c.favor(first, 7); c.favorsOther(second, hold) != want {
+				t.Errorf("after request %d the other candidate is kept out: %v, want %v", i+1, !want, want)
+			}
+			<-time.After(hold * 6 / 10)
+		}
+		if c.favor(first, 8); !c.favorsOther(second, hold) {
+			t.Error("a request for another term has no claim")
+		}
+	})
+}
+
+// An election waits for the nodes that it needs: not for the silent leader, nor for those beyond a quorum.
+func TestPatienceFollowsTheNearestQuorum(t *testing.T) {
+	inCluster(t, 5, func(t *testing.T, all []*member) {
+		lead(t, all[0])
+		synctest.Wait()
+		trips := map[protocol.NodeID]time.Duration{9: time.Second} // it has no vote
+		for i, m := range all {
+			trips[m.trans.local] = time.Duration(i) * 100 * time.Millisecond
+		}
+		e := &elections{writeTime: func() time.Duration { return 0 }, host: &host{local: all[1].trans.local,
+			trips: func(id protocol.NodeID) time.Duration { return trips[id] }}}
+		e.raft.Store(all[1].raft)
+		e.lastLeader.Store(all[1].trans.elections.lastLeader.Load())
+		if got, want := e.patience(), tripsPerVote*300*time.Millisecond; got != want {
+			t.Errorf("the patience is %v, want %v", got, want)
 		}
 	})
 }

@@ -52,7 +52,8 @@ func (c *Consensus) Transfer(ctx context.Context, to protocol.NodeID) error {
 		return fmt.Errorf("transfer leadership: node %d is not another voter", to)
 	}
 	leads := func() bool { return r.State() == raft.Leader && r.CurrentTerm() == term }
-	patience := c.transport.elections.patience() // not Raft's, which a leader has raised; see beat
+	e := c.transport.elections
+	patience := e.patienceAt(max(e.quorumDistance(), e.trips.To(to))) // not Raft's, which a leader has raised; see beat
 	// After one more entry, the others would refuse their votes to a target that lacks it.
 	limited, cancel := context.WithTimeout(ctx, patience)
 	release, err := c.proposals.hold(limited, c.done)
