@@ -30,7 +30,7 @@ func (k *Timekeeper) Latest() fsm.Timing {
 // latest is Latest for a timing of this node. It also returns the revision if the result is the committed timing.
 func (k *Timekeeper) latest(own *times) (_ fsm.Timing, revision uint64) {
 	committed, revision := k.state().Timing()
-	if revision == 0 || revision < own.revision || own.basis().Commits(revision) {
+	if revision == 0 || revision < own.revision || own.basisAt(committed, revision).Commits(revision) {
 		return own.timing(), 0
 	}
 	return committed, revision
@@ -73,6 +73,25 @@ func (r *Reports) trailing() (nodes []protocol.NodeID) {
 	return nodes
 }
 
+// lastHeirs returns the succession.Table.Heirs of the driver's last table.
+func (r *Reports) lastHeirs() []protocol.NodeID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.heirs
+}
+
+// arriving returns those of some nodes that have no vote, or whose databases are being copied.
+func (k *Timekeeper) arriving(nodes []protocol.NodeID) []protocol.NodeID {
+	voters := k.raft.Voters()
+	return slices.DeleteFunc(nodes, func(id protocol.NodeID) bool {
+		r, _ := k.reportOf(id)
+		if id == k.cfg.Local {
+			r.Database = k.reports.Condition()
+		}
+		return slices.Contains(voters, id) && (r.Database == nil || r.Database.Copy == nil)
+	})
+}
+
 // PrimaryTimeout returns the health check timeout that the primary uses, 0 if that is unknown.
 func (k *Timekeeper) PrimaryTimeout() time.Duration {
 	primary := k.driver.Status().Primary
@@ -91,7 +110,8 @@ func (k *Timekeeper) choose() error {
 	own, status := k.times.Load(), k.driver.Status()
 	latest, revision := k.latest(own)
 	s := plan.Situation{Measurements: k.measurements(), Now: time.Now(), Epoch: status.Epoch,
-		Timeout: latest.CheckTimeout, Own: own.settings.CheckTimeout, Trailing: k.reports.trailing()}
+		Timeout: latest.CheckTimeout, Own: own.settings.CheckTimeout, Trailing: k.reports.trailing(),
+		Arriving: k.arriving(append(k.listed(), k.cfg.Local)), Heirs: k.reports.lastHeirs()}
 	leader, _ := k.raft.Leader()
 	if leader == status.Primary && (leader != k.cfg.Local || status.Role == protocol.RolePrimary) {
 		s.Primary = leader
@@ -99,7 +119,7 @@ func (k *Timekeeper) choose() error {
 	k.gauge(s, leader)
 	choice, before := k.chooser.Next(s), k.choice.load()
 	k.choice.store(choice)
-	if warning := k.Warning(); warning != "" && before.Short.Cause == "" {
+	if warning := k.Warning(); warning != "" && before.Short.Cause == "" && before.SlowDisk == protocol.NoNode {
 		k.cfg.Logger.Warn(warning)
 	}
 	if choice.Do == "" || !latest.Automatic {
@@ -133,7 +153,7 @@ func (k *Timekeeper) gauge(s plan.Situation, leader protocol.NodeID) {
 	}
 	// The first primary creates its database, which says nothing about the disk at work.
 	if took := k.disk.takeSlowest(); k.state().Established() != 0 || leader == protocol.NoNode {
-		k.chooser.Wrote(s.Now, took)
+		k.chooser.Wrote(s, took)
 	}
 	strain := k.chooser.Strain(s.Now, s.Measurements)
 	if strain.Disk > plan.Shortest/(2*plan.WritesPerTimeout) { // among many writes, a rare slow one does not count
@@ -145,9 +165,13 @@ func (k *Timekeeper) gauge(s plan.Situation, leader protocol.NodeID) {
 
 // Warning returns a warning if the timeout is too short, and the cluster cannot raise it. Otherwise it returns "".
 func (k *Timekeeper) Warning() string {
-	need, latest := k.choice.load().Short, k.Latest()
+	choice, latest := k.choice.load(), k.Latest()
+	need := choice.Short
 	begin := fmt.Sprintf("the health check timeout of %v is too short, because %v: ", latest.CheckTimeout, need)
 	switch raised := need.From(latest.CheckTimeout); {
+	case !need.Exceeds(latest.CheckTimeout) && choice.SlowDisk != protocol.NoNode:
+		return fmt.Sprintf("the health check timeout of %v is too short for the disk of node %s: the cluster chooses no "+
+			"longer one for a single disk, so relieve or replace it", latest.CheckTimeout, choice.SlowDisk)
 	case !need.Exceeds(latest.CheckTimeout), latest.Automatic && raised > latest.CheckTimeout:
 		return ""
 	case raised == latest.CheckTimeout:

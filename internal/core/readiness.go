@@ -95,8 +95,9 @@ type Reports struct {
 	narrow []protocol.NodeID // likewise
 	others map[protocol.NodeID]*reported
 
-	detour string // as of the last table
-	obeyed order  // the last one of a predecessor of this node
+	detour string            // as of the last table
+	heirs  []protocol.NodeID // likewise
+	obeyed order             // the last one of a predecessor of this node
 }
 
 // reported is the last readiness of another node.
@@ -321,7 +322,7 @@ func (r *Reports) Describe(t *succession.Table) {
 		t.Nodes[id] = n
 	}
 	t.Nodes[t.Local], t.Chosen = own, r.chosen(history)
-	r.detour = t.Detour()
+	r.detour, r.heirs = t.Detour(), t.Heirs()
 }
 
 // Links returns the nodes that another one hears, nil if it may not have asked any yet. It only tells slow links from

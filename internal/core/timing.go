@@ -37,6 +37,22 @@ func (t *times) basis() plan.Basis {
 	return plan.Basis{Revision: t.revision, Reset: t.reset != nil}
 }
 
+// basisAt is basis beside a committed timing. What the cluster has chosen does not undo the reset of an operator.
+func (t *times) basisAt(committed fsm.Timing, revision uint64) plan.Basis {
+	if t.origin.Gentle {
+		return t.basis()
+	}
+	return t.basis().Over(revision, ordered(committed, revision))
+}
+
+// ordered returns the revision of the last timing that somebody has asked for, up to a committed one.
+func ordered(committed fsm.Timing, revision uint64) uint64 {
+	if committed.Gentle {
+		return committed.Ordered
+	}
+	return revision
+}
+
 // timing returns t in the form in which it is committed.
 func (t *times) timing() fsm.Timing {
 	own, s := t.origin, t.settings
@@ -136,7 +152,7 @@ func (k *Timekeeper) adopt(ctx context.Context, revision uint64) error {
 			return err
 		}
 		committed, latest := k.state().Timing()
-		if !k.times.Load().basis().Adopts(latest) {
+		if !k.times.Load().basisAt(committed, latest).Adopts(latest) {
 			return nil
 		}
 		leader, _ := k.raft.Leader()
@@ -216,16 +232,18 @@ func (k *Timekeeper) spread() {
 		v, own := k.view(), k.times.Load()
 		committed, revision := k.state().Timing()
 		leader, _ := k.raft.Leader()
-		rollout.Begin(v, plan.Timings{Own: own.basis(), Revision: revision, HasLeader: leader != protocol.NoNode,
+		rollout.Begin(v, plan.Timings{Own: own.basisAt(committed, revision), Revision: revision,
+			HasLeader: leader != protocol.NoNode,
 			Same:      k.uses(own),
 			Shorter:   committed.CheckTimeout < own.settings.CheckTimeout,
 			Automatic: committed.Automatic, Gentle: committed.Gentle, Danger: k.choice.load().Danger,
-			Lapsed: v.Primary && !k.leased(v.Epoch)})
-		var followers time.Duration
-		if committed.Gentle && own.basis().Adopts(revision) {
-			followers = committed.CheckTimeout
+			Lapsed: v.Primary && !k.leased(v.Epoch), Stays: len(k.reports.lastHeirs()) == 0})
+		var reported []time.Duration
+		for _, id := range v.Listed {
+			r, _ := k.reportOf(id)
+			reported = append(reported, r.CheckTimeout)
 		}
-		k.raft.BeatFor(followers)
+		k.raft.BeatFor(plan.BeatFor(k.Latest().CheckTimeout, reported...))
 		wait = pace.Next(k.cfg.Local, pace.Poll)
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
 			if !k.delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
@@ -270,6 +288,9 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 
 // commit commits a timing in place of a revision, unless an operator or another node was faster.
 func (k *Timekeeper) commit(t fsm.Timing, revision uint64) error {
+	if t.Gentle {
+		t.Ordered = ordered(k.state().Timing()) // that of revision, or the entry is refused
+	}
 	write, err := fsm.TimingCommand(t)
 	if err == nil {
 		_, err = k.proposer.propose(k.life, write, &revision)

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,6 +24,20 @@ const roundTripSamples = 4
 type timingSurvey struct {
 	RoundTrips map[protocol.NodeID]time.Duration `json:"round_trips"` // to the voters that answer
 	Revision   uint64                            `json:"revision"`    // the latest that the node knows
+}
+
+// resetOrder is the payload of protocol.ForwardResetTiming. An older version would pin an automatic timing. So that is
+// in a field which it does not know, and it refuses the order.
+type resetOrder struct {
+	AdoptedTiming
+	Chosen *AdoptedTiming `json:"chosen,omitempty"`
+}
+
+func orderReset(t AdoptedTiming) resetOrder {
+	if t.Automatic {
+		return resetOrder{Chosen: &t}
+	}
+	return resetOrder{AdoptedTiming: t}
 }
 
 // survey measures for at most half of the time that ctx has left.
@@ -134,7 +149,7 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 		return nil, refuse("%s", change.Refusal())
 	}
 	_, invalid := fsm.TimingCommand(t)
-	payload, err := json.Marshal(AdoptedTiming{Timing: t, Revision: revision})
+	payload, err := json.Marshal(orderReset(AdoptedTiming{Timing: t, Revision: revision}))
 	if err := errors.Join(invalid, err); err != nil {
 		return nil, refuse("%v", err)
 	}
@@ -151,10 +166,11 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 
 // serveReset answers protocol.ForwardResetTiming.
 func (k *Timekeeper) serveReset(ctx context.Context, payload []byte) error {
-	var t AdoptedTiming
-	if err := json.Unmarshal(payload, &t); err != nil {
+	var order resetOrder
+	if err := json.Unmarshal(payload, &order); err != nil {
 		return err
 	}
+	t := *cmp.Or(order.Chosen, &order.AdoptedTiming)
 	if t.CheckInterval <= 0 || t.CheckTimeout <= t.CheckInterval || t.ElectionTimeout <= t.CheckTimeout {
 		return fmt.Errorf("the timing %s is invalid", payload)
 	}

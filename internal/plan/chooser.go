@@ -16,6 +16,8 @@ const (
 	urgentAfter = 3 * pace.PollSlow
 	// loadAfter is how long replicas trail in a bulk load at least. Behind a lost packet they do so for a moment.
 	loadAfter = pace.PatienceShort
+	// leaveAfter is how long a far primary has for its handover to a nearer node, before the timeout has to suit it.
+	leaveAfter = pace.Memory
 	// lowerAfter is how long a shorter timeout must have been enough, with all voters: a day, with its backups and peaks.
 	lowerAfter = 24 * 6 * pace.MemoryLong
 )
@@ -29,6 +31,8 @@ type Situation struct {
 	Timeout  time.Duration     // of the cluster, as far as this node knows
 	Own      time.Duration     // that this node uses
 	Trailing []protocol.NodeID // the nodes whose databases advance, well behind that of this node
+	Arriving []protocol.NodeID // the nodes that have no vote yet, or whose databases are being copied
+	Heirs    []protocol.NodeID // see succession.Table.Heirs
 }
 
 // ChoiceAction is what a node does with a Choice.
@@ -47,7 +51,9 @@ type Choice struct {
 	Why     string
 	// Short is the need for which the timeout has been too short for some time, zero if there is none.
 	Short Need
-	// Danger means that this node is primary, and may lose its lease with the timeout that it uses.
+	// SlowDisk is the only node whose disk needs a longer timeout than the cluster chooses for one disk, or NoNode.
+	SlowDisk protocol.NodeID
+	// Danger means that this node is primary, and that its own timeout may cost its lease, now or without any one voter.
 	Danger bool
 }
 
@@ -64,20 +70,27 @@ type Chooser struct {
 	served         time.Time // when a primary had last lasted
 	trail, trailed time.Time // since when the replicas trail, and when they last did
 	loaded         time.Time // when they last had for loadAfter
+	filled         time.Time // when a node last trailed or arrived
+	far            time.Time // since when this primary has been too far for the timeout
 	short, quiet   time.Time // since when the timeout has been too short, or longer than needed; zero: it is not
 	peak           Need      // since quiet
 }
 
 // Next returns what to do now.
 func (c *Chooser) Next(s Situation) Choice {
-	need, primary := s.Need(), s.Primary == s.Local
-	var choice Choice
-	if primary { // it may be farther away than the best leader
-		trip := s.reach(s.Local, s.heard())
-		need = need.or(Need{chosenTrips * trip, ByRoundTrip, trip})
-		choice.Danger = c.endangered(s)
-	}
+	need, primary := s.Need().or(c.placed(s)), s.Primary == s.Local
 	leaderless := c.leaderless(s) && slices.Contains(s.Voters, s.Local)
+	var choice Choice
+	if primary {
+		exposed := c.exposed(s)
+		choice.Danger = c.endangered(s) || exposed
+	}
+	disks, slow := s.disks()
+	if leaderless { // the election may be waiting for that one disk
+		need = need.or(disks)
+	} else if s.Timeout >= loneDisk && disks.Exceeds(s.Timeout) {
+		choice.SlowDisk = slow
+	}
 	patience := raiseAfter
 	if choice.Danger || leaderless {
 		patience = urgentAfter
@@ -101,6 +114,36 @@ func (c *Chooser) Next(s Situation) Choice {
 		choice.Do, choice.Timeout, choice.Why = CommitChoice, c.peak.Step(), "that was enough for a whole day"
 	}
 	return choice
+}
+
+// placed returns the need that follows from where this node is, if it is primary. A node that has won an election far
+// from the others makes way for a nearer heir, so the timeout only has to suit that one.
+func (c *Chooser) placed(s Situation) Need {
+	var trip time.Duration
+	heard := s.heard()
+	if s.Primary == s.Local {
+		trip = s.reach(s.Local, heard)
+	}
+	if !lasts(&c.far, s.Now, tripNeed(trip).Exceeds(s.Timeout), leaveAfter) {
+		for _, id := range only(heard, func(id protocol.NodeID) bool { return slices.Contains(s.Heirs, id) }) {
+			trip = min(trip, s.reach(id, heard))
+		}
+	}
+	return tripNeed(trip)
+}
+
+// exposed reports whether the loss of one voter would leave a majority that is too far for the timeout of this node.
+// That waits until the cluster has the timeout for it, so one handover is enough. It also waits for the end of loads
+// and copies: their queues look like distance, and a handover would abort them.
+func (c *Chooser) exposed(s Situation) bool {
+	if slices.ContainsFunc(s.heard(), func(id protocol.NodeID) bool {
+		return slices.Contains(s.Trailing, id) || slices.Contains(s.Arriving, id)
+	}) {
+		c.filled = s.Now
+	}
+	need := s.Trips()
+	return s.Own < min(s.Timeout, TripsPerTimeout*need.Measured) && need.From(s.Timeout) == s.Timeout &&
+		s.Now.Sub(c.filled) >= urgentAfter
 }
 
 // endangered reports whether this primary may soon lose its lease.

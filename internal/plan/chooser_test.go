@@ -63,6 +63,9 @@ func TestNeededTimeouts(t *testing.T) {
 		"beyond the ladder":              {onALine(0, 0, 2000), 5000},
 		"a slow disk among three":        {onALine(0, 0, 0).with(Strain{Disk: 120 * ms}, 3), 750},
 		"a slow disk among five":         {onALine(0, 0, 0, 0, 0).with(Strain{Disk: 120 * ms}, 3), 250},
+		"one very slow disk":             {onALine(0, 0, 0).with(Strain{Disk: time.Second}, 3), 1000},
+		"the same, and a node is down":   {onALine(0, 0, 0).with(Strain{Disk: time.Second}, 3).lacking(2), 1000},
+		"two very slow disks":            {onALine(0, 0, 0).with(Strain{Disk: time.Second}, 2, 3), 5000},
 		"late heartbeats":                {onALine(0, 0, 0).with(Strain{Late: 340 * ms}, 2), 1500},
 		"busy machines":                  {onALine(0, 0, 0).with(Strain{Late: 60 * ms, Busy: 35 * ms}, 1), 500},
 		"a machine that runs tests":      {onALine(0, 0, 0).with(Strain{50 * ms, 80 * ms, 25 * ms}, 1, 2, 3), 250},
@@ -137,7 +140,7 @@ func TestChoicesAreFew(t *testing.T) {
 			}
 			s.Measurements = m.lacking(protocol.NodeID(2 + rng.IntN(20)))
 			c.Beat(*s, 2, late)
-			c.Wrote(s.Now, write)
+			c.Wrote(*s, write)
 		})
 		if changes += len(all) - 1; !slices.IsSorted(all) || len(slices.Compact(slices.Clone(all))) != len(all) {
 			t.Errorf("seed %d: %v", seed, all)
@@ -145,6 +148,81 @@ func TestChoicesAreFew(t *testing.T) {
 	}
 	if changes < 16 {
 		t.Errorf("only %d changes, so the test shows nothing", changes)
+	}
+}
+
+func TestOneSlowDiskIsNamedUnlessNoPrimaryLasts(t *testing.T) {
+	for primary, want := range map[protocol.NodeID]Choice{1: {SlowDisk: 3},
+		protocol.NoNode: {Do: ResetChoice, Timeout: MaxUnattended}} {
+		var c Chooser
+		var got Choice
+		for second := range int64(30) {
+			got = c.Next(Situation{Measurements: onALine(0, 0, 0).with(Strain{Disk: time.Second}, 3),
+				Now: time.Unix(second, 0), Primary: primary, Timeout: loneDisk, Own: loneDisk})
+		}
+		if got.Do != want.Do || got.Timeout != want.Timeout || got.SlowDisk != want.SlowDisk {
+			t.Errorf("with the primary %d: %+v, want %+v", primary, got, want)
+		}
+	}
+}
+
+// A copy keeps a disk and a machine busy. That counts neither then, nor when the node has got its vote.
+func TestCopyRaisesNoTimeout(t *testing.T) {
+	for _, copied := range []protocol.NodeID{1, 2} {
+		all := chooseFor(t, 120, Shortest, func(c *Chooser, s *Situation) {
+			if s.Measurements = onALine(0, 1, 2); s.Now.Unix() >= 60 {
+				return
+			}
+			if s.Arriving = (ids{copied}); copied == s.Local {
+				c.Wrote(*s, time.Second)
+			} else {
+				c.Beat(*s, copied, 200*time.Millisecond)
+			}
+		})
+		if len(all) > 1 {
+			t.Errorf("the copy of node %d gives the timeouts %v", copied, all)
+		}
+	}
+}
+
+func TestDistanceAloneIsNoStrain(t *testing.T) {
+	if got := new(Gauge).Strain(time.Unix(0, 0), onALine(240, 0, 1, 2, 3)); got != (Strain{}) {
+		t.Errorf("a far node that has never led reports %+v", got)
+	}
+}
+
+// The primary is far from four near voters.
+func TestFarPrimaryRaisesTheTimeoutOnlyIfItStays(t *testing.T) {
+	for _, c := range []struct {
+		heirs            ids
+		seconds, changes int
+	}{{ids{2}, 55, 0}, {ids{2}, 70, 1}, {nil, 5, 1}} {
+		all := chooseFor(t, c.seconds, Shortest, func(_ *Chooser, s *Situation) {
+			s.Measurements, s.Heirs = onALine(70, 0, 1, 2, 3), c.heirs
+		})
+		if len(all)-1 != c.changes {
+			t.Errorf("%+v: %v", c, all)
+		}
+	}
+}
+
+// The cluster has raised its timeout for a far node, and the primary has kept its own.
+func TestPrimaryIsInDangerIfItsTimeoutAllowsForNoLoss(t *testing.T) {
+	for name, c := range map[string]struct {
+		Situation
+		want bool
+	}{
+		"four round trips fit":    {Situation{Measurements: onALine(0, 0, 62)}, false},
+		"they do not":             {Situation{Measurements: onALine(0, 0, 63)}, true},
+		"another raise is due":    {Situation{Measurements: onALine(0, 0, 400)}, false},
+		"a load fills the link":   {Situation{Measurements: onALine(0, 0, 240), Trailing: ids{3}}, false},
+		"a copy does":             {Situation{Measurements: onALine(0, 0, 240), Arriving: ids{3}}, false},
+		"a node that never votes": {Situation{Measurements: onALine(0, 0, 240), Arriving: ids{4}}, true},
+	} {
+		c.Now, c.Primary, c.Timeout, c.Own = time.Unix(0, 0), 1, 2*time.Second, Shortest
+		if got := new(Chooser).Next(c.Situation).Danger; got != c.want {
+			t.Errorf("%s: %v", name, got)
+		}
 	}
 }
 
@@ -171,7 +249,7 @@ func TestNoOutageRaisesTheTimeout(t *testing.T) {
 				victim = protocol.NodeID(2 + rng.IntN(len(places)-1))
 				length = time.Duration(rng.Int64N(int64([]time.Duration{s.Timeout, 25 * time.Second}[rng.IntN(2)])))
 				c.Beat(*s, victim, length)
-				c.Wrote(s.Now, length)
+				c.Wrote(*s, length)
 			case since < length && since < 5*time.Second: // its last report still counts
 				s.Strains[victim] = Strain{Disk: time.Second, Late: time.Second}
 			case since < length:

@@ -22,6 +22,8 @@ const (
 	chosenTrips = 2 * TripsPerTimeout
 	// WritesPerTimeout is how many slow writes must fit into the timeout. A vote waits for that many.
 	WritesPerTimeout = 5
+	// loneDisk is the longest timeout that the disk of a single node calls for. The others can elect without that node.
+	loneDisk = 4 * Shortest
 	// delaysPerTimeout is how many recurring delays of heartbeats fit into it. A lease lapses at 0.59 of the timeout.
 	delaysPerTimeout = 4
 	// busyDelay is the usual delay, beyond the round trip, that marks a machine without a free core. The rare pauses of
@@ -46,6 +48,8 @@ type Need struct {
 	Cause    Cause
 	Measured time.Duration
 }
+
+func tripNeed(trip time.Duration) Need { return Need{chosenTrips * trip, ByRoundTrip, trip} }
 
 func (n Need) or(other Need) Need {
 	if other.Timeout > n.Timeout {
@@ -172,14 +176,28 @@ func (m Measurements) Trips() Need {
 			trip = max(trip, m.bestReach(without(heard, lost)))
 		}
 	}
-	return Need{chosenTrips * trip, ByRoundTrip, trip}
+	return tripNeed(trip)
 }
 
-// Need returns the timeout that the cluster needs now.
+func (m Measurements) write(id protocol.NodeID) time.Duration { return m.Strains[id].Disk }
+
+// disks returns the need that follows from slow writes, and the node whose disk has that need if no other disk does.
+func (m Measurements) disks() (need Need, lone protocol.NodeID) {
+	heard := m.heard()
+	write := nth(m.covered(), heard, m.write)
+	need = Need{WritesPerTimeout * write, ByDisk, write}
+	if slow := only(heard, func(id protocol.NodeID) bool { return m.write(id) >= write }); len(slow) == 1 {
+		lone = slow[0]
+	}
+	return need, lone
+}
+
+// Need returns the timeout that the cluster needs now, while it has a primary.
 func (m Measurements) Need() Need {
 	heard := m.heard()
-	write := nth(m.covered(), heard, func(id protocol.NodeID) time.Duration { return m.Strains[id].Disk })
-	need := m.Trips().or(Need{WritesPerTimeout * write, ByDisk, write})
+	need, _ := m.disks()
+	need.Timeout = min(need.Timeout, max(loneDisk, WritesPerTimeout*nth(len(heard)-1, heard, m.write)))
+	need = m.Trips().or(need)
 	for _, id := range heard {
 		need = need.or(m.Strains[id].delays())
 	}

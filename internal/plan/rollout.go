@@ -1,6 +1,10 @@
 package plan
 
-import "github.com/aiondb/aiondb-ha/protocol"
+import (
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
 
 // handOverTries is how often a primary tries to hand over before it adopts a timing
 // itself. Then the cluster has no primary until the next election.
@@ -18,8 +22,8 @@ const handOverTries = 3
 //	shorter timeouts: one node adopts them, the primary hands over to it, then the others do
 //
 // A gentle change is one that nobody has asked for, so clients must not notice it. The others adopt it at once. The
-// primary sends heartbeats often enough for them, and adopts it when its epoch has ended. It hands over only if its
-// lease is in danger.
+// primary adopts it when its epoch has ended, and beats for them meanwhile (see BeatFor). It hands over only if its
+// lease is in danger. A primary without an heir begins a new epoch instead.
 type Rollout struct {
 	epoch   protocol.Epoch
 	adopted map[protocol.NodeID]uint64 // the revision that each node has adopted, by its answer in this epoch
@@ -41,6 +45,7 @@ type Timings struct {
 	Gentle    bool // and nobody has asked for that
 	Danger    bool // see Choice
 	Lapsed    bool // this node is primary, and its lease is not valid now
+	Stays     bool // it has no heir; see succession.Table.Heirs
 }
 
 // TimingAction is what a TimingStep does.
@@ -92,11 +97,11 @@ func (r *Rollout) Begin(v View, t Timings) {
 		add(Adopt, without(v.Listed, v.Voters...)...) // they come last, because they cause no election
 	case t.Automatic && !t.Shorter && t.Danger:
 		add(Adopt, others...)
-		r.tries++
-		if !t.Lapsed && len(others) > 0 { // a handover takes a lease
+		inPlace := t.Stays || t.Lapsed // a handover takes a lease
+		if !inPlace {
 			add(HandOver, protocol.NoNode)
 		}
-		if t.Lapsed || r.tries >= handOverTries || len(others) == 0 {
+		if r.tries++; inPlace || r.tries >= handOverTries {
 			add(Adopt, v.Local)
 		}
 	default:
@@ -110,6 +115,17 @@ func (r *Rollout) Begin(v View, t Timings) {
 			add(Adopt, v.Local)
 		}
 	}
+}
+
+// BeatFor returns the timeout for which a leader sends its heartbeats: the shortest of the cluster's and of those that
+// the nodes report. So no order of changes and adoptions leaves a follower with too few.
+func BeatFor(cluster time.Duration, reported ...time.Duration) time.Duration {
+	for _, timeout := range reported {
+		if timeout > 0 { // an older version reports none
+			cluster = min(cluster, timeout)
+		}
+	}
+	return cluster
 }
 
 // Next returns the next step of the round, and false at its end.

@@ -50,14 +50,18 @@ type Gauge struct {
 	beats  map[protocol.NodeID]series // by follower, without the round trip, which may change
 }
 
-// Wrote takes the duration of a write.
-func (g *Gauge) Wrote(now time.Time, took time.Duration) { g.writes.note(now, took) }
+// Wrote takes the duration of a write. Here and in Beat, a node that arrives does not count: its copy keeps it busy.
+func (g *Gauge) Wrote(at Situation, took time.Duration) {
+	if !slices.Contains(at.Arriving, at.Local) {
+		g.writes.note(at.Now, took)
+	}
+}
 
 // Beat takes how late a follower has answered a heartbeat of this node. A delay beyond the timeout of the cluster is an
 // outage, and no measure of the load.
 func (g *Gauge) Beat(at Situation, follower protocol.NodeID, late time.Duration) {
 	trip, _ := at.Distances.Between(at.Local, follower)
-	if late > min(at.Timeout, trip+longestDelay) {
+	if late > min(at.Timeout, trip+longestDelay) || slices.Contains(at.Arriving, follower) {
 		return
 	}
 	if g.beats == nil {
@@ -83,7 +87,7 @@ func (g *Gauge) strain(now time.Time, m Measurements, voters int) Strain {
 		Disk: g.writes.in(usual, now),
 		Late: nth(voters-1, followers, func(id protocol.NodeID) time.Duration {
 			excess, trip := late(id, recurring)
-			return excess + trip
+			return excess + min(trip, excess) // a longer round trip is a matter of Trips and of the primary's place
 		}),
 		Busy: nth(voters-1, followers, func(id protocol.NodeID) time.Duration {
 			excess, trip := late(id, usual)

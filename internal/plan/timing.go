@@ -78,5 +78,14 @@ func (b Basis) Adopts(committed uint64) bool { return committed > b.Revision }
 // not undo a later change with its reset.
 func (b Basis) Commits(committed uint64) bool { return b.Reset && committed <= b.Revision }
 
+// Over returns the basis of an operator's reset beside the committed timing of a revision. ordered is the revision of
+// the last committed timing that somebody has asked for. The reset also replaces what the cluster has chosen since.
+func (b Basis) Over(committed, ordered uint64) Basis {
+	if b.Commits(ordered) {
+		return b.AfterReset(committed)
+	}
+	return b
+}
+
 // AfterReset returns the basis after a reset. surveyed is the latest revision that any node in reach knows.
 func (b Basis) AfterReset(surveyed uint64) Basis { return Basis{max(surveyed, b.Revision), true} }

@@ -159,6 +159,19 @@ func TestResetModel(t *testing.T) {
 	}
 }
 
+func TestResetYieldsOnlyToALaterOrder(t *testing.T) {
+	reset := Basis{Revision: 5, Reset: true}
+	if b := reset.Over(9, 5); !b.Commits(9) || b.Adopts(9) {
+		t.Errorf("it yields to a choice of the cluster: %+v", b)
+	}
+	if b := reset.Over(9, 7); b.Commits(9) || !b.Adopts(9) {
+		t.Errorf("it undoes an order that a choice has followed: %+v", b)
+	}
+	if b := (Basis{Revision: 5}).Over(9, 5); !b.Adopts(9) {
+		t.Errorf("a timing becomes a reset: %+v", b)
+	}
+}
+
 func TestRefusal(t *testing.T) {
 	const ms, s = time.Millisecond, time.Second
 	down := []protocol.NodeID{3}

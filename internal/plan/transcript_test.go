@@ -306,7 +306,8 @@ func (p *player) lead(t succession.Table) {
 func (p *player) timing(v View) {
 	p.rollout.Begin(v, Timings{Own: Basis{p.number("adopted"), p.is("reset")}, Revision: p.number("revision"),
 		Same: p.facts["committed"] == "same", Shorter: p.facts["committed"] == "shorter", HasLeader: p.is("leader"),
-		Automatic: p.is("automatic"), Gentle: p.is("gentle"), Danger: p.is("danger"), Lapsed: p.is("expired")})
+		Automatic: p.is("automatic"), Gentle: p.is("gentle"), Danger: p.is("danger"), Lapsed: p.is("expired"),
+		Stays: p.is("stays")})
 	for step, due := p.rollout.Next(); due; step, due = p.rollout.Next() {
 		if p.try(step.Do, step.Node) {
 			p.rollout.Done(step)
@@ -334,7 +335,7 @@ func (p *player) choose(v View) {
 				p.chooser.Beat(s, id, time.Duration(p.values("late")[id])*ms)
 			}
 		}
-		p.chooser.Wrote(p.now, time.Duration(p.number("write"))*ms)
+		p.chooser.Wrote(s, time.Duration(p.number("write"))*ms)
 		s.Strains[1] = p.chooser.Strain(p.now, s.Measurements)
 		choice := p.chooser.Next(s)
 		if choice.Danger != p.chosen.Danger {

@@ -64,20 +64,52 @@ func TestFoundersChooseBeforeTheFirstElection(t *testing.T) {
 func TestPrimaryKeepsItsTimeoutUntilItsEpochEnds(t *testing.T) {
 	inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, first *process) {
 		others, epoch := s.others(first.id), first.epoch()
-		s.moveAway(240*ms, others[1])
-		s.awaitTimeout(2*time.Second, others...)
+		s.moveAway(54*ms, others[1])
+		s.awaitTimeout(500*ms, others...)
 		time.Sleep(10 * time.Second)
 		kept := s.node(others[0]).Timing.PrimaryTimeout()
 		if first.epoch() != epoch || s.write(first, 1) != 1 || kept != 250*ms {
 			t.Errorf("epoch %d after %d, and the primary has %v", first.epoch(), epoch, kept)
 		}
-		if !first.hasRecorded("has chosen a health check timeout of 2s instead of 250ms: a round trip") {
+		if !first.hasRecorded("has chosen a health check timeout of 500ms instead of 250ms: a round trip") {
 			t.Error(first.Driver.Journal(0))
 		}
-		s.crash(others[0]) // now the lease needs the far node
-		s.awaitTimeout(2*time.Second, first.id)
-		if !s.writesWithin(15 * time.Second) {
-			t.Error("no write with the far node")
+		s.moveAway(240*ms, others[1]) // now its timeout would not do without the near follower
+		s.awaitTimeout(2*time.Second, 1, 2, 3)
+		if next := s.primaryAfter(epoch, 5*time.Second); next.id != others[0] || next.epoch() != epoch+1 {
+			t.Errorf("node %d has epoch %d after %d, want one switchover to node %d", next.id, next.epoch(), epoch, others[0])
+		}
+	})
+}
+
+// Node 3 is far from four near voters. They are in maintenance for a moment, so it wins.
+func TestFarWinnerOfAFailoverMakesWay(t *testing.T) {
+	script := "nodes=5 seed=1 layout=zones safety; 10s crash p 5s"
+	for _, near := range []string{"1", "2", "4", "5"} {
+		script += "; 0s link 3 " + near + " 68ms 40s; 9900ms drain " + near + " 2s"
+	}
+	s := &runText(t, script, Options{Think: 200 * ms}).Service
+	if next := s.promotions(10*time.Second, 40*time.Second); len(next) != 2 || next[0].Node != 3 || next[1].Node == 3 {
+		t.Errorf("the promotions are %v, want node 3 and then a near one", next)
+	}
+	if missed := s.restless([]outage{{10 * time.Second, 40 * time.Second}}); len(missed) > 0 {
+		t.Error(missed)
+	}
+}
+
+func TestChosenFarPrimaryStaysAndRaisesTheTimeout(t *testing.T) {
+	withClusterFor(t, Script{Nodes: 5, Seed: 1, Layout: "zones"}, Options{}, func(t *testing.T, s *testCluster) {
+		first := s.primaryAfter(0, 30*time.Second)
+		far := s.others(first.id)[0]
+		s.moveAway(70*ms, far)
+		time.Sleep(5 * time.Second)
+		if err := first.Handovers.Switchover(t.Context(), far); err != nil {
+			t.Fatal(err)
+		}
+		s.awaitTimeout(750*ms, s.others(0)...)
+		time.Sleep(15 * time.Second)
+		if now := s.primaryAfter(0, time.Second); now.id != far || s.write(now, 1) != 1 {
+			t.Errorf("node %d is primary instead of node %d", now.id, far)
 		}
 	})
 }
@@ -107,6 +139,39 @@ func TestLoweringKeepsThePrimary(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.await("all nodes to use it", func() bool { return s.usesTiming(250 * ms) })
+	})
+}
+
+// A later change does not end the heartbeats for followers that still have the lowered timeout.
+func TestChangeAfterALoweringCostsNoElection(t *testing.T) {
+	head := Script{Nodes: 5, Seed: 1, Layout: "zones", Timeout: 4 * time.Second}
+	withClusterFor(t, head, Options{}, func(t *testing.T, s *testCluster) {
+		first := s.primaryAfter(0, time.Minute)
+		s.await("the first timing", func() bool { return s.usesTiming(head.Timeout) })
+		long, lower, epoch := first.Timing.Latest(), first.Timing.Freed(fsm.Mark{}), first.epoch()
+		lower.Gentle = true
+		s.rule(fsm.TimingCommand(lower))
+		s.awaitTimeout(250*ms, s.others(first.id)...)
+		time.Sleep(time.Second)
+		s.isolate(s.others(first.id)[0], true) // the others wait for their turn behind it
+		s.rule(fsm.TimingCommand(long))
+		s.awaitTimeout(head.Timeout, s.others(first.id)[1:]...)
+		if first.epoch() != epoch || s.write(first, 1) != 1 {
+			t.Errorf("epoch %d after %d", first.epoch(), epoch)
+		}
+	})
+}
+
+// A node that an operator's reset has missed commits its own choice first.
+func TestResetOutlastsAChoiceOfTheCluster(t *testing.T) {
+	inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, first *process) {
+		away := s.node(s.others(first.id)[0])
+		s.isolate(away.id, true)
+		s.resetTimingThrough(away, 3*time.Second, 2)
+		s.moveAway(54*ms, 1, 2, 3)
+		s.awaitTimeout(500*ms, s.others(first.id)[1])
+		s.isolate(away.id, false)
+		s.await("all nodes to use the reset", func() bool { return s.usesTiming(3 * time.Second) })
 	})
 }
 

@@ -148,6 +148,14 @@ func (p *placement) judge(t Table) (own, delay time.Duration) {
 	return firm, priorityDelay
 }
 
+// Heirs returns the ready nodes to which this primary may hand over unasked. There are none if it is meant to stay: by
+// an operator's choice, by its priority, or because failover is paused.
+func (t Table) Heirs() []protocol.NodeID {
+	return only(t.Candidates(), func(id protocol.NodeID) bool {
+		return !t.Chosen && !t.Paused && t.ready(id) && t.Nodes[id].Priority >= t.Nodes[t.Local].Priority
+	})
+}
+
 // Founder returns the nearer node for which the first leader of a cluster makes way, and why, or NoNode. It makes one
 // such offer, and none if it has data.
 func (p *Planner) Founder(t Table) (to protocol.NodeID, why string) {
