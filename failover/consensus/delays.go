@@ -60,7 +60,21 @@ func (c *Consensus) TakeDelays() map[protocol.NodeID]time.Duration {
 
 // BeatFor makes this node, when it leads, send heartbeats often enough for followers with a heartbeat timeout that is
 // shorter than its own. 0 ends that.
-func (c *Consensus) BeatFor(timeout time.Duration) { c.transport.shortest.Store(int64(timeout)) }
+func (c *Consensus) BeatFor(timeout time.Duration) {
+	if c.transport.shortest.Swap(int64(timeout)) != int64(timeout) {
+		c.transport.hurry()
+	}
+}
+
+// hurry wakes keepTime if the followers have a shorter timeout than this node. It may sleep for longer than they wait.
+func (h *host) hurry() {
+	if h.beatInterval() < time.Duration(h.heartbeat.Load())/beatsPerTimeout {
+		select {
+		case h.hurried <- struct{}{}:
+		default:
+		}
+	}
+}
 
 // beatInterval returns the time between two heartbeats of this node.
 func (h *host) beatInterval() time.Duration {

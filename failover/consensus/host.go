@@ -34,9 +34,10 @@ type host struct {
 	log           earlyLog    // what Raft uses; its LogStore is set before running is closed
 	replaced      replacedLog // between log and the store
 	writeInFlight func() time.Time
-	stallLimit    atomic.Int64 // ns
-	heartbeat     atomic.Int64 // the configured heartbeat timeout, in ns; see beat
-	shortest      atomic.Int64 // that of the followers; see BeatFor
+	stallLimit    atomic.Int64  // ns
+	heartbeat     atomic.Int64  // the configured heartbeat timeout, in ns; see beat
+	shortest      atomic.Int64  // that of the followers; see BeatFor
+	hurried       chan struct{} // see hurry
 
 	consumer chan raft.RPC // Raft takes its messages from here
 	done     chan struct{}
@@ -46,7 +47,7 @@ type host struct {
 func newHost(inner *Inner, o Options) *host {
 	h := &host{local: o.Local, clock: o.Clock, trips: o.RoundTrip, inner: inner, running: make(chan struct{}),
 		log: earlyLog{stored: make(chan struct{})}, writeInFlight: o.WriteInFlight,
-		consumer: make(chan raft.RPC), done: make(chan struct{})}
+		consumer: make(chan raft.RPC), done: make(chan struct{}), hurried: make(chan struct{}, 1)}
 	h.failure = failstop.NewLatch(o.Failed)
 	if h.clock == nil {
 		began := time.Now()

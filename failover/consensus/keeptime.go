@@ -32,6 +32,7 @@ func (c *Consensus) keepTime() {
 	for {
 		select {
 		case <-timer.C:
+		case <-t.hurried:
 		case <-c.done:
 			return
 		}

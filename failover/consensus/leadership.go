@@ -67,6 +67,7 @@ func (c *Consensus) relay(change func(leading bool) machine.LeadershipChanged) {
 		select {
 		case leading := <-c.notify:
 			queue.add(change(leading))
+			c.transport.hurry()
 		case out <- next:
 			queue.take()
 		case <-c.done:

@@ -142,7 +142,7 @@ func TestLoweringKeepsThePrimary(t *testing.T) {
 	})
 }
 
-// A later change does not end the heartbeats for followers that still have the lowered timeout.
+// The heartbeats for a lowered timeout begin at once, and a later change does not end them for followers that have it.
 func TestChangeAfterALoweringCostsNoElection(t *testing.T) {
 	head := Script{Nodes: 5, Seed: 1, Layout: "zones", Timeout: 4 * time.Second}
 	withClusterFor(t, head, Options{}, func(t *testing.T, s *testCluster) {
