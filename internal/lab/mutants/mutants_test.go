@@ -199,11 +199,13 @@ func parse(t *testing.T, paragraph, dir string, functions map[string][]body) mut
 	return m
 }
 
-// build compiles the tests of a package once for all mutants. Each function begins with its mutated bodies,
-// and the variable MUTANT chooses one.
-func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
-	texts := map[string]string{
-		dir + "/mutant.go": "package " + filepath.Base(dir) + `; import "os"; var chosenMutant = os.Getenv("MUTANT")`}
+// overlay writes overlay.json into a new directory. With it, each function begins with its mutated bodies, and the
+// variable MUTANT chooses one.
+func overlay(t *testing.T, all []mutant, dirs ...string) (out string) {
+	texts := map[string]string{}
+	for _, dir := range dirs {
+		texts[dir+"/mutant.go"] = "package " + filepath.Base(dir) + `; import "os"; var chosenMutant = os.Getenv("MUTANT")`
+	}
 	for _, m := range slices.SortedFunc(slices.Values(all), func(a, b mutant) int { return b.offset - a.offset }) {
 		if m.inC() {
 			continue
@@ -222,12 +224,34 @@ func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
 		check(t, os.Chmod(dir, 0o711))
 	}
 	for file, text := range texts {
-		replace[file] = filepath.Join(out, filepath.Base(file))
+		replace[file] = filepath.Join(out, fmt.Sprint(len(replace), "-", filepath.Base(file)))
 		check(t, os.WriteFile(replace[file], []byte(text), 0o600))
 	}
-	overlay, err := json.Marshal(map[string]any{"Replace": replace})
+	text, err := json.Marshal(map[string]any{"Replace": replace})
 	check(t, err)
-	check(t, os.WriteFile(out+"/overlay.json", overlay, 0o600))
+	check(t, os.WriteFile(out+"/overlay.json", text, 0o600))
+	return out
+}
+
+// compileAll fails if a mutant does not compile. A sample would seldom meet it.
+func compileAll(t *testing.T, batches []batch) {
+	var all []mutant
+	var dirs []string
+	for _, b := range batches {
+		if !slices.Contains(dirs, b.dir) && !b.mutants[0].inC() {
+			dirs = append(dirs, b.dir)
+		}
+		all = append(all, b.mutants...)
+	}
+	out := overlay(t, all, dirs...)
+	cmd := exec.Command("go", append([]string{"build", "-overlay", out + "/overlay.json"}, dirs...)...)
+	cmd.Stderr = t.Output()
+	check(t, cmd.Run())
+}
+
+// build compiles the tests of a package once for all mutants.
+func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
+	out := overlay(t, all, dir)
 	cmd := exec.Command("go", "test", "-overlay", out+"/overlay.json", "-vet=off", "-c", "-o", out+"/test", testDir)
 	cmd.Stderr = t.Output()
 	check(t, cmd.Run())
@@ -253,6 +277,9 @@ func TestSafetyConditions(t *testing.T) {
 		for _, testDir := range slices.Sorted(maps.Keys(byTestDir)) {
 			batches = append(batches, batch{filepath.Base(list), dir, testDir, byTestDir[testDir]})
 		}
+	}
+	if *mutate {
+		t.Run("all compile", func(t *testing.T) { compileAll(t, batches) })
 	}
 	batches, err = choose(batches, *part, *sample)
 	check(t, err)
