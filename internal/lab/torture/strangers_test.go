@@ -79,6 +79,7 @@ func TestBystanderBesideACatalogLock(t *testing.T) {
 			t.Errorf("the lock lasts: %t; the bystander has seen %+v", lasts, p)
 		}
 		w.running.Wait()
+		_, _ = holder.Query(t.Context(), "ROLLBACK") // a backend holds its locks for a moment after Close
 		_ = holder.Close()
 	}
 }
