@@ -40,7 +40,9 @@ func (c roleCommand) follow(node *ha.Node, log hclog.Logger) (wait func()) {
 	events := node.Events(context.Background()) // until the node is closed
 	go func() {
 		defer close(done)
-		priority.LockOrdinaryThread()
+		if priority.Raised() { // never in the C library, where a lock would start a thread that takes the host's signals
+			priority.LockOrdinaryThread()
+		}
 		look := time.NewTicker(pace.PollSlow) // not every change of the role is an event
 		defer look.Stop()
 		var last protocol.NodeRole

@@ -45,6 +45,9 @@ func Raise() error {
 	return raiseSession()
 }
 
+// Raised reports whether Raise has changed the priority.
+func Raised() bool { return raised.Load() }
+
 // raiseSession raises the session that this process leads. Outside control groups Linux may divide processor time
 // among sessions first, and each backend of PostgreSQL has one. The session of a shell is not the node's to change.
 func raiseSession() error {
