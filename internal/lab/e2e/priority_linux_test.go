@@ -32,7 +32,16 @@ func TestPostgresRunsBehindItsNode(t *testing.T) {
 		}
 		return all
 	}
-	c := startPostgres(t, patient)
+	role := filepath.Join(t.TempDir(), "role")
+	if err := os.WriteFile(role, []byte("#!/bin/sh\nnice >> \"$0.nice\"\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	c := startPostgres(t, append([]string{"AIONDB_HA_ROLE_COMMAND=" + role}, patient...))
+	var told []byte
+	await(t, "a role command has run", func() bool { told, _ = os.ReadFile(role + ".nice"); return len(told) > 0 })
+	if strings.Trim(string(told), "0\n") != "" {
+		t.Errorf("role commands ran with the nice values %q", told)
+	}
 	for _, n := range c.Nodes() {
 		lock, _ := os.ReadFile(filepath.Join(n.PostgresDir(), "data", "postmaster.pid"))
 		postmaster, _, _ := strings.Cut(string(lock), "\n")
