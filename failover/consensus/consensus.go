@@ -121,6 +121,7 @@ func (c *Consensus) newRaft(conf *raft.Config) (*raft.Raft, error) {
 	conf.NotifyCh = c.notify
 	c.transport.replaced.forget()
 	c.transport.heartbeat.Store(int64(conf.HeartbeatTimeout))
+	c.transport.replication.endurance.own.Store(int64(conf.LeaderLeaseTimeout))
 	c.transport.elections.timeout.Store(int64(conf.ElectionTimeout))
 	r, err := failstop.NewRaft(c.transport.failure, conf, watchedFSM{c.state, c}, c.stores.Log, c.stores.Stable,
 		c.transport.snapshots, openTransport{c.transport})

@@ -42,6 +42,14 @@ func (d *delays) note(id raft.ServerID, term uint64, asked time.Time, interval t
 	d.last[id] = lastBeat{term, now}
 }
 
+// answeredWithin reports whether the last heartbeat to a follower has succeeded, in a term and so recently.
+func (d *delays) answeredWithin(id raft.ServerID, term uint64, age time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	last, there := d.last[id]
+	return there && last.term == term && time.Since(last.at) <= age
+}
+
 // take returns the longest delays, and begins anew.
 func (d *delays) take() (longest map[protocol.NodeID]time.Duration) {
 	d.mu.Lock()

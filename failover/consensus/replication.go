@@ -14,14 +14,15 @@ import (
 // replication sends and admits entries and heartbeats. It reports every confirmation to the lease.
 type replication struct {
 	*host
-	delays   delays
-	lease    *lease
-	absences absences
-	catchUps catchUps
-	replay   replay // only the inbox uses it
-	fresh    *freshness
-	applied  func() uint64 // see Options.Applied
-	proven   atomic.Uint64 // the latest term in which this node has committed an entry of its own
+	delays    delays
+	endurance endurance
+	lease     *lease
+	absences  absences
+	catchUps  catchUps
+	replay    replay // only the inbox uses it
+	fresh     *freshness
+	applied   func() uint64 // see Options.Applied
+	proven    atomic.Uint64 // the latest term in which this node has committed an entry of its own
 }
 
 func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,

@@ -108,8 +108,11 @@ func (t *Transport) serve(r *raft.Raft) {
 // replication fails, it returns when the node answers again; see absences.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
+	if isHeartbeat(args) {
+		return t.replication.sendHeartbeat(id, target, args, resp)
+	}
 	err := t.replication.appendEntries(id, target, args, resp)
-	if err != nil && !isHeartbeat(args) {
+	if err != nil {
 		t.replication.awaitReturn(id, args.Term)
 	}
 	return err

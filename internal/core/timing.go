@@ -243,7 +243,9 @@ func (k *Timekeeper) spread() {
 			r, _ := k.reportOf(id)
 			reported = append(reported, r.CheckTimeout)
 		}
-		k.raft.BeatFor(plan.BeatFor(k.Latest().CheckTimeout, reported...))
+		latest := k.Latest().CheckTimeout
+		k.raft.BeatFor(plan.BeatFor(latest, reported...))
+		k.raft.Endure(latest)
 		wait = pace.Next(k.cfg.Local, pace.Poll)
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
 			if !k.delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
