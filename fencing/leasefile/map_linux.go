@@ -126,5 +126,9 @@ func mapForWriting(path string) (m *mapped, err error) {
 	return m, err
 }
 
-// Close unmaps and unlocks the file.
-func (m *mapped) Close() error { return errors.Join(m.unmap(), m.f.Close()) }
+// Close unmaps and unlocks the file. A child process that is just being started has a copy of it, so closing is not
+// enough.
+func (m *mapped) Close() error {
+	_ = syscall.Flock(int(m.f.Fd()), syscall.LOCK_UN) // if it fails, closing still releases the lock
+	return errors.Join(m.unmap(), m.f.Close())
+}

@@ -15,3 +15,5 @@ func lockFile(f *os.File) error {
 }
 
 func lockFileShared(f *os.File) error { return lockFile(f) }
+
+func closeLocked(f *os.File) error { return f.Close() }

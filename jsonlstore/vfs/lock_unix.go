@@ -18,6 +18,13 @@ func lockFile(f *os.File) error { return flock(f, unix.LOCK_EX) }
 // lockFileShared takes a shared lock, which excludes only lockFile.
 func lockFileShared(f *os.File) error { return flock(f, unix.LOCK_SH) }
 
+// closeLocked unlocks and closes f. Closing alone would leave the lock with a child
+// process that is just being started, because that has a copy of every open file.
+func closeLocked(f *os.File) error {
+	_ = flock(f, unix.LOCK_UN) // if it fails, Close still releases the lock
+	return f.Close()
+}
+
 func flock(f *os.File, how int) error {
 	raw, err := f.SyscallConn()
 	if err != nil {

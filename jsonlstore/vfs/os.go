@@ -199,13 +199,13 @@ func (l *osLock) write(text []byte) error {
 	return nil // the text is only for messages, so a full disk does not prevent the lock
 }
 
-func (l *osLock) Unlock() error { return errors.Join(l.f.Truncate(0), l.f.Close()) }
+func (l *osLock) Unlock() error { return errors.Join(l.f.Truncate(0), closeLocked(l.f)) }
 
 func (l *osLock) Undo() error {
 	if l.created {
 		// Remove the file while it is locked. A process that waits for the lock
 		// then notices that name refers to another file, and tries again.
-		return errors.Join(os.Remove(l.name), l.f.Close())
+		return errors.Join(os.Remove(l.name), closeLocked(l.f))
 	}
-	return errors.Join(l.write(l.before), l.f.Close())
+	return errors.Join(l.write(l.before), closeLocked(l.f))
 }

@@ -23,5 +23,5 @@ func LockShared(name string) (unlock func() error, err error) {
 		}
 		return nil, errors.Join(err, f.Close())
 	}
-	return f.Close, nil
+	return func() error { return closeLocked(f) }, nil
 }
