@@ -32,7 +32,11 @@ func restartRisk(s survey) (risk string, of protocol.NodeID) {
 		}
 	}
 	distances := plan.Distances{}
+	var local core.Readiness
 	for _, r := range s.readiness {
+		if r.Heartbeat.NodeID == s.NodeID {
+			local = r
+		}
 		t.CheckTimeout = min(t.CheckTimeout, cmp.Or(r.CheckTimeout, t.CheckTimeout)) // a change may be under way
 		distances[r.Heartbeat.NodeID] = r.RoundTrips
 	}
@@ -43,6 +47,9 @@ func restartRisk(s survey) (risk string, of protocol.NodeID) {
 		}
 		n := t.Nodes[r.Heartbeat.NodeID]
 		n.Caveat, n.Hears = reportedRisk(r, s.Primary), r.Links(slow)
+		if id := r.Heartbeat.NodeID; id != s.NodeID && len(local.Peers) > 0 && !slices.Contains(local.Peers, id) {
+			n.Caveat = cmp.Or(n.Caveat, fmt.Sprintf("node %s has not answered lately", id)) // gossip finds that later
+		}
 		t.Nodes[r.Heartbeat.NodeID] = n
 	}
 	t.Between = distances.Between

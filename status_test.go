@@ -70,12 +70,15 @@ func TestRestartRiskAtDistance(t *testing.T) {
 		}
 		return all
 	}
+	silent := far(time.Second)
+	silent[1].Peers = []protocol.NodeID{1}
 	for name, c := range map[string]struct {
 		reports []core.Readiness
 		risk    string
 	}{
 		"a long timeout":         {far(time.Second), ""},
 		"it is not in use yet":   {far(250 * time.Millisecond), "without node 2, a round trip to a majority takes 240ms"},
+		"gossip has not noticed": {silent, "node 3 has not answered lately"},
 		"older versions":         {older(), ""},
 		"they report slow links": {older(1, 2, 3), "without node 2, a round trip"},
 	} {

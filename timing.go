@@ -170,7 +170,7 @@ func (n *Node) timingWarnings() (warnings []string) {
 		return nil
 	}
 	if now := n.core.Timing.Settings(); !adopted && !committed.Gentle &&
-		now.CheckTimeout != committed.CheckTimeout {
+		now.CheckTimeout != n.core.Timing.Latest().CheckTimeout { // a reset is newer than the committed timing
 		warnings = append(warnings, fmt.Sprintf("this node still uses a health check timeout of %v instead of %v: "+
 			"the primary changes one node after the other", now.CheckTimeout, committed.CheckTimeout))
 	}

@@ -237,7 +237,7 @@ func ruleWarnings(s Status) (warnings []string) {
 		warnings = append(warnings, "failover is paused: no node takes over if the primary is lost")
 	}
 	if set := s.Rules.WriteSet; set != nil {
-		warnings = append(warnings, fmt.Sprintf("too few voters with data answer: only these nodes have "+
+		warnings = append(warnings, fmt.Sprintf("too few voters with data answer in time: only these nodes have "+
 			"every acknowledged write and can be primary: %s", protocol.ListNodes(set.Complete)))
 	}
 	if data := s.Quorum.Voters - len(s.Rules.Witnesses); s.Quorum.Voters > 0 && data < s.Quorum.Needed {
