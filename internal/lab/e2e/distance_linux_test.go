@@ -172,8 +172,18 @@ func (n *distantNodes) serveAndSurvive() {
 	if oneDown {
 		return
 	}
+	// On a thin link the primary goes last. Its rewind would copy all WAL files of the loads, which takes many minutes.
+	var last []protocol.NodeID
+	if hasBulkLoad(n.layout) {
+		last = append(last, n.primary().NodeID)
+	}
 	for _, node := range n.Nodes() {
-		n.surviveKill(node.ID)
+		if !slices.Contains(last, node.ID) {
+			n.surviveKill(node.ID)
+		}
+	}
+	for _, id := range last {
+		n.surviveKill(id)
 	}
 }
 
