@@ -159,6 +159,7 @@ func (k *Timekeeper) gauge(s plan.Situation, leader protocol.NodeID) {
 	if strain.Disk > plan.Shortest/(2*plan.WritesPerTimeout) { // among many writes, a rare slow one does not count
 		strain.Disk = min(strain.Disk, k.disk.P99())
 	}
+	strain.Stall = s.Stall(k.reports.roster.waits())
 	k.strain.store(strain)
 	s.Strains[k.cfg.Local] = strain
 }

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -105,6 +107,34 @@ type contact struct {
 	answered, failed time.Time // the last time; zero: never
 	silent           bool      // the last one has failed
 	fresh            bool      // the last one has got the first answer of a series
+
+	owed     time.Time     // when the first of the last ones that have all timed out was asked; zero: none has
+	waited   time.Duration // the longest recent wait for an answer
+	waitedAt time.Time
+}
+
+// noteWait takes the end of a question. The wait for an answer goes on through questions that time out.
+func (c *contact) noteWait(asked, now, deadline time.Time, err error) {
+	began := cmp.Or(c.owed, asked)
+	if c.owed = (time.Time{}); err != nil && !now.Before(deadline) {
+		c.owed = began
+	}
+	if err == nil && (now.Sub(began) >= c.waited || now.Sub(c.waitedAt) > plan.StallShown) {
+		c.waited, c.waitedAt = now.Sub(began), now
+	}
+}
+
+// waits returns the longest recent wait for an answer of each node.
+func (r *Roster) waits() map[protocol.NodeID]time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	waits := map[protocol.NodeID]time.Duration{}
+	for id, c := range r.contacts {
+		if time.Since(c.waitedAt) <= plan.StallShown {
+			waits[id] = c.waited
+		}
+	}
+	return waits
 }
 
 func (r *Roster) lastContact(id protocol.NodeID) contact {
@@ -139,6 +169,8 @@ func (r *Roster) meet(ctx context.Context, id protocol.NodeID) (introduction, er
 	r.mu.Lock()
 	c := r.contacts[id]
 	overlaps := c != before
+	deadline, _ := ctx.Deadline()
+	c.noteWait(asked, now, deadline, err)
 	if c.silent = err != nil; c.silent {
 		c.failed = now
 	} else {

@@ -74,16 +74,18 @@ type Chooser struct {
 	far            time.Time // since when this primary has been too far for the timeout
 	short, quiet   time.Time // since when the timeout has been too short, or longer than needed; zero: it is not
 	peak           Need      // since quiet
+	stalls         series
 }
 
 // Next returns what to do now.
 func (c *Chooser) Next(s Situation) Choice {
-	need, primary := s.Need().or(c.placed(s)), s.Primary == s.Local
+	stalls := c.stalled(s)
+	need, primary := s.Need().or(c.placed(s)).or(stalls), s.Primary == s.Local
 	leaderless := c.leaderless(s) && slices.Contains(s.Voters, s.Local)
 	var choice Choice
 	if primary {
 		exposed := c.exposed(s)
-		choice.Danger = c.endangered(s) || exposed
+		choice.Danger = c.endangered(s) || exposed || stalls.Measured > stallsPerTimeout*s.Own
 	}
 	disks, slow := s.disks()
 	if leaderless { // the election may be waiting for that one disk

@@ -68,7 +68,7 @@ func TestNeededTimeouts(t *testing.T) {
 		"two very slow disks":            {onALine(0, 0, 0).with(Strain{Disk: time.Second}, 2, 3), 5000},
 		"late heartbeats":                {onALine(0, 0, 0).with(Strain{Late: 340 * ms}, 2), 1500},
 		"busy machines":                  {onALine(0, 0, 0).with(Strain{Late: 60 * ms, Busy: 35 * ms}, 1), 500},
-		"a machine that runs tests":      {onALine(0, 0, 0).with(Strain{50 * ms, 80 * ms, 25 * ms}, 1, 2, 3), 250},
+		"a machine that runs tests":      {onALine(0, 0, 0).with(Strain{50 * ms, 80 * ms, 25 * ms, 0}, 1, 2, 3), 250},
 	} {
 		if got := c.Need().From(Shortest); got != c.want*ms {
 			t.Errorf("%s: %v because %v, want %v", name, got, c.Need(), c.want*ms)

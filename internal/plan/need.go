@@ -39,6 +39,7 @@ const (
 	ByRoundTrip Cause = "a round trip that a majority depends on takes %v"
 	ByDisk      Cause = "durable writes keep taking %v"
 	ByDelays    Cause = "heartbeats are often %v late"
+	ByStalls    Cause = "all links keep stalling for %v"
 	ByLoad      Cause = "busy machines or links keep delaying heartbeats by %v"
 )
 
@@ -97,6 +98,8 @@ type Strain struct {
 	Disk time.Duration `json:"disk,omitempty"` // the usual slow write
 	Late time.Duration `json:"late,omitempty"` // the recurring delay of its heartbeats as a leader
 	Busy time.Duration `json:"busy,omitempty"` // their usual delay beyond the round trip
+	// Stall is how long it has just had to wait for a majority; see Measurements.Stall.
+	Stall time.Duration `json:"stall,omitempty"`
 }
 
 // delays returns the need that follows from late heartbeats.

@@ -32,11 +32,13 @@ func (s *series) note(now time.Time, delay time.Duration) {
 	s[0].longest = max(s[0].longest, delay)
 }
 
-// in returns the longest delay that was reached in so many periods.
-func (s *series) in(count int, now time.Time) time.Duration {
+// in returns the longest delay that was reached in so many periods of the last minute.
+func (s *series) in(count int, now time.Time) time.Duration { return s.within(pace.Memory, count, now) }
+
+func (s *series) within(age time.Duration, count int, now time.Time) time.Duration {
 	var delays [periods]time.Duration
 	for i, p := range s {
-		if now.Sub(p.began) < pace.Memory {
+		if now.Sub(p.began) < age {
 			delays[i] = p.longest
 		}
 	}

@@ -60,6 +60,29 @@ func TestFoundersChooseBeforeTheFirstElection(t *testing.T) {
 	}
 }
 
+// For one second in seven, all links are slower than the timeout. That ends epochs only until the cluster has seen it.
+func TestTimeoutOutlastsRecurringSpikes(t *testing.T) {
+	for _, spike := range []time.Duration{450 * ms, 1400 * ms} {
+		inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, _ *process) {
+			spikes := func(count int) {
+				for range count {
+					undo := s.moveAway(spike, 1, 2, 3)
+					time.Sleep(time.Second)
+					undo()
+					time.Sleep(6 * time.Second)
+				}
+			}
+			spikes(16)
+			primary := s.primaryAfter(0, 30*time.Second)
+			epoch := primary.epoch()
+			spikes(6)
+			if timing := primary.Timing.Latest(); primary.epoch() != epoch || s.write(primary, 1) != 1 {
+				t.Errorf("spikes of %v still end epochs with %+v", spike, timing)
+			}
+		})
+	}
+}
+
 // The clients notice no change that the lease does not need.
 func TestPrimaryKeepsItsTimeoutUntilItsEpochEnds(t *testing.T) {
 	inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, first *process) {
