@@ -2,4 +2,4 @@ module github.com/aiondb/aiondb-ha/logstore/kinds
 
 go 1.26
 
-require github.com/aiondb/aiondb-ha v0.0.0-20261229100921-47c5f4f37318
+require github.com/aiondb/aiondb-ha v0.0.0-20261229232449-0097ad0f0b1a
