@@ -71,6 +71,8 @@ func setupProxy(fs *pflag.FlagSet) runner {
 		"longest `DURATION` that open transactions continue after SIGTERM")
 	fs.StringVar(&f.variables, "custom-variables", "", "for servers without aiondb_guard: the complete `LIST` of "+
 		"variables such as app.tenant that sessions set, or none")
+	fs.StringVar((*string)(&cfg.ProcessID), "process-id", string(proxy.KeepProcessID), "`RULE` for the process ID that "+
+		"clients use in pg_cancel_backend after a move: keep the old one, update it, or close the session")
 	fs.StringVar(&f.metrics, "metrics", "", "`HOST:PORT` for /metrics and /ready, without TLS or token")
 	fs.StringVar(&f.logFormat, "log-format", "text", "`FORMAT` of the log: text or json")
 	return func(a *app, in *input) error {

@@ -2,6 +2,8 @@ package proxy
 
 import (
 	"context"
+	"errors"
+	"syscall"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -13,29 +15,28 @@ const (
 	// idleDelay is how long a session is idle before the proxy takes its snapshot unasked.
 	idleDelay = 200 * time.Millisecond
 	// serverGone begins the error for a session that has lost its link.
-	serverGone = "the connection to the primary has ended"
+	serverGone = "the connection to the server has ended"
 )
 
 // passAnswers reads a link until it ends.
 func (s *session) passAnswers(l *link) {
 	defer context.AfterFunc(l.reign, l.cut)() // a frozen server closes nothing
-	var lastWords string
 	for {
 		kind, size, err := peekHeader(l.in)
 		if err == nil {
-			err = s.passAnswer(l, kind, size, &lastWords)
+			err = s.passAnswer(l, kind, size)
 		}
 		if err != nil {
-			break
+			l.cut()
+			s.lose(l, err)
+			close(l.closed)
+			return
 		}
 	}
-	l.cut()
-	s.lose(l, lastWords)
-	close(l.closed)
 }
 
-// passAnswer handles one message of the server. If that announces the end of the session, its text goes to lastWords.
-func (s *session) passAnswer(l *link, kind byte, size int, lastWords *string) error {
+// passAnswer handles one message of the server. If that announces the end of the session, it is the error.
+func (s *session) passAnswer(l *link, kind byte, size int) error {
 	// The client gets a small message completely or not at all, so that an error can follow.
 	head, err := l.in.Peek(min(size, bufferBytes))
 	if err != nil {
@@ -45,20 +46,22 @@ func (s *session) passAnswer(l *link, kind byte, size int, lastWords *string) er
 	switch kind {
 	case 'E', 'N':
 		if report := parseReport(body); report.announcesEnd() && (report.fatal || kind == 'N' && l.endsAfter(size)) {
-			*lastWords = "The server said: " + report.message
-			return errLinkLost
+			return report
 		} else if report.fatal {
 			err := s.forward(l, size, true)
 			s.end(nil)
 			return err
 		}
 	case 'S':
-		s.noteParameter(l, body, r == nil)
+		s.noteParameter(l, body, r)
 	}
 	if r != nil && kind != 'A' {
-		return l.collect(r, kind, size)
+		if err := l.collect(r, kind, size); err != nil || r.syncs > 0 {
+			return err
+		}
+		return s.endReply(l, r)
 	}
-	if !followed(kind) {
+	if l.steps.note(kind); !followed(kind) {
 		return s.forward(l, size, r != nil)
 	}
 	var status byte
@@ -66,6 +69,27 @@ func (s *session) passAnswer(l *link, kind byte, size int, lastWords *string) er
 		status = body[0]
 	}
 	return s.followAnswer(l, kind, status, size)
+}
+
+// endReply runs after the last answer to the proxy's own messages. The next answer may be for the client.
+func (s *session) endReply(l *link, r *reply) error {
+	s.mu.Lock()
+	for name, value := range r.parameters {
+		s.setParameter(l, name, value)
+	}
+	current := l == s.link
+	if l.stuck.Store(r.inBlock && !s.flow.inBlock); l.stuck.Load() && current && s.flow.inFlight() {
+		s.interrupt("the server has canceled the end of a snapshot that ran before a request", "")
+		s.mu.Unlock()
+		return errLinkLost
+	}
+	s.mu.Unlock()
+	if current && len(r.parameters) > 0 {
+		s.reportParameters(l)
+	}
+	l.reply.Store(nil)
+	close(r.complete)
+	return nil
 }
 
 // endsAfter reports whether the connection ends after a notice of this size. A server that crashes sends its last words
@@ -83,7 +107,7 @@ func (s *session) followAnswer(l *link, kind, status byte, size int) error {
 	s.outMu.Lock() // from here on, nothing can overtake this message
 	defer s.outMu.Unlock()
 	s.mu.Lock()
-	own := s.flow.answer(kind, status)
+	own := s.flow.answer(kind, status, l.steps)
 	if kind == 'Z' {
 		s.answered()
 	}
@@ -105,8 +129,10 @@ func (s *session) answered() {
 		default:
 		}
 	}
-	switch {
-	case !s.flow.idle():
+	if !s.flow.idle() {
+		return
+	}
+	switch s.rested = time.Now(); {
 	case s.proxy.stopping.Load():
 		s.interrupt("the proxy stops", "")
 	case s.proxy.feed.view.Load().admission >= admitOpen:
@@ -141,35 +167,56 @@ func (s *session) forwardLocked(l *link, size int, flush bool) error {
 	return err
 }
 
-// noteParameter records a ParameterStatus. passed says whether the client gets it.
-func (s *session) noteParameter(l *link, body []byte, passed bool) {
+// noteParameter records a ParameterStatus. Within a reply to the proxy only the last value counts, because a snapshot
+// changes settings for its transaction.
+func (s *session) noteParameter(l *link, body []byte, r *reply) {
 	var status pgproto3.ParameterStatus
 	if status.Decode(body) != nil { // it is longer than the buffer
 		return
 	}
+	if r != nil {
+		r.parameters[status.Name] = status.Value
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l == s.link && l.parameters[status.Name] != status.Value {
-		s.drift.change(inputNamed(status.Name))
-	}
-	if l.parameters[status.Name] = status.Value; passed {
-		s.told[status.Name] = status.Value
-	}
+	s.setParameter(l, status.Name, status.Value)
+	s.told[status.Name] = status.Value
 }
 
-// lose decides what becomes of the session when a link has ended.
-func (s *session) lose(l *link, lastWords string) {
+// setParameter records a parameter of a link. The caller holds mu.
+func (s *session) setParameter(l *link, name, value string) {
+	if l == s.link && l.parameters[name] != value {
+		s.drift.change(inputNamed(name))
+	}
+	l.parameters[name] = value
+}
+
+// lose decides what becomes of the session when a link has ended with an error.
+func (s *session) lose(l *link, cause error) {
+	var lastWords *sqlError
+	var detail string
+	if errors.As(cause, &lastWords) {
+		detail = "The server said: " + lastWords.message
+	} else if errors.Is(cause, syscall.ETIMEDOUT) {
+		detail = "The server's machine has not answered within tcp_user_timeout, or has missed its keepalives."
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l.lost, l.expected = true, s.proxy.feed.view.Load().phase != api.PhaseServing
+	dismissed := lastWords != nil && lastWords.fatal && lastWords.code == codeShutdown // as by pg_terminate_backend
+	l.lost, l.expected = true, !dismissed || s.proxy.feed.view.Load().phase != api.PhaseServing
 	switch {
 	case l != s.link: // a move has given it up, or will
+	case s.leaving && (!s.flow.inFlight() || s.flow.pending == 0 && isEOF(cause)): // the client has all answers
+		s.endLocked(nil)
 	case !s.flow.idle():
-		s.interrupt(serverGone, lastWords)
+		s.interrupt(serverGone, detail)
+	case s.proxy.cfg.ProcessID == CloseForProcessID:
+		s.interrupt(serverGone+", and with --process-id close no session moves", detail)
 	case s.snapshot == nil:
-		s.interrupt(serverGone+" before the state of the session was read"+s.unread, lastWords)
+		s.interrupt(serverGone+" before the state of the session was read"+s.unread, detail)
 	case s.snapshot.obstacle != "":
-		s.interrupt(serverGone+", and the session cannot move because "+s.snapshot.obstacle, lastWords)
+		s.interrupt(serverGone+", and the session cannot move because "+s.snapshot.obstacle, detail)
 	case l.expected || l.reign.Err() != nil:
 		s.schedule(idleDelay) // sessions with a request move first
 	default:

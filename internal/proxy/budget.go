@@ -8,7 +8,7 @@ import (
 // choresPerSecond limits the snapshots and moves of idle sessions that nobody waits for. As many may come at once.
 const choresPerSecond = 100
 
-// budget limits the load that the proxy's own statements put on the server.
+// budget limits the load that the proxy's own statements put on the server, or that refused logins put on the log.
 type budget struct {
 	mu    sync.Mutex
 	spent time.Time // the chores so far are paid for at this time

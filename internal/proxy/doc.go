@@ -15,11 +15,15 @@
 //	feed.go, tracker.go   learn from the nodes where the primary is
 //	drain.go              parks the sessions when a handover is announced
 //	greeting.go, login.go the start of a session, toward the client and toward the server
-//	session.go            the life of a session
+//	password.go           prepares a password as PostgreSQL does
+//	session.go, gate.go   the life of a session, and the right to write to its server
+//	cancel.go, hangup.go  cancel requests, and clients that leave before their last answer
+//	liveness.go           ends dead connections to servers
 //	requests.go           passes the client's messages on, or holds them
 //	answers.go, link.go   pass the server's messages on, and ask the proxy's own questions
 //	socket_linux.go       reads and writes with less work for the scheduler
 //	flow.go               knows what is in flight, without I/O
 //	drift.go, sqltext.go  know whether prepared statements would mean the same if they were parsed now, without I/O
+//	chores.go             decides when a session gets a probe, a snapshot or a move
 //	snapshot.go, move.go  read the state of a session, and restore it on another server
 package proxy

@@ -65,9 +65,9 @@ func (p *Proxy) park(ctx context.Context, deadline time.Time, admit func(admissi
 func (p *Proxy) census() (busy int, waitsForClient bool) {
 	for _, s := range p.sessions.all() {
 		s.mu.Lock()
-		if !s.ended && !s.replication && (!s.flow.idle() || s.needsSnapshot()) {
+		if !s.ended && !s.replication && (!s.flow.idle() || s.needsSnapshot() || s.lingers()) {
 			busy++
-			waitsForClient = waitsForClient || s.flow.pending == 0 && !s.flow.idle()
+			waitsForClient = waitsForClient || s.flow.pending == 0 && !s.flow.idle() || s.lingers()
 		}
 		s.mu.Unlock()
 	}

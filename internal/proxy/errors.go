@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -35,6 +36,12 @@ type sqlError struct {
 }
 
 func (e *sqlError) Error() string { return e.message }
+
+// hasCode reports whether an error has this SQLSTATE.
+func hasCode(err error, code string) bool {
+	var e *sqlError
+	return errors.As(err, &e) && e.code == code
+}
 
 // failure returns an error of the proxy that ends a session.
 func failure(code, format string, args ...any) *sqlError {

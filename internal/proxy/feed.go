@@ -45,6 +45,7 @@ type view struct {
 	belief
 	admission admission
 	reign     context.Context // ends when a later epoch begins
+	resumed   uint64          // how often the admission has returned to admitAll
 	replaced  chan struct{}
 }
 
@@ -197,6 +198,10 @@ func (f *feed) beginDrain(ctx context.Context, deadline time.Time) {
 
 // publish replaces the view. The caller holds mu.
 func (f *feed) publish(next view) {
+	old := f.view.Load()
+	if next.resumed = old.resumed; next.admission == admitAll && old.admission != admitAll {
+		next.resumed++
+	}
 	next.replaced = make(chan struct{})
 	close(f.view.Swap(&next).replaced)
 	f.changed()

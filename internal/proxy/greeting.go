@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"net"
+	"os"
 	"slices"
 	"strings"
 	"time"
@@ -23,6 +25,11 @@ const (
 	requestCancel = 80877102
 	requestTLS    = 80877103
 	requestGSS    = 80877104
+
+	// recordHandshake is the first byte of TLS. No message of the login is long enough to begin with it.
+	recordHandshake = 0x16
+	// alpnProtocol names PostgreSQL's protocol in TLS.
+	alpnProtocol = "postgresql"
 
 	// The sizes of the secret for cancel requests, before and since protocol 3.2.
 	shortSecretBytes = 4
@@ -98,8 +105,19 @@ func (s *session) greet() error {
 	if err := s.expectClient(greetingTimeout); err != nil {
 		return err
 	}
-	for asked := map[uint32]bool{}; ; {
-		body, err := readLoginMessage(s.client)
+	first, err := readMessage(nil, s.socket, 1)
+	if err != nil {
+		return err
+	}
+	var from net.Conn = &replayed{s.socket, io.MultiReader(bytes.NewReader(first), s.socket)}
+	if first[0] == recordHandshake {
+		if err := s.encryptDirectly(from); err != nil {
+			return err
+		}
+		from = s.client
+	}
+	for asked := map[uint32]bool{}; ; from = s.client {
+		body, err := readLoginMessage(from)
 		if err != nil {
 			return err
 		}
@@ -128,14 +146,53 @@ func (s *session) greet() error {
 }
 
 func (s *session) answerEncryption(code uint32) error {
-	if code != requestTLS || s.proxy.cfg.TLS == nil {
+	if code != requestTLS || s.proxy.cfg.TLS == nil || s.client != s.socket {
 		_, err := s.client.Write([]byte{'N'})
 		return err
 	}
-	_, err := s.client.Write([]byte{'S'})
-	s.client = tls.Server(s.client, s.proxy.cfg.TLS)
+	if _, err := s.client.Write([]byte{'S'}); err != nil {
+		return err
+	}
+	_, err := s.encrypt(s.socket)
 	return err
 }
+
+// encryptDirectly accepts a client that begins with TLS, as with sslnegotiation=direct. Like PostgreSQL it requires
+// ALPN, so that a request that is meant for another protocol cannot arrive here.
+func (s *session) encryptDirectly(conn net.Conn) error {
+	if s.proxy.cfg.TLS == nil {
+		s.torn = true // the client could not read the error
+		return failure(codeCannotConnect, "the client begins with TLS, and the proxy has no certificate: give "+
+			"--tls-cert and --tls-key, or connect without sslnegotiation=direct")
+	}
+	protocol, err := s.encrypt(conn)
+	if err == nil && protocol != alpnProtocol {
+		return failure(codeProtocol, "the client begins with TLS, and does not name the protocol %q in ALPN", alpnProtocol)
+	}
+	return err
+}
+
+// encrypt runs the handshake of TLS, and returns the protocol from ALPN.
+func (s *session) encrypt(conn net.Conn) (protocol string, err error) {
+	encrypted := tls.Server(conn, s.proxy.cfg.TLS)
+	if err = encrypted.Handshake(); err == nil {
+		s.client = encrypted
+		return encrypted.ConnectionState().NegotiatedProtocol, nil
+	}
+	s.torn = true // the client could not read the error
+	if isEOF(err) || errors.Is(err, os.ErrDeadlineExceeded) {
+		return "", err
+	}
+	return "", failure(codeCannotConnect, "the TLS handshake with the client has failed: %v", err)
+}
+
+// replayed is a connection whose first bytes are read once more.
+type replayed struct {
+	net.Conn
+	from io.Reader
+}
+
+func (r *replayed) Read(p []byte) (int, error) { return r.from.Read(p) }
 
 // askPassword asks the client for its password, which stays in memory for later moves.
 func (s *session) askPassword() error {

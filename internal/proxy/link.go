@@ -4,9 +4,7 @@ import (
 	"bufio"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
-	"io"
 	"net"
 	"sync/atomic"
 	"time"
@@ -17,15 +15,15 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-const (
-	// maxStateBytes limits the answers to the proxy's own statements. A session with more state does not move.
-	maxStateBytes = 4 << 20
-	// cancelTimeout limits the delivery of a cancel request.
-	cancelTimeout = 5 * time.Second
-)
+// maxStateBytes limits the answers to the proxy's own statements. A session with more state does not move.
+const maxStateBytes = 4 << 20
 
-// errLinkLost means that the connection to a server has ended.
-var errLinkLost = errors.New("the connection to the server is lost")
+var (
+	// errLinkLost means that the connection to a server has ended.
+	errLinkLost = errors.New("the connection to the server is lost")
+	// errOvertaken means that the session has gone on while the proxy waited for the answers to its own messages.
+	errOvertaken = errors.New("a request of the client has come meanwhile")
+)
 
 // link is a connection to a server that has accepted the login.
 type link struct {
@@ -44,13 +42,19 @@ type link struct {
 	notices   []byte // of the login
 	hasGuard  bool   // a snapshot has found aiondb_guard; under session.gate
 
+	gate   *gate     // that of the session once this is its link
+	steps  stepCount // only for the reader of the link
+	spared bool      // only for spareBusyServers
+
 	reply  atomic.Pointer[reply] // not nil while the answers are for the proxy
+	stuck  atomic.Bool           // a failed transaction of the proxy is open; it changes under session.mu
 	closed chan struct{}         // when the last answer has been read
 
 	// Under session.mu:
 	parameters map[string]string
+	resumed    uint64 // view.resumed at the login, or at the last probe
 	lost       bool
-	expected   bool // it was lost while the cluster had no primary that serves
+	expected   bool // nothing suggests that an operator has ended this session alone
 }
 
 func newLink(h *pgconn.HijackedConn, v *view, notices []byte) *link {
@@ -58,7 +62,7 @@ func newLink(h *pgconn.HijackedConn, v *view, notices []byte) *link {
 		out: bufio.NewWriterSize(h.Conn, bufferBytes), epoch: v.epoch, reign: v.reign,
 		listable: v.engine == enginePostgres, pid: h.PID, secret: h.SecretKey, tls: h.TLSConfig,
 		directTLS: h.Config.SSLNegotiation == "direct", notices: notices, parameters: h.ParameterStatuses,
-		closed: make(chan struct{})}
+		gate: new(gate), resumed: v.resumed, closed: make(chan struct{})}
 	if encrypted, ok := h.Conn.(*tls.Conn); ok {
 		l.socket = encrypted.NetConn()
 	}
@@ -68,15 +72,27 @@ func newLink(h *pgconn.HijackedConn, v *view, notices []byte) *link {
 // gone reports whether the link is of no more use. The caller holds session.mu.
 func (l *link) gone() bool { return l.lost || l.reign.Err() != nil }
 
+// unproven reports whether the primary has paused since the link was last seen alive. A server that has restarted in
+// the pause has closed the link, but that news can be slower than the next view. The caller holds session.mu.
+func (l *link) unproven(v *view) bool { return l.resumed < v.resumed && l.listable }
+
 // cut closes the connection without waiting for the server, which may be frozen.
 func (l *link) cut() { l.socket.Close() }
 
 // leave tells the server that the session is over, and closes the connection.
 func (l *link) leave() {
 	_ = l.socket.SetWriteDeadline(time.Now().Add(farewellTimeout))
-	_, _ = l.out.Write(encode(nil, &pgproto3.Terminate{})) // without it, the server only logs an unexpected end
+	_, _ = l.out.Write(terminate) // without it, the server only logs an unexpected end
 	_ = l.out.Flush()
 	l.cut()
+}
+
+// closeWrite tells the server that nothing more comes. Its answers can still be read.
+func (l *link) closeWrite() {
+	if encrypted, ok := l.conn.(*tls.Conn); ok {
+		_ = encrypted.CloseWrite() // the reader of the link notices a failure
+	}
+	shutDownWriting(l.socket)
 }
 
 // reply collects the answers to the proxy's own messages.
@@ -88,23 +104,47 @@ type reply struct {
 	err      error  // the first one
 	inBlock  bool   // the last ReadyForQuery has reported a transaction
 	complete chan struct{}
+
+	parameters map[string]string // the last value of each that the server has reported
 }
 
-// ask sends messages of the proxy, among which are so many Sync, and waits for their answers. The session must be idle,
-// and the caller holds its gate.
+// ask sends messages of the proxy, among which are so many Sync, and waits for their answers. No request of the client
+// may be in flight, and the caller holds the gate. If the gate yields, the client's next request follows these messages
+// at once, so they must leave nothing behind.
 func (l *link) ask(messages []byte, syncs int) (*reply, error) {
-	r := &reply{syncs: syncs, complete: make(chan struct{})}
+	if !l.awaitReply(nil) {
+		return nil, errLinkLost
+	}
+	r := &reply{syncs: syncs, complete: make(chan struct{}), parameters: map[string]string{}}
 	l.reply.Store(r)
 	_, _ = l.out.Write(messages) // Flush returns the error too
 	if l.out.Flush() != nil {
 		l.cut()
 	}
-	select {
-	case <-r.complete:
-		return r, r.err
-	case <-l.closed:
+	var answered bool
+	if l.gate.during(func() { answered = l.await(r, nil) }) {
+		return nil, errOvertaken
+	} else if !answered {
 		return nil, errLinkLost
 	}
+	return r, r.err
+}
+
+// awaitReply waits until the server has answered the proxy's own messages. It reports false if the link or done is
+// closed first.
+func (l *link) awaitReply(done <-chan struct{}) bool {
+	r := l.reply.Load()
+	return r == nil || l.await(r, done)
+}
+
+func (l *link) await(r *reply, done <-chan struct{}) bool {
+	select {
+	case <-r.complete:
+		return true
+	case <-l.closed:
+	case <-done:
+	}
+	return false
 }
 
 // errTooMuchState means that the answers exceed maxStateBytes.
@@ -132,16 +172,23 @@ func (l *link) collect(r *reply, kind byte, size int) error {
 			values[i] = string(value)
 		}
 		r.rows = append(r.rows, values)
-	case 't', 'T', 'n':
+	case 'T':
+		// A table or view that is created again has another OID, and the server keeps its statements all the same.
+		var columns pgproto3.RowDescription
+		if err := columns.Decode(message[headerBytes:]); err != nil {
+			return err
+		}
+		for i := range columns.Fields {
+			columns.Fields[i].TableOID, columns.Fields[i].TableAttributeNumber = 0, 0
+		}
+		r.shapes = encode(r.shapes, &columns)
+	case 't', 'n':
 		r.shapes = append(r.shapes, message...)
 	case 'E':
 		r.fail(parseReport(message[headerBytes:]))
 	case 'Z':
-		if r.syncs--; r.syncs == 0 {
-			r.inBlock = string(message[headerBytes:]) != "I"
-			l.reply.Store(nil)
-			close(r.complete)
-		}
+		r.syncs--
+		r.inBlock = string(message[headerBytes:]) != "I"
 	}
 	return nil
 }
@@ -150,33 +197,4 @@ func (r *reply) fail(err error) {
 	if r.err == nil {
 		r.err = err
 	}
-}
-
-// cancel asks the server to cancel the running statement, and waits until the server has taken the request.
-func (l *link) cancel(ctx context.Context) error {
-	ctx, stop := context.WithTimeout(ctx, cancelTimeout)
-	defer stop()
-	socket, err := new(net.Dialer).DialContext(ctx, "tcp", l.socket.RemoteAddr().String())
-	if err != nil {
-		return err
-	}
-	defer socket.Close()
-	defer context.AfterFunc(ctx, func() { socket.Close() })()
-	conn := socket
-	if l.tls != nil {
-		if !l.directTLS {
-			if _, err := socket.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, requestTLS)); err != nil {
-				return err
-			}
-			if _, err := readMessage(nil, socket, 1); err != nil { // if it is a refusal, the handshake fails
-				return err
-			}
-		}
-		conn = tls.Client(socket, l.tls)
-	}
-	if _, err := conn.Write(encode(nil, &pgproto3.CancelRequest{ProcessID: l.pid, SecretKey: l.secret})); err != nil {
-		return err
-	}
-	_, _ = io.Copy(io.Discard, conn) // the server answers by closing the connection
-	return nil
 }

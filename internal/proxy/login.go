@@ -27,7 +27,7 @@ const (
 
 // serverKeys are the settings that Config.Server may have.
 var serverKeys = []string{"sslmode", "sslrootcert", "sslcert", "sslkey", "sslsni", "sslnegotiation", "channel_binding",
-	"require_auth"}
+	"require_auth", "keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout"}
 
 // serverConfig returns the configuration for a server. It reads the certificates, so new ones are used at once.
 func serverConfig(settings, address string) (*pgconn.Config, error) {
@@ -76,7 +76,11 @@ func (s *session) connect(ctx context.Context) (*link, error) {
 }
 
 // await waits until a view is replaced, or for a time. It reports false if ctx has ended, or the client has left.
+// It also reports false in a move that no client waits for, which the timer tries again.
 func (s *session) await(ctx context.Context, v *view, limit time.Duration) bool {
+	if s.gate.unasked {
+		return false
+	}
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
@@ -85,7 +89,7 @@ func (s *session) await(ctx context.Context, v *view, limit time.Duration) bool 
 	case <-timer.C:
 	case <-ctx.Done():
 	}
-	if hungUp(s.socket) {
+	if s.gaveUp() {
 		s.end(nil)
 	}
 	return ctx.Err() == nil
@@ -104,8 +108,7 @@ func passes(err error) bool {
 	case errors.As(err, &network):
 		return network.Op != "remote error" // an alert of TLS
 	}
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, errNotPrimary) ||
-		errors.As(err, new(*net.DNSError)) || pgconn.Timeout(err)
+	return isEOF(err) || errors.Is(err, errNotPrimary) || errors.As(err, new(*net.DNSError)) || pgconn.Timeout(err)
 }
 
 // refusal returns what the client is told about a login that cannot succeed.
@@ -134,15 +137,15 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 	cfg.MinProtocolVersion, cfg.MaxProtocolVersion = "3.0", "3.0"
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 		began := time.Now() // the address is resolved
-		conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+		conn, err := s.proxy.liveness.dial(ctx, network, address)
 		if err == nil {
 			s.proxy.dials.note(time.Since(began))
 		}
-		return quicken(conn), err
+		return conn, err
 	}
 	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-		return pgproto3.NewFrontend(&challengeReader{from: r, challenged: func(asks bool) error {
-			return s.authenticate(cfg, asks)
+		return pgproto3.NewFrontend(&challengeReader{from: r, challenged: func(method uint32) error {
+			return s.authenticate(cfg, method)
 		}}, w)
 	}
 	var notices []byte
@@ -171,7 +174,8 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 }
 
 // authenticate runs when the server has said whether it wants a password. The client is asked only if it does.
-func (s *session) authenticate(cfg *pgconn.Config, asks bool) error {
+func (s *session) authenticate(cfg *pgconn.Config, method uint32) error {
+	asks := method != pgproto3.AuthTypeOk
 	if !asks && (s.proxy.exposed || hasCertificate(cfg)) {
 		return failure(codeRefused, "the server asks user %q for no password, so it would trust the proxy's address or "+
 			"certificate in place of the client: require scram-sha-256 in pg_hba.conf", cfg.User)
@@ -185,7 +189,9 @@ func (s *session) authenticate(cfg *pgconn.Config, asks bool) error {
 			return errEnded
 		}
 	}
-	cfg.Password = s.password
+	if cfg.Password = s.password; method == pgproto3.AuthTypeSASL {
+		cfg.Password = scramPassword(s.password)
+	}
 	return nil
 }
 
@@ -199,7 +205,7 @@ func hasCertificate(cfg *pgconn.Config) bool {
 // before it connects, and a trial without one would count as a failed login.
 type challengeReader struct {
 	from       io.Reader
-	challenged func(asksForPassword bool) error
+	challenged func(method uint32) error
 }
 
 func (c *challengeReader) Read(p []byte) (int, error) {
@@ -207,7 +213,7 @@ func (c *challengeReader) Read(p []byte) (int, error) {
 		c.challenged = nil
 		first, err := readMessage(nil, c.from, headerBytes+4) // every first message has so many bytes
 		if err == nil && first[0] == 'R' {
-			err = challenged(binary.BigEndian.Uint32(first[headerBytes:]) != pgproto3.AuthTypeOk)
+			err = challenged(binary.BigEndian.Uint32(first[headerBytes:]))
 		} else if err == nil && first[0] != 'E' {
 			err = fmt.Errorf("%w: the server's first one has the type %q", errMalformed, first[0])
 		}

@@ -8,13 +8,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
-
-// retryDelay follows a snapshot that has met a lock, a timeout or a cancel request while a drain waits for it.
-const retryDelay = 20 * time.Millisecond
 
 const (
 	// setSQL restores a setting. $1 and $2 are its name and value in hexadecimal, and $3 is the kind of the item.
@@ -39,105 +35,11 @@ where rank = 1`
 // libraryOf has the libraries whose settings do not begin with their name.
 var libraryOf = map[string]string{"hnsw": "vector", "ivfflat": "vector"}
 
-// schedule makes the timer tend the session after a delay. The caller holds mu.
-func (s *session) schedule(delay time.Duration) {
-	switch {
-	case s.ended:
-	case s.timer == nil:
-		s.timer = time.AfterFunc(delay, s.tend)
-	default:
-		s.timer.Reset(delay)
-	}
-}
+// errTerminated means that a server has ended a session, and has served on.
+var errTerminated = errors.New("the server has ended it")
 
-// hasChore reports whether the session is idle, and needs a snapshot or a move. The caller holds mu.
-func (s *session) hasChore() bool {
-	return !s.ended && s.flow.idle() && (s.needsSnapshot() || s.link.gone())
-}
-
-// needsSnapshot reports whether the state of the session is unread. The caller holds mu.
-func (s *session) needsSnapshot() bool {
-	return s.snapshot == nil || s.snapshot.blank && !s.link.gone()
-}
-
-// tend does the chore of an idle session. Unless a drain waits for it, it keeps to the budget.
-func (s *session) tend() {
-	s.mu.Lock()
-	if s.tending || !s.hasChore() {
-		s.mu.Unlock()
-		return
-	}
-	v := s.proxy.feed.view.Load()
-	urgent := s.needsSnapshot() && v.admission >= admitOpen
-	// An idle session needs no primary yet, so no time limit runs for it.
-	if !s.needsSnapshot() && !v.takesLogins() || !urgent && !s.proxy.chores.take(time.Now()) {
-		s.schedule(idleDelay)
-		s.mu.Unlock()
-		return
-	}
-	s.tending = true
-	s.mu.Unlock()
-
-	s.gate.Lock()
-	ctx, cancel := context.WithTimeout(s.ctx, s.proxy.cfg.Wait)
-	s.settle(ctx)
-	cancel()
-	s.waiting.end()
-	s.gate.Unlock()
-
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.tending = false; !s.hasChore() {
-		return
-	}
-	if s.proxy.feed.view.Load().admission >= admitOpen {
-		s.schedule(retryDelay)
-	} else {
-		s.schedule(idleDelay)
-	}
-}
-
-// settle takes the snapshot of an idle session, or moves it if its link is gone. It reports whether it has done that.
-// The caller holds the gate.
-func (s *session) settle(ctx context.Context) (done bool) {
-	s.mu.Lock()
-	l, state, chore, gone := s.link, s.snapshot, s.hasChore(), s.link.gone()
-	hasUnnamed := len(s.unnamed) > 0 && !s.flow.parseFailed
-	s.mu.Unlock()
-	if !chore {
-		return false
-	}
-	if gone {
-		l.cut()
-		<-l.closed // lose has ended a session that cannot move
-		s.move(ctx, l, state)
-		return true
-	}
-	var err error
-	if state == nil {
-		state, err = s.readState(l, hasUnnamed)
-	} else {
-		state, err = s.readLogin(l)
-	}
-	if err != nil {
-		if answer := new(sqlError); errors.As(err, &answer) && answer.code == codeLocked {
-			s.mu.Lock()
-			s.unread = ", because a table of one of its prepared statements was locked"
-			s.mu.Unlock()
-		}
-		return false
-	}
-	s.reportParameters(l)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.snapshot, s.unread = state, ""
-	return true
-}
-
-// errTerminated means that the primary has ended a session, and has stayed primary.
-var errTerminated = errors.New("the primary has ended it")
-
-// move gives the session a new link with the state of the old one, or ends the session.
+// move gives the session a new link with the state of the old one, or ends the session. If no client waits for it, it
+// makes one attempt, and leaves the session as it is if a later one may succeed.
 func (s *session) move(ctx context.Context, old *link, state *snapshot) {
 	for s.ctx.Err() == nil {
 		l, err := s.connect(ctx)
@@ -147,9 +49,14 @@ func (s *session) move(ctx context.Context, old *link, state *snapshot) {
 				return
 			}
 			l.leave()
-			if isTransient(err) && sleep(ctx, retryDelay) {
-				continue
-			}
+		}
+		if s.gate.unasked && (isTransient(err) || hasCode(err, codeNotNow) || hasCode(err, codeTooMany)) {
+			s.mu.Lock()
+			old.expected = old.expected || hasCode(err, codeNotNow) // the whole server is down
+			s.mu.Unlock()
+			return
+		} else if isTransient(err) && sleep(ctx, retryDelay) {
+			continue
 		}
 		s.mu.Lock()
 		s.interrupt(serverGone+", and the session cannot move: "+strings.TrimPrefix(err.Error(), errorPrefix), "")
@@ -160,7 +67,7 @@ func (s *session) move(ctx context.Context, old *link, state *snapshot) {
 // adopt restores the session on a new link, and makes that the session's link.
 func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) error {
 	// pg_terminate_backend looks like a shutdown, and must stay final.
-	if l.epoch == old.epoch && !old.expected {
+	if l.epoch == old.epoch && l.resumed == old.resumed && !old.expected {
 		return errTerminated
 	}
 	s.workers.Go(func() { s.passAnswers(l) })
@@ -173,13 +80,17 @@ func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) erro
 	}
 	s.reportParameters(l)
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	if l.lost || s.ended {
+		s.mu.Unlock()
 		return errLinkLost
 	}
-	s.link, s.gaps = l, state.gaps()
+	s.link, s.gaps, l.gate = l, state.gaps(), &s.gate
+	s.mu.Unlock()
 	if !state.hasUnnamed {
 		s.unnamed = nil
+	}
+	if s.proxy.cfg.ProcessID == UpdateProcessID {
+		s.updateProcessID(l)
 	}
 	return nil
 }
@@ -194,10 +105,10 @@ func (s *session) restore(l *link, state *snapshot) error {
 		return err
 	}
 	if restored.obstacle != "" {
-		return errors.New("on the new primary, " + restored.obstacle)
+		return errors.New("on the new server, " + restored.obstacle)
 	}
 	if difference := state.difference(restored); difference != "" {
-		return errors.New("on the new primary, " + difference)
+		return errors.New("on the new server, " + difference)
 	}
 	return nil
 }

@@ -152,7 +152,7 @@ func TestTerminatedSessionStaysEnded(t *testing.T) {
 	r.until("known", 1, func(s *session) bool { return s.snapshot != nil })
 	r.direct().must("select pg_terminate_backend(" + pid + ")")
 	r.until("linked", 0, func(s *session) bool { return !s.link.lost })
-	c.expectClosed("the primary has ended it")
+	c.expectClosed("the server has ended it")
 }
 
 func TestSessionsReturnAfterAFailedHandover(t *testing.T) {

@@ -47,7 +47,9 @@ type Config struct {
 	// CustomVariables, if not nil, declares that sessions set no other variables with a dot in their name. Then
 	// sessions move without aiondb_guard too.
 	CustomVariables []string
-	Logger          hclog.Logger
+	// ProcessID says what a move does about the process ID that the client knows.
+	ProcessID ProcessID
+	Logger    hclog.Logger
 }
 
 // Proxy leads the sessions of clients to the primary.
@@ -61,6 +63,8 @@ type Proxy struct {
 
 	sessions    registry
 	chores      budget
+	refusals    budget // for their lines in the log
+	liveness    liveness
 	connections atomic.Int64
 	admitted    atomic.Int64
 	stopping    atomic.Bool
@@ -72,8 +76,17 @@ func New(cfg Config) (*Proxy, error) {
 	if len(cfg.Nodes) == 0 {
 		return nil, errors.New("the proxy needs the API of at least one node")
 	}
-	if _, err := serverConfig(cfg.Server, "localhost:5432"); err != nil {
+	server, err := serverConfig(cfg.Server, "localhost:5432")
+	if err != nil {
 		return nil, err
+	}
+	liveness, err := parseLiveness(server.RuntimeParams)
+	if err := cmp.Or(err, cfg.ProcessID.check()); err != nil {
+		return nil, err
+	}
+	if cfg.TLS != nil {
+		cfg.TLS = cfg.TLS.Clone()
+		cfg.TLS.NextProtos = []string{alpnProtocol}
 	}
 	for _, name := range cfg.CustomVariables {
 		if !customName.MatchString(name) {
@@ -83,7 +96,7 @@ func New(cfg Config) (*Proxy, error) {
 	cfg.MaxSessions = cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
 	cfg.Wait, cfg.StopWait = cmp.Or(cfg.Wait, DefaultWait), cmp.Or(cfg.StopWait, DefaultStopWait)
 	log := cmp.Or(cfg.Logger, hclog.NewNullLogger())
-	p := &Proxy{cfg: cfg, log: log, perUser: logonce.Logger(log, time.Now), feed: newFeed(log),
+	p := &Proxy{cfg: cfg, log: log, perUser: logonce.Logger(log, time.Now), feed: newFeed(log), liveness: liveness,
 		sessions: registry{byKey: map[string]*session{}}}
 	p.metrics = newMetrics(p)
 	p.feed.park, p.feed.changed = p.park, p.rouse
@@ -103,6 +116,7 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
 	defer feed.Wait()
 	defer abort()
 	feed.Go(func() { p.feed.run(running, p.cfg.Nodes) })
+	feed.Go(func() { p.spareBusyServers(running) })
 
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	for {
@@ -117,6 +131,7 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
 		if p.connections.Add(1) > int64(p.cfg.MaxSessions)+spareConnections {
 			p.connections.Add(-1)
 			p.metrics.errors.WithLabelValues(codeTooMany).Inc()
+			p.perUser.Warn("refused a connection: too many are open; see --max-sessions", "client", clientAddress(conn))
 			conn.Close()
 			continue
 		}
@@ -135,16 +150,10 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
 	return nil
 }
 
-// rouse makes idle sessions take their snapshots when the primary drains.
+// rouse shows a new view to the sessions.
 func (p *Proxy) rouse() {
-	if p.feed.view.Load().admission != admitOpen {
-		return
-	}
+	v := p.feed.view.Load()
 	for _, s := range p.sessions.all() {
-		s.mu.Lock()
-		if s.needsSnapshot() {
-			s.schedule(0)
-		}
-		s.mu.Unlock()
+		s.rouse(v)
 	}
 }

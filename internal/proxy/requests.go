@@ -1,10 +1,13 @@
 package proxy
 
 import (
+	"cmp"
 	"context"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
+
+	"github.com/aiondb/aiondb-ha/api"
 )
 
 const (
@@ -22,10 +25,14 @@ var marker = encode(nil, &pgproto3.Close{ObjectType: 'S', Name: ownStatement}, &
 func (s *session) passRequests() error {
 	for {
 		kind, size, err := peekHeader(s.in)
-		if err != nil || kind == 'X' {
-			return err
+		if err == nil && kind == 'X' {
+			return s.finish(terminate)
+		} else if err == nil {
+			err = s.passRequest(kind, size)
 		}
-		if err := s.passRequest(kind, size); err != nil {
+		if isEOF(err) {
+			return s.finish(nil)
+		} else if err != nil {
 			return err
 		}
 	}
@@ -43,6 +50,7 @@ func (s *session) passRequest(kind byte, size int) error {
 
 	waited := !s.gate.TryLock()
 	if waited {
+		r.heldSince = time.Now()
 		s.setHeld()
 		s.gate.Lock()
 	}
@@ -70,14 +78,14 @@ func (s *session) passRequest(kind byte, size int) error {
 		err = l.out.Flush()
 	}
 	if err != nil {
-		return s.failedRequest(l, err)
+		return s.failedRequest(l, kind, err)
 	}
 	return nil
 }
 
 // failedRequest handles a message that has not reached the server completely. If the server is gone, its last answers
 // still go to the client, and their reader ends the session.
-func (s *session) failedRequest(l *link, err error) error {
+func (s *session) failedRequest(l *link, kind byte, err error) error {
 	if l.out.Flush() != nil {
 		select {
 		case <-l.closed:
@@ -86,6 +94,13 @@ func (s *session) failedRequest(l *link, err error) error {
 		s.mu.Lock()
 		s.interrupt(serverGone, "")
 		s.mu.Unlock()
+	} else if isEOF(err) { // earlier requests get their answers
+		s.mu.Lock()
+		s.flow.abandon(kind)
+		s.leaving = true
+		s.mu.Unlock()
+		l.closeWrite()
+		return err
 	}
 	l.cut() // the server would take Terminate for the rest of the message
 	return err
@@ -103,7 +118,7 @@ func (s *session) admit(r *request, waited bool) (l *link, mark bool, err error)
 	var hold context.Context
 	for {
 		// A client that has given up must not have its statement run afterwards.
-		if waited && hungUp(s.socket) {
+		if waited && s.gaveUp() {
 			return nil, false, errEnded
 		}
 		s.mu.Lock()
@@ -115,7 +130,7 @@ func (s *session) admit(r *request, waited bool) (l *link, mark bool, err error)
 		if !s.mustHold(r.kind, v) {
 			defer s.mu.Unlock()
 			if len(s.gaps) > 0 && s.gaps.meets(r) {
-				s.interrupt("the session has moved to another primary, and needs a prepared statement that could not", "")
+				s.interrupt("the session has moved to another server, and needs a prepared statement that could not", "")
 				return nil, false, errEnded
 			}
 			s.drift.request(r, s.flow.idle())
@@ -129,7 +144,7 @@ func (s *session) admit(r *request, waited bool) (l *link, mark bool, err error)
 		s.mu.Unlock()
 		if hold == nil {
 			var cancel context.CancelFunc
-			hold, cancel = context.WithTimeout(s.ctx, s.proxy.cfg.Wait)
+			hold, cancel = context.WithDeadline(s.ctx, cmp.Or(r.heldSince, time.Now()).Add(s.proxy.cfg.Wait))
 			defer cancel()
 			s.waiting.begin()
 			defer s.waiting.end()
@@ -149,11 +164,13 @@ func (s *session) mustHold(kind byte, v *view) bool {
 	// The feed publishes the next view before it ends the link's reign.
 	case (s.link.gone() || s.link.epoch < v.epoch) && s.flow.begins(kind):
 		return true
+	case s.needsProbe(v):
+		return true
 	case v.admission == admitAll || s.replication || !s.flow.begins(kind):
 		return false
 	case s.flow.pending > 0: // a pipeline would never leave its session idle
 		return true
-	case s.flow.inBlock:
+	case s.flow.inBlock || v.phase == api.PhaseDraining && s.lingers():
 		return v.admission == admitNone
 	}
 	return v.admission != admitSingly

@@ -209,9 +209,14 @@ func (r *rig) drain(left time.Duration) chan struct{} {
 	return r.announce(func(s *api.PrimaryState) { s.Phase, s.LeftMS = api.PhaseDraining, left.Milliseconds() })
 }
 
-// park drains until the sessions are parked.
+// park drains until the sessions are parked. It does not wait for their cursors and advisory locks.
 func (r *rig) park() {
 	r.t.Helper()
+	for _, s := range r.sessions.all() {
+		s.mu.Lock()
+		s.rested = s.rested.Add(-lingerLimit)
+		s.mu.Unlock()
+	}
 	select {
 	case <-r.drain(patience):
 	case <-time.After(patience):

@@ -83,7 +83,8 @@ func startServers() (pair serverPair, err error) {
 	}
 	cleanups = append(cleanups, func() { lease.Close() })
 	lease.Publish(1, clock.Boot()+24*time.Hour)
-	hba := "host all postgres,+trusted 127.0.0.1/32 trust\nhost all,replication all 127.0.0.1/32 scram-sha-256\n"
+	hba := "host all postgres,+trusted 127.0.0.1/32 trust\nhost all old 127.0.0.1/32 md5\n" +
+		"host all,replication all 127.0.0.1/32 scram-sha-256\n"
 	if err := errors.Join(os.WriteFile(home+"/hba", []byte(hba), 0o644), writeCertificate(home+"/server")); err != nil {
 		return pair, err
 	}

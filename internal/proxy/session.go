@@ -3,19 +3,23 @@ package proxy
 import (
 	"bufio"
 	"context"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
-// farewellTimeout limits the last messages to a client and to a server.
-const farewellTimeout = time.Second
+const (
+	// farewellTimeout limits the last messages to a client and to a server.
+	farewellTimeout = time.Second
+	// maxLoggedRunes limits each text in the log that a client can choose.
+	maxLoggedRunes = 500
+)
 
 // errEnded means that the session has ended meanwhile.
 var errEnded = errors.New("the session has ended")
@@ -40,8 +44,9 @@ type session struct {
 	replication           bool
 	in                    *bufio.Reader
 
-	gate    sync.Mutex // the right to write to the server, and to replace the link
-	unnamed []byte     // the Parse message of the unnamed statement
+	gate    gate
+	keys    [][]byte // for cancel requests: that of the login, and perhaps that of the last move
+	unnamed []byte   // the Parse message of the unnamed statement
 	gaps    gaps
 	waiting waitClock
 
@@ -57,7 +62,9 @@ type session struct {
 	unread   string            // what has kept the last attempt from taking a snapshot; "": nothing
 	told     map[string]string // the parameters that the client knows
 	timer    *time.Timer
+	rested   time.Time // when the last transaction has ended
 	tending  bool
+	leaving  bool // the client sends nothing more, and gets the last answers
 	held     bool // a request of the client has not been sent yet
 	ended    bool
 	farewell *sqlError
@@ -84,65 +91,53 @@ func (s *session) serve(running, accepting context.Context) {
 		s.end(failure(codeTooMany, "all %d sessions are in use: close some, or raise --max-sessions", limit))
 		return
 	}
-	key, err := s.begin()
-	if err != nil {
+	if err := s.begin(); err != nil {
 		s.end(err)
 		return
 	}
-	defer s.proxy.sessions.remove(key)
 	if loggedIn(); s.proxy.stopping.Load() {
 		s.stopIfIdle()
 	}
 	s.end(s.passRequests())
 }
 
-// begin logs in, and welcomes the client. It returns the key of the session.
-func (s *session) begin() (key []byte, err error) {
+// begin logs in, and welcomes the client.
+func (s *session) begin() error {
 	if negotiation := s.startup.negotiation(); negotiation != nil {
 		if _, err := s.client.Write(negotiation); err != nil {
-			return nil, err
+			return err
 		}
 	}
 	ctx, cancel := context.WithTimeout(s.ctx, s.proxy.cfg.Wait)
 	defer cancel()
 	l, err := s.connect(ctx)
 	if s.waiting.end(); err != nil {
-		return nil, err
+		return err
 	}
 	if err := s.expectClient(0); err != nil {
 		l.leave()
-		return nil, err
+		return err
 	}
 	s.gate.Lock() // no snapshot comes before the welcome
 	defer s.gate.Unlock()
 	s.in, s.out = bufio.NewReaderSize(s.client, bufferBytes), bufio.NewWriterSize(s.client, bufferBytes)
 	s.mu.Lock()
-	s.link, s.replication, s.welcomed = l, s.startup.replicates(), true
+	s.link, s.replication, s.welcomed, l.gate = l, s.startup.replicates(), true, &s.gate
 	s.snapshot = &snapshot{fresh: true, blank: l.listable}
 	if s.replication {
 		s.snapshot = &snapshot{obstacle: "it is a replication connection"}
 	}
 	s.mu.Unlock()
-	// The key stays valid after a move. It has the first server's process ID, which clients compare with that in a
-	// notification.
-	key = make([]byte, 4+shortSecretBytes)
-	if s.startup.version >= pgproto3.ProtocolVersion32 {
-		key = make([]byte, 4+longSecretBytes)
-	}
-	binary.BigEndian.PutUint32(key, l.pid)
-	for added := false; !added; added = s.proxy.sessions.add(key, s) {
-		_, _ = rand.Read(key[4:]) // it never fails
-	}
+	key := s.newKey(l)
 	_, _ = s.out.Write(append(encode(nil, &pgproto3.AuthenticationOk{}), l.notices...))
 	s.reportParameters(l)
-	_, _ = s.out.Write(encode(nil, &pgproto3.BackendKeyData{ProcessID: l.pid, SecretKey: key[4:]},
-		&pgproto3.ReadyForQuery{TxStatus: 'I'}))
+	_, _ = s.out.Write(encode(key, &pgproto3.ReadyForQuery{TxStatus: 'I'}))
 	_ = s.out.Flush() // if the client has left, the next read fails
 	s.workers.Go(func() { s.passAnswers(l) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.schedule(idleDelay)
-	return key, nil
+	return nil
 }
 
 // reportParameters tells the client the parameters of a link that it does not know. They go out with the next answer,
@@ -160,6 +155,19 @@ func (s *session) reportParameters(l *link) {
 	}
 	s.mu.Unlock()
 	_, _ = s.out.Write(news) // the next flush returns the error
+}
+
+// tell sends a message of the proxy to the client, between two of the server.
+func (s *session) tell(message []byte) {
+	s.outMu.Lock()
+	defer s.outMu.Unlock()
+	if s.torn {
+		return
+	}
+	_, _ = s.out.Write(message) // Flush returns the error too
+	if s.out.Flush() != nil {
+		s.end(nil)
+	}
 }
 
 // end makes all goroutines of the session return. The client is told of the first reason, if that has an SQLSTATE.
@@ -217,27 +225,11 @@ func (s *session) stopIfIdle() {
 	}
 }
 
-// cancelRequest cancels what the client waits for.
-func (s *session) cancelRequest(ctx context.Context) {
-	s.mu.Lock()
-	l, inFlight := s.link, s.flow.inFlight()
-	if s.held && !inFlight {
-		s.endLocked(failure(codeCanceled, "the request was canceled while it waited for the primary, and was not sent; "+
-			"that ends the session: connect again"))
-	}
-	s.mu.Unlock()
-	if !inFlight {
-		return
-	}
-	if err := l.cancel(ctx); err != nil {
-		s.proxy.perUser.Warn("cannot pass a cancel request on", "error", err)
-	}
-}
-
 // close waits for the goroutines of a session that has ended, and closes its connections.
 func (s *session) close() {
 	s.end(nil)
 	s.gate.Lock()
+	s.dropKeys(0)
 	if s.timer != nil { // schedule does nothing after the end
 		s.timer.Stop()
 	}
@@ -255,11 +247,35 @@ func (s *session) close() {
 			_, _ = s.out.Write(e.encode())
 		}
 		s.proxy.metrics.errors.WithLabelValues(e.code).Inc()
-		s.proxy.perUser.Info("closed a session with SQLSTATE "+e.code, "reason", e.message,
-			"user", s.startup.parameters["user"], "application", s.startup.parameters["application_name"])
+		s.logEnd(e)
 	}
 	_ = s.out.Flush() // the client may have left
 	s.client.Close()
+}
+
+// logEnd logs the error that ends a session. Each refused login gets a line, because the server's log has only the
+// proxy's address.
+func (s *session) logEnd(e *sqlError) {
+	quote := func(text string) hclog.Quote { return hclog.Quote(fmt.Sprintf("%.*s", maxLoggedRunes, text)) }
+	about := []any{"client", clientAddress(s.socket), "reason", quote(e.message),
+		"user", quote(s.startup.parameters["user"]), "database", quote(s.startup.parameters["database"]),
+		"application", quote(s.startup.parameters["application_name"])}
+	switch {
+	case s.welcomed:
+		s.proxy.perUser.Info("closed a session with SQLSTATE "+e.code, about...)
+	case s.proxy.refusals.take(time.Now()):
+		s.proxy.log.Warn("refused a login with SQLSTATE "+e.code, about...)
+	default:
+		s.proxy.perUser.Warn("too many logins are refused to log each", about...)
+	}
+}
+
+// clientAddress returns the address of a client for the log.
+func clientAddress(socket net.Conn) string {
+	if address, ok := socket.RemoteAddr().(*net.TCPAddr); ok {
+		return address.String()
+	}
+	return "[local]"
 }
 
 // waitClock measures how long a session waits for a primary.
@@ -278,6 +294,13 @@ func (w *waitClock) begin() {
 func (w *waitClock) end() {
 	if !w.since.IsZero() {
 		w.metrics.waits.Observe(time.Since(w.since).Seconds())
+	}
+	w.forget()
+}
+
+// forget ends a wait that no client has noticed.
+func (w *waitClock) forget() {
+	if !w.since.IsZero() {
 		w.metrics.waiting.Dec()
 		w.since = time.Time{}
 	}

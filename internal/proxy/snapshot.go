@@ -33,6 +33,7 @@ const (
 	kindParse    = "p" // a statement from Parse
 	kindDefault  = "r" // what RESET would make of a setting; it is only compared
 	kindFact     = "f" // something else that is only compared
+	kindHeld     = "h" // state that cannot move, and that applications often hold only for a moment
 	kindLibrary  = "b" // the prefix of the settings of a library that is loaded
 )
 
@@ -69,6 +70,7 @@ const (
 	// limitsSQL keeps the client from waiting behind a lock, and its settings from ending the session.
 	limitsSQL = `select pg_catalog.concat(pg_catalog.set_config('statement_timeout', '0', true),
  pg_catalog.set_config('lock_timeout', '50', true), pg_catalog.set_config('exit_on_error', 'off', true),
+ pg_catalog.set_config('idle_in_transaction_session_timeout', '0', true),
  case when pg_catalog.current_setting('transaction_timeout', true) is not null
   then pg_catalog.set_config('transaction_timeout', '0', true) end)`
 
@@ -91,9 +93,9 @@ from pg_stat_get_activity(pg_backend_pid())`
  array_to_string(parameter_types::oid[], ' ') from pg_prepared_statements where name <> $1
 union all select 'x', 'temporary objects', '', '' where pg_my_temp_schema() <> 0 and exists (
  select from pg_depend where refclassid = 'pg_namespace'::regclass and refobjid = pg_my_temp_schema())
-union all select 'x', 'a cursor WITH HOLD', '', '' where exists (select from pg_cursors where is_holdable)
+union all select 'h', 'a cursor WITH HOLD', '', '' where exists (select from pg_cursors where is_holdable)
 union all select 'x', 'a channel from LISTEN', '', '' where exists (select from pg_listening_channels())
-union all select 'x', 'an advisory lock', '', '' where exists (
+union all select 'h', 'an advisory lock', '', '' where exists (
  select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid())
 union all select 'b', split_part(name, '.', 1), '', '' from pg_settings where strpos(name, '.') > 0
  group by 2 having every(context <> 'postmaster')`
@@ -117,6 +119,8 @@ type snapshot struct {
 	fresh    bool   // the session has sent nothing yet, so a login restores it
 	blank    bool   // it is fresh, and the proxy has not yet tried to read what its login has made
 	obstacle string // why the session cannot move
+	passing  bool   // all its obstacles are of kindHeld
+	failed   bool   // the obstacle is an error of the server, which another session can cure
 
 	user, role string
 	identity   string   // the OIDs of the database and the roles
@@ -152,22 +156,43 @@ func ownAll(statements ...string) (messages []byte) {
 	return messages
 }
 
+// endOwn ends a transaction of the proxy, and closes its statement. After an error, COMMIT rolls back.
+var endOwn = slices.Concat(encode(nil, &pgproto3.Close{ObjectType: 'S', Name: ownStatement}), own(nil, commitSQL),
+	encode(nil, &pgproto3.Sync{}), marker)
+
+// endOwnSyncs is the number of Sync messages in endOwn.
+const endOwnSyncs = 2
+
 // run sends messages as one transaction that cannot write. It leaves the session idle and without the proxy's
-// statement, even if they fail.
+// statement, even if they fail. That takes no further round trip, so a request of the client can follow at once.
 func (l *link) run(messages []byte) (*reply, error) {
-	ask := func(messages []byte) (*reply, error) {
-		return l.ask(append(encode(messages, &pgproto3.Sync{}), marker...), 2)
+	if err := l.unstick(); err != nil {
+		return nil, err
 	}
-	r, err := ask(own(append(own(nil, beginSQL), messages...), commitSQL))
-	for last, tries := r, 0; last != nil && last.inBlock; tries++ {
+	r, err := l.ask(slices.Concat(own(nil, beginSQL), messages, encode(nil, &pgproto3.Sync{}), endOwn), 1+endOwnSyncs)
+	if r == nil {
+		return nil, err
+	}
+	if err := l.unstick(); err != nil {
+		return nil, err
+	}
+	return r, err
+}
+
+// unstick ends a transaction of the proxy whose COMMIT a timeout or a cancel request has hit.
+func (l *link) unstick() error {
+	if !l.awaitReply(nil) {
+		return errLinkLost
+	}
+	for tries := 0; l.stuck.Load(); tries++ {
 		if tries == maxRollbacks {
 			l.cut()
 		}
-		if last, _ = ask(own(nil, "rollback")); last == nil {
-			return nil, errLinkLost
+		if r, err := l.ask(endOwn, endOwnSyncs); r == nil {
+			return err
 		}
 	}
-	return r, err
+	return nil
 }
 
 // readState takes the snapshot of the idle session on a link. An error means that there is none yet.
@@ -181,9 +206,10 @@ func (s *session) readState(l *link, hasUnnamed bool) (*snapshot, error) {
 		err = s.readStatements(l, state, hasUnnamed)
 	}
 	if err != nil && !isTransient(err) {
-		return &snapshot{obstacle: "its state cannot be read (" + err.Error() + ")"}, nil
+		return &snapshot{obstacle: "its state cannot be read (" + err.Error() + ")",
+			failed: errors.As(err, new(*sqlError))}, nil
 	} else if err == nil && state.obstacle != "" {
-		return &snapshot{obstacle: state.obstacle}, nil
+		return &snapshot{obstacle: state.obstacle, passing: state.passing}, nil
 	}
 	return state, err
 }
@@ -204,7 +230,7 @@ func (s *session) readLogin(l *link) (*snapshot, error) {
 // isTransient reports whether the proxy's own statements may succeed later, or on another link.
 func isTransient(err error) bool {
 	var answer *sqlError
-	return errors.Is(err, errLinkLost) || errors.As(err, &answer) && answer.transient()
+	return errors.Is(err, errLinkLost) || errors.Is(err, errOvertaken) || errors.As(err, &answer) && answer.transient()
 }
 
 // readItems reads settings, identity and prepared statements, and then what RESET would make of them.
@@ -230,6 +256,7 @@ func (s *session) readItems(l *link, fresh bool) (*snapshot, error) {
 	if err := cmp.Or(state.addRows(rows[:defaults], l.hasGuard), reset.addRows(rows[defaults:], l.hasGuard)); err != nil {
 		return nil, err
 	}
+	held := state.obstacle
 	switch {
 	case l.hasGuard:
 	case standIn == nil:
@@ -244,6 +271,7 @@ func (s *session) readItems(l *link, fresh bool) (*snapshot, error) {
 		})
 		state.items = append(state.items, item{kind: kindCurrent, name: "statement_timeout", value: rows[0][2]})
 	}
+	state.passing = state.passing && state.obstacle == held
 	state.items = append(state.items, item{kind: kindDefault, name: "role", value: rows[defaults][2]})
 	for _, it := range reset.items {
 		if it.kind == kindLogin || it.kind == kindCurrent {
@@ -270,7 +298,7 @@ func (state *snapshot) addRows(rows [][]string, hasGuard bool) error {
 			state.user, state.role, state.identity = row[1], row[2], row[3]
 		case kindLibrary:
 			state.libraries = append(state.libraries, row[1])
-		case kindPrepare, kindParse, kindObstacle:
+		case kindPrepare, kindParse, kindObstacle, kindHeld:
 			items = []item{{row[0], row[1], row[2], row[3]}}
 		default:
 			if !hasGuard {
@@ -283,8 +311,10 @@ func (state *snapshot) addRows(rows [][]string, hasGuard bool) error {
 		}
 		state.items = append(state.items, items...)
 	}
-	if i := slices.IndexFunc(state.items, func(it item) bool { return it.kind == kindObstacle }); i >= 0 {
-		state.obstacle = "it has " + state.items[i].name
+	for _, kind := range []string{kindHeld, kindObstacle} {
+		if i := slices.IndexFunc(state.items, func(it item) bool { return it.kind == kind }); i >= 0 {
+			state.obstacle, state.passing = "it has "+state.items[i].name, kind == kindHeld
+		}
 	}
 	return nil
 }

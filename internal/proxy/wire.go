@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -21,6 +22,9 @@ const (
 
 // errMalformed means that a peer does not speak PostgreSQL's protocol.
 var errMalformed = errors.New("malformed message")
+
+// isEOF reports whether a peer has ended its half of a connection, between two messages or within one.
+func isEOF(err error) bool { return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) }
 
 // peekHeader returns the type of the next message, and its size with the header. It consumes nothing.
 func peekHeader(r *bufio.Reader) (kind byte, size int, err error) {
@@ -110,6 +114,8 @@ type request struct {
 	text      []byte // of a Parse or Query
 	cut       bool   // the text is longer
 	effects
+
+	heldSince time.Time // when it began to wait for the gate; zero: it has not
 }
 
 // parseRequest reads the body of a message, which may be cut off.

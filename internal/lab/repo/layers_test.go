@@ -50,7 +50,7 @@ var layers = map[string][]string{
 	"postgres/guard":    {},
 	"internal/custody":  {"protocol"},
 	"internal/proxy": {"protocol", "api", "internal/logonce", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5",
-		"github.com/prometheus/client_golang", "golang.org/x/sys/unix"},
+		"github.com/prometheus/client_golang", "golang.org/x/sys/unix", "github.com/xdg-go/stringprep", "golang.org/x/text"},
 	"internal/plan/succession": {"protocol", "election"},
 	"internal/plan":            {"protocol", "fsm", "failover/machine"},
 	"internal/core": {"internal/custody", "internal/durable", "internal/failstop", "internal/pace", "internal/plan",

@@ -1,5 +1,0 @@
-package proxy
-
-import "golang.org/x/sys/unix"
-
-const pollHangUp = unix.POLLRDHUP
