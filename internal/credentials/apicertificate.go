@@ -3,6 +3,7 @@ package credentials
 import (
 	"crypto/sha256"
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"net"
 	"os"
@@ -79,14 +80,19 @@ func (c *APICertificate) issue(authority *Authority, now time.Time) error {
 	return nil
 }
 
-// Refresh reads changed files, or renews an issued certificate that has less than
-// a third of its lifetime left.
+// dueForRenewal reports whether an issued certificate has less than a third of its lifetime left, or was issued while
+// the clock was ahead: clients would reject it until the time has caught up.
+func dueForRenewal(cert *x509.Certificate, now time.Time) bool {
+	return cert.NotAfter.Sub(now) < issuedLifetime/3 || now.Sub(cert.NotBefore) < clockSlack/2
+}
+
+// Refresh reads changed files, or renews an issued certificate when that is due.
 func (c *APICertificate) Refresh(now time.Time) {
 	old := c.current.Load()
 	var err error
 	if c.certFile != "" {
 		err = c.reload(now)
-	} else if old.cert.Leaf.NotAfter.Sub(now) < issuedLifetime/3 {
+	} else if dueForRenewal(old.cert.Leaf, now) {
 		err = c.issue(c.authority, now)
 	}
 	fault := ""

@@ -226,3 +226,19 @@ func TestHosts(t *testing.T) {
 		}
 	}
 }
+
+func TestIssuedAPICertificateIsRenewedAfterTheClockWasAhead(t *testing.T) {
+	now := time.Now()
+	for ahead, renewed := range map[time.Duration]bool{time.Minute: false, clockSlack: true, 3650 * day: true} {
+		c, err := IssueAPICertificate(newTestAuthority(t, testSecret), nil, now.Add(ahead), hclog.NewNullLogger())
+		if err != nil {
+			t.Fatal(err)
+		}
+		first := served(t, c)
+		c.Refresh(now)
+		second := served(t, c)
+		if c.Refresh(now); (second != first) != renewed || served(t, c) != second || second.NotBefore.After(now) {
+			t.Errorf("ahead by %v: the certificate begins at %v", ahead, served(t, c).NotBefore)
+		}
+	}
+}
