@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -15,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -352,9 +354,13 @@ func checkDialable(addr string) error {
 }
 
 // checkReachable rejects a loopback advertise address if any other node is on
-// another machine: that node would dial itself.
+// another machine: that node would dial itself. It also rejects a link-local one.
 func (c Config) checkReachable() error {
 	advertised := c.withDefaults().AdvertiseAddr
+	if at, err := netip.ParseAddrPort(advertised); err == nil && hosts.NeedsZone(at.Addr()) {
+		return fmt.Errorf("%s is link-local or has a zone, which means nothing on other machines: give this machine a "+
+			"global or a unique local address (fd00::/8), and set that", advertised)
+	}
 	if !isLoopback(advertised) {
 		return nil
 	}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -77,11 +79,12 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 	if err != nil {
 		return nil, err
 	}
-	err = hosts.Lookup(hosts.System).Await(ctx, p.config.BindAddr, p.config.AdvertiseAddr, p.config.Logger)
+	own := hosts.Own{Bind: p.config.BindAddr, Advertise: p.config.AdvertiseAddr, Peers: p.config.peers()}
+	bind, err := hosts.Lookup(hosts.System).Await(ctx, own, p.config.Logger)
 	if err != nil {
 		return nil, err
 	}
-	if p.mux, err = transport.Listen(p.config.BindAddr, id, p.config.Logger.Named("transport")); err != nil {
+	if p.mux, err = transport.Listen(bind, id, p.config.Logger.Named("transport")); err != nil {
 		return nil, err
 	}
 	p.mux.Meter = p.meter
@@ -94,7 +97,8 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 		}
 	}
 	if p.keeper, err = credentials.NewKeeper(keeperConfig, set); err == nil {
-		err = p.checkSecret(ctx)
+		err = hosts.Outlast(ctx, "the host names of the other nodes", p.config.Logger,
+			func() (bool, error) { return p.checkSecret(ctx) })
 	}
 	if err == nil {
 		err = p.checkTwin(ctx)
@@ -117,16 +121,26 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 
 // checkSecret fails if all running nodes have a different secret. If one of them has the
 // same secret, the others are wrong.
-func (p *Prepared) checkSecret(ctx context.Context) error {
+//
+// A stale name can lead to this node, or to one of another cluster, because machines swap their addresses. mayPass
+// reports that this could be the cause. A node that has run before has shown that it is listed once, so it goes on.
+func (p *Prepared) checkSecret(ctx context.Context) (mayPass bool, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*pace.Near.Answer()) // most of the cluster may be down
 	defer cancel()
 	found := transport.CheckPeers(ctx, p.mux, p.config.peers())
-	if len(found.Self) > 0 {
-		return fmt.Errorf("this node, %s, also answers at %s: list it once, with the address that other nodes use",
-			p.config.NodeID, strings.Join(found.Self, ", "))
+	_, missing := os.Stat(p.config.StateDir())
+	named := func(addrs []string) bool {
+		return !slices.ContainsFunc(addrs, func(addr string) bool { return !hosts.MayChange(addr) })
+	}
+	if len(found.Self) > 0 && named(found.Self) && missing == nil {
+		p.config.Logger.Warn("the names of other nodes lead to this one: if that lasts, correct their DNS records",
+			"names", strings.Join(found.Self, ", "))
+	} else if len(found.Self) > 0 {
+		return named(found.Self), fmt.Errorf("this node, %s, also answers at %s: list it once, with the address that "+
+			"other nodes use", p.config.NodeID, strings.Join(found.Self, ", "))
 	}
 	for addr, id := range found.Nodes {
-		if id != protocol.NoNode { // it may be starting
+		if id != protocol.NoNode && !slices.Contains(found.Self, addr) { // it may be starting
 			p.nodes.learn(map[protocol.NodeID]string{id: addr})
 		}
 		if id != protocol.NoNode && id != p.config.NodeID {
@@ -134,19 +148,20 @@ func (p *Prepared) checkSecret(ctx context.Context) error {
 		}
 	}
 	if len(found.Rejected) == 0 {
-		return nil
+		return false, nil
 	}
+	mayPass = named(found.Rejected) && missing == nil
 	for _, addr := range found.Rejected {
 		if err := found.Errors[addr]; errors.Is(err, transport.ErrCertificate) && len(found.Accepted) == 0 {
-			return fmt.Errorf("certificates: %w", err)
+			return mayPass, fmt.Errorf("certificates: %w", err)
 		}
 	}
 	who := strings.Join(found.Rejected, ", ")
 	if len(found.Accepted) > 0 {
 		p.config.Logger.Warn("running nodes have a different cluster secret: set the same one on all nodes", "nodes", who)
-		return nil
+		return false, nil
 	}
-	return fmt.Errorf("%w on %s: set the same cluster secret (auth token) on all nodes", ErrWrongSecret, who)
+	return mayPass, fmt.Errorf("%w on %s: set the same cluster secret (auth token) on all nodes", ErrWrongSecret, who)
 }
 
 // checkTwin fails if another node runs with the ID of this one, at the address that the list has for that ID. If this

@@ -15,3 +15,8 @@ func (c *Config) SetResolver(lookup func(host string) string) {
 		return []netip.Addr{ip}, err
 	}
 }
+
+// SetSource replaces the routing table.
+func (c *Config) SetSource(ip string) {
+	c.source = func(netip.AddrPort) (netip.Addr, error) { return netip.ParseAddr(ip) }
+}

@@ -15,6 +15,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/memberlist"
 
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -70,7 +71,8 @@ type Config struct {
 
 	Logger hclog.Logger // may be nil
 
-	resolve func(ctx context.Context, host string) ([]netip.Addr, error) // tests replace it
+	resolve hosts.Lookup                             // tests replace it
+	source  func(netip.AddrPort) (netip.Addr, error) // likewise
 }
 
 // Validate reports everything that is wrong with c.
@@ -204,6 +206,9 @@ func New(config Config) (*Gossip, error) {
 	if config.resolve == nil {
 		config.resolve = resolve
 	}
+	if config.source == nil {
+		config.source = hosts.Source
+	}
 	if config.Logger == nil {
 		config.Logger = hclog.NewNullLogger()
 	}
@@ -233,7 +238,7 @@ func (g *Gossip) AddPeer(addr string) { g.more = append(g.more, addr) }
 // Start starts gossip and returns immediately; the configured nodes are joined in the
 // background. Call it once. After an error the Gossip can only be closed.
 func (g *Gossip) Start() error {
-	endpoints, err := g.resolveAddr(g.config.Advertise)
+	endpoints, err := g.ownEndpoints()
 	if err != nil {
 		return fmt.Errorf("gossip: advertise address %s: %w", g.config.Advertise, err)
 	}

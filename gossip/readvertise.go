@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
@@ -12,7 +13,7 @@ import (
 // other nodes probe. That happens when the node starts while its DNS record is stale. memberlist cannot change
 // the address of a running member.
 func (g *Gossip) followOwnName() {
-	ips, err := g.resolveAddr(g.config.Advertise)
+	ips, err := g.ownEndpoints()
 	if err != nil || slices.Contains(ips, g.endpoint) {
 		return
 	}
@@ -24,6 +25,29 @@ func (g *Gossip) followOwnName() {
 		return
 	}
 	g.join(slices.Collect(maps.Keys(others)))
+}
+
+// ownEndpoints returns where other nodes reach this one. Debian gives the name of a machine a loopback address in its
+// own /etc/hosts. Other machines would probe themselves there, so another address of this machine stands in.
+func (g *Gossip) ownEndpoints() ([]netip.AddrPort, error) {
+	all, err := g.resolveAddr(g.config.Advertise)
+	if err != nil || !all[0].Addr().IsLoopback() || !hosts.MayChange(g.config.Advertise) {
+		return all, err
+	}
+	port := all[0].Port()
+	peer, remote := g.config.resolve.Remote(g.ctx, slices.Concat(g.config.Peers, g.more, g.memberAddrs()))
+	if !remote { // or the name server is down
+		return append(all, g.endpoint), nil
+	}
+	if bound, _, err := g.config.Transport.FinalAdvertiseAddr("", int(port)); err == nil && !bound.IsUnspecified() {
+		if ip, valid := netip.AddrFromSlice(bound); valid {
+			return []netip.AddrPort{netip.AddrPortFrom(ip.Unmap(), port)}, nil
+		}
+	}
+	if ip, err := g.config.source(peer); err == nil && !hosts.NeedsZone(ip) {
+		return []netip.AddrPort{netip.AddrPortFrom(ip, port)}, nil
+	}
+	return append(all, g.endpoint), nil
 }
 
 func (g *Gossip) restartAt(endpoint netip.AddrPort) error {

@@ -42,3 +42,34 @@ func TestGossipFollowsNamesAndOutlivesThem(t *testing.T) {
 		expect("without names", true)
 	})
 }
+
+// Debian gives the name of a machine the address 127.0.1.1 on that machine.
+func TestOwnNameOnLoopbackIsNotAdvertised(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, peers := newTestNet(t), []string{"a:7600", "b:7600"}
+		var down atomic.Bool
+		debian := func(own, ip string) func(*gossip.Config) {
+			return func(c *gossip.Config) {
+				c.Advertise = own + ":7600"
+				c.SetSource(ip)
+				c.SetResolver(func(host string) string {
+					if host == own {
+						return "127.0.1.1"
+					} else if down.Load() {
+						return ""
+					}
+					return map[string]string{"a": "192.0.2.1", "b": "192.0.2.2"}[host]
+				})
+			}
+		}
+		a := start(t, net, 1, "192.0.2.1:7600", peers, debian("a", "192.0.2.1"))
+		start(t, net, 2, "192.0.2.2:7600", peers, debian("b", "192.0.2.2"))
+		for range 2 {
+			time.Sleep(time.Minute)
+			if !a.saw(2, gossip.Heartbeat, time.Now().Add(-time.Second), func(e gossip.Evidence) bool { return e.RTT > 0 }) {
+				t.Fatalf("node 2 answers no probe; the name server is down: %v", down.Load())
+			}
+			down.Store(true)
+		}
+	})
+}

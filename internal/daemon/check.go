@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 )
@@ -82,16 +83,16 @@ func inspectAddresses(ctx context.Context, s settings.Settings) (here bool, foun
 		}
 		found.Add(scope, "", err)
 	}
+	found.Add(engines.ThisMachine, "", unreachableNode(ctx, hosts.System, s))
+	for _, warning := range unreachablePorts(ctx, hosts.System, s) {
+		found.Add(engines.Perhaps, "", warning)
+	}
 	if _, err := os.Stat(c.StateDir()); err == nil {
 		return true, found
 	}
 	here = tried[hostOf(c.BindAddr)] == nil
 	if ip := net.ParseIP(hostOf(c.BindAddr)); here && (ip.IsUnspecified() || ip.IsLoopback()) { // every machine has those
-		advertised := c.AdvertiseAddr
-		if advertised == "" {
-			advertised = c.Nodes[c.NodeID-1]
-		}
-		here = engines.CheckHost(ctx, "HA", "advertise-addr", advertised) == nil
+		here = engines.CheckHost(ctx, "HA", "advertise-addr", ownAddresses(s).Advertise) == nil
 	}
 	return here, found
 }

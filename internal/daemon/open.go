@@ -20,9 +20,14 @@ import (
 // errors occur before anything has changed on disk.
 func (s *server) open(ctx context.Context) (err error) {
 	// The other ports usually have the host of the HA port.
-	if err := hosts.Lookup(hosts.System).Await(ctx, s.settings.Node.BindAddr, "", s.log); err != nil {
+	bind, err := hosts.Lookup(hosts.System).Await(ctx, ownAddresses(s.settings), s.log)
+	if err != nil {
 		return err
 	}
+	for _, warning := range unreachablePorts(ctx, hosts.System, s.settings) {
+		s.log.Warn(warning.Error())
+	}
+	s.apiName, s.settings = s.settings.APIAddr, pinned(s.settings, bind)
 	if err := s.checkMachine(ctx); err != nil {
 		return err
 	}
