@@ -39,9 +39,9 @@ func (c *Custodian) judge() {
 		return
 	case applied != term:
 	case unread != nil:
-		err = f.Excluded(c.cfg.Local, own)
+		err = f.Kept(c.cfg.Local, own)
 	default:
-		err = cmp.Or(f.Excluded(c.cfg.Local, own), f.Lacks(c.cfg.Local, own))
+		err = cmp.Or(f.Kept(c.cfg.Local, own), f.Lacks(c.cfg.Local, own))
 	}
 	var now string
 	if err = cmp.Or(err, c.inspector.refusal(protocol.Epoch(term))); err != nil {

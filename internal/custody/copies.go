@@ -1,6 +1,7 @@
 package custody
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -111,19 +112,36 @@ func (f Facts) Dispensable(id protocol.NodeID, c Copy, all map[protocol.NodeID]C
 // LastCopy returns an error if a dispensable copy may have confirmed writes that no other one in all has, and no
 // permit accepts their loss. That is the cluster's own database, which its engine refuses since it was changed by hand.
 func (f Facts) LastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy) error {
+	if why := f.lastCopy(id, c, all, ", and then this command again"); why != "" {
+		return errors.New("nothing is discarded: " + why)
+	}
+	return nil
+}
+
+// Kept is Excluded for the status of a node. It advises no discard that LastCopy would refuse.
+func (f Facts) Kept(id protocol.NodeID, c Copy) error {
+	err := f.Excluded(id, c)
+	if why := f.lastCopy(id, c, f.Others, ""); err != nil && why != "" {
+		return fmt.Errorf("node %s keeps data that is not the cluster's, and follows no primary: %s; %s", id,
+			f.foreign(c), why)
+	}
+	return err
+}
+
+// lastCopy returns the reason for LastCopy and the ways out, or "". then follows the advice of a permit.
+func (f Facts) lastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy, then string) string {
 	if c.Refusal == "" || f.Another(c) || f.Permit != nil {
-		return nil
+		return ""
 	}
 	best, has := f.mostData(all)
 	owed := f.kept(f.Confirmed[id])
 	if has.Compare(owed) >= 0 {
-		return nil
+		return ""
 	}
 	otherwise := "No node that answers has data that the cluster can use"
 	if best != protocol.NoNode {
-		otherwise = fmt.Sprintf("To lose the writes after %v instead, run `aiondb-ha failover --to %s`, and then this "+
-			"command again", has, best)
+		otherwise = fmt.Sprintf("To lose the writes after %v instead, run `aiondb-ha failover --to %s`%s", has, best, then)
 	}
-	return fmt.Errorf("nothing is discarded: node %s has confirmed writes up to %v, and may have their last copy. "+
+	return fmt.Sprintf("node %s has confirmed writes up to %v, and may have their last copy. "+
 		"Start the other nodes, or stop all and let a new cluster adopt the data of node %s. %s", id, owed, id, otherwise)
 }

@@ -93,6 +93,9 @@ func TestLastCopy(t *testing.T) {
 	expect(t, "an empty node", beside(Copy{}), "No node that answers")
 	expect(t, "all are reset", beside(reset), "No node that answers")
 	expect(t, "another database", f.LastCopy(1, Copy{Database: "b", Refusal: "reset"}, nil), "")
+	expect(t, "the status beside no other copy", f.Kept(1, reset), "may have their last copy")
+	f.Others = map[protocol.NodeID]Copy{2: {Position: at(1006, 220)}}
+	expect(t, "the status beside a complete node", f.Kept(1, reset), "node discard 1")
 	f.Permit = &Permit{Position: at(1006, 219)}
 	expect(t, "the loss is accepted", beside(Copy{Position: at(1006, 219)}), "")
 }

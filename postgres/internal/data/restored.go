@@ -60,7 +60,7 @@ func (st *Store) PrepareCatchUp(peers *session.Peers, t role.Target) (_ *process
 	timeline, _ := strconv.ParseUint(control["Latest checkpoint's TimeLineID"], 10, 32)
 	w.SegmentSize, _ = strconv.ParseUint(control["Bytes per WAL segment"], 10, 32)
 	if timeline == 0 || w.SegmentSize == 0 {
-		return nil, "", st.Server.Damaged(fmt.Errorf("%s is not valid", wal.ControlPath(st.Server.Data())))
+		return nil, "", st.Server.Damaged(fmt.Errorf("%s is not valid", wal.ControlPath(st.Server.Data())), true)
 	}
 	if err := source.FetchHistories(w, protocol.Epoch(timeline)); err != nil {
 		return nil, "", err

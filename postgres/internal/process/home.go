@@ -196,17 +196,3 @@ func (h *Home) Control(ctx context.Context, dir string) (map[string]string, erro
 	}
 	return h.fields, nil
 }
-
-// Keeps returns the message for data that this node does not give up.
-func (h *Home) Keeps(reason string) string {
-	return fmt.Sprintf("this node keeps the data in %s and stops PostgreSQL: %s. To set the data aside and copy the "+
-		"primary's, run: aiondb-ha node discard %d", h.Data(), reason, h.Node)
-}
-
-// RecopyCommand returns how an operator orders a new copy of the data.
-func (h *Home) RecopyCommand() string { return "aiondb-ha postgres recopy " + filepath.Dir(h.Dir) }
-
-// Damaged adds the remedy to an error that damaged data may have caused.
-func (h *Home) Damaged(err error) error {
-	return fmt.Errorf("%w. If the data is damaged, run: %s", err, h.RecopyCommand())
-}

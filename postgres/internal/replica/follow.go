@@ -186,7 +186,7 @@ func (f *Follower) observeWAL(r *Round, o data.Origin) (err error) {
 		return nil
 	}
 	if r.end, err = f.Store.ReceivedEnd(f.Relay.Progress()); err != nil {
-		return f.Server.Damaged(err)
+		return f.Server.Damaged(err, r.Named)
 	}
 	if !r.Named {
 		return nil

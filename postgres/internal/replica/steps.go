@@ -86,7 +86,7 @@ func (f *Follower) start(r Round, undelayed bool) (err error) {
 	if crash := f.Role.Look().Crash; errors.Is(crash, process.ErrEnded) && !errors.Is(crash, f.reported) {
 		f.reported = crash
 		if f.tried.Crashes++; f.tried.Crashes >= decide.MaxCrashes {
-			return f.Server.Damaged(crash)
+			return f.Server.Damaged(crash, r.standing.Target.Named())
 		}
 		return crash
 	}
