@@ -45,15 +45,16 @@ func apiCondition(c *Condition) *api.Condition {
 	}
 	var settings *api.SettingsState
 	if s := c.Settings; s != nil {
-		settings = &api.SettingsState{Digest: api.SettingsDigest(s.Values), Unused: maps.Clone(s.Unused)}
+		settings = &api.SettingsState{Digest: api.SettingsDigest(s.Values), Unused: maps.Clone(s.Unused),
+			OwnRules: slices.Clone(s.OwnRules)}
 	}
 	return &api.Condition{Settings: settings, Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
 		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy), Stream: c.Stream,
 		StreamReason: c.StreamReason, Version: c.Version}
 }
 
-// encodeCondition returns c as a report for gossip. What does not fit is left out: the last warnings
-// first, then the ends of the fault and of the reason for the stream.
+// encodeCondition returns c as a report for gossip. What does not fit is left out: the access rules first,
+// then the last warnings, then the ends of the fault and of the reason for the stream.
 func encodeCondition(c *api.Condition) []byte {
 	if c == nil {
 		return nil
@@ -64,6 +65,8 @@ func encodeCondition(c *api.Condition) []byte {
 		switch {
 		case len(report) <= gossip.MaxReportLen:
 			return report
+		case short.Settings != nil && short.Settings.OwnRules != nil:
+			short.Settings = &api.SettingsState{Digest: c.Settings.Digest, Unused: c.Settings.Unused}
 		case kept > 0:
 			kept--
 			short.Warnings = append(c.Warnings[:kept:kept],

@@ -51,6 +51,9 @@ type SettingsState struct {
 	// Unused has the names whose value or removal is not in effect, each with a short reason. If there are too many for
 	// the report of another node, the name "*" stands for all.
 	Unused map[string]string `json:"unused,omitempty"`
+	// OwnRules has the access rules of the server that apply after the cluster's, one line each. It is absent if they are
+	// too many for the report of another node.
+	OwnRules []string `json:"own_rules,omitempty"`
 }
 
 // SettingsDigest identifies the settings of a database. Their names are without DatabaseSettings.

@@ -23,4 +23,6 @@ type SettingsState struct {
 	Values map[string]string
 	// Unused has the names whose value or removal is not in effect, each with a short reason.
 	Unused map[string]string
+	// OwnRules has the access rules of this server that apply after those among Values, one line each.
+	OwnRules []string
 }

@@ -55,6 +55,7 @@ func (a *app) postgresUnsetCommand() *cobra.Command {
 
 func (a *app) postgresShowCommand() *cobra.Command {
 	return a.remote(&cobra.Command{Use: "show [NAME]", Short: "show the cluster's settings and rules, and their state",
+		Long:    "It also shows the servers' own rules of pg_hba.conf, which decide if no rule of the cluster matches.",
 		Example: "aiondb-ha postgres show"}, simple(func(a *app, in *input) error {
 		c, err := a.client(in)
 		if err != nil {
@@ -62,7 +63,7 @@ func (a *app) postgresShowCommand() *cobra.Command {
 		}
 		all, _, err := readServerSettings(a.ctx, c)
 		if name := settingName(in.optional()); err == nil && name != "" {
-			if all = only(all, name); len(all) == 0 {
+			if all = all.only(name); len(all.Settings) == 0 {
 				return fmt.Errorf("the cluster has no value for %s: SHOW in psql has that of a server", term.Safe(name))
 			}
 		}
@@ -84,8 +85,46 @@ type serverSetting struct {
 	Unused map[string][]protocol.NodeID `json:"unused"`
 }
 
-func only(all []serverSetting, name string) []serverSetting {
-	return slices.DeleteFunc(all, func(s serverSetting) bool { return s.Name != name })
+// serverSettings is what `postgres show` prints.
+type serverSettings struct {
+	Settings []serverSetting `json:"settings"`
+	OwnRules []ownRules      `json:"own_rules,omitempty"`
+}
+
+// ownRules has the rules of pg_hba.conf that follow the cluster's on some nodes.
+type ownRules struct {
+	Nodes []protocol.NodeID `json:"nodes"`
+	Rules []string          `json:"rules"` // null: those nodes have not reported them
+}
+
+// only returns what concerns one name. The servers' own rules concern every rule.
+func (all serverSettings) only(name string) serverSettings {
+	if !strings.HasPrefix(name, "pg_hba.") {
+		all.OwnRules = nil
+	}
+	all.Settings = slices.DeleteFunc(all.Settings, func(s serverSetting) bool { return s.Name != name })
+	return all
+}
+
+// groupOwnRules returns the own rules of the nodes with data, each list once.
+func groupOwnRules(nodes []api.NodeInfo) (groups []ownRules) {
+	for _, n := range nodes {
+		var rules []string
+		if n.Witness {
+			continue
+		} else if c := n.Condition; c != nil && c.Settings != nil {
+			rules = c.Settings.OwnRules
+		}
+		i := slices.IndexFunc(groups, func(g ownRules) bool { return slices.Equal(g.Rules, rules) })
+		if i < 0 {
+			i, groups = len(groups), append(groups, ownRules{Rules: rules})
+		}
+		groups[i].Nodes = append(groups[i].Nodes, n.NodeID)
+	}
+	if len(groups) == 1 && groups[0].Rules == nil { // another engine, or an earlier release
+		return nil
+	}
+	return groups
 }
 
 // changeServerSetting makes a change, and shows what the servers have done with it.
@@ -104,11 +143,11 @@ func (a *app) changeServerSetting(in *input, name string, change func(*api.Clien
 			return fmt.Errorf("the change is committed, but its state is unknown: %w", err)
 		}
 		if reported || time.Since(began) > settingsPatience {
-			if all = only(all, name); len(all) == 0 && !result.Changed && !in.json {
+			if all = all.only(name); len(all.Settings) == 0 && !result.Changed && !in.json {
 				_, err := fmt.Fprintf(a.stdout, "the cluster has no value for %s\n", term.Safe(name))
 				return err
-			} else if len(all) == 0 {
-				all = []serverSetting{{Name: name, Unused: map[string][]protocol.NodeID{}}}
+			} else if len(all.Settings) == 0 {
+				all.Settings = []serverSetting{{Name: name, Unused: map[string][]protocol.NodeID{}}}
 			}
 			return a.showServerSettings(in, all)
 		}
@@ -117,10 +156,10 @@ func (a *app) changeServerSetting(in *input, name string, change func(*api.Clien
 
 // readServerSettings returns the cluster's values, and the removals that are not in effect. reported is true if all
 // servers that run have said what they have done with them.
-func readServerSettings(ctx context.Context, c *api.Client) (_ []serverSetting, reported bool, _ error) {
+func readServerSettings(ctx context.Context, c *api.Client) (_ serverSettings, reported bool, _ error) {
 	list, err := c.AllSettings(ctx, api.DatabaseSettings)
 	if err != nil {
-		return nil, false, err
+		return serverSettings{}, false, err
 	}
 	nodes, err := c.Nodes(ctx)
 	values := map[string]string{}
@@ -128,7 +167,7 @@ func readServerSettings(ctx context.Context, c *api.Client) (_ []serverSetting, 
 		values[strings.TrimPrefix(s.Key, api.DatabaseSettings)] = s.Value
 	}
 	all, reported := describeServerSettings(values, nodes)
-	return all, reported, err
+	return serverSettings{all, groupOwnRules(nodes)}, reported, err
 }
 
 func describeServerSettings(values map[string]string, nodes []api.NodeInfo) (all []serverSetting, reported bool) {
@@ -163,10 +202,37 @@ func describeServerSettings(values map[string]string, nodes []api.NodeInfo) (all
 	return all, reported
 }
 
-func (a *app) showServerSettings(in *input, all []serverSetting) error {
+func (a *app) showServerSettings(in *input, all serverSettings) error {
 	if in.json {
-		return a.object(map[string]any{"settings": all})
+		return a.object(all)
 	}
+	if err := a.showSettingsTable(all.Settings); err != nil {
+		return err
+	}
+	_, err := fmt.Fprint(a.stdout, describeOwnRules(all.OwnRules))
+	return err
+}
+
+func describeOwnRules(groups []ownRules) string {
+	var text strings.Builder
+	for _, g := range groups {
+		if g.Rules == nil {
+			fmt.Fprintf(&text, "\nnode %s has not reported the rest of its pg_hba.conf\n", protocol.ListNodes(g.Nodes))
+			continue
+		}
+		fmt.Fprintf(&text, "\nif no rule of the cluster matches, the rest of pg_hba.conf decides, on node %s:\n",
+			protocol.ListNodes(g.Nodes))
+		for _, rule := range g.Rules {
+			fmt.Fprintf(&text, "  %s\n", term.Safe(rule))
+		}
+	}
+	if len(groups) > 0 {
+		text.WriteString("to keep others out, end the cluster's rules with one whose method is reject\n")
+	}
+	return text.String()
+}
+
+func (a *app) showSettingsTable(all []serverSetting) error {
 	if len(all) == 0 {
 		fmt.Fprintln(a.stdout, "the cluster has no settings for PostgreSQL: see aiondb-ha postgres set --help")
 		return nil

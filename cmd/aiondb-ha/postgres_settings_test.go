@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -37,5 +38,24 @@ true`; got != want {
 work_mem true map[not applied yet:[1 2]]
 false`; got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+}
+
+func TestOwnRulesOfServersAreShown(t *testing.T) {
+	has := func(rules ...string) *api.Condition {
+		return &api.Condition{Settings: &api.SettingsState{OwnRules: rules}}
+	}
+	all := serverSettings{OwnRules: groupOwnRules([]api.NodeInfo{{NodeID: 1, Condition: has("host all all all md5")},
+		{NodeID: 2, Condition: has("host \x1b[2J all all trust")}, {NodeID: 3, Condition: has("host all all all md5")},
+		{NodeID: 4}, {NodeID: 5, Witness: true}})}
+	got := describeOwnRules(all.only("pg_hba.10-app").OwnRules)
+	for _, want := range []string{"pg_hba.conf decides, on node 1, 3:\n  host all all all md5\n", "all all trust\n",
+		"node 4 has not reported"} {
+		if !strings.Contains(got, want) || strings.Contains(got, "\x1b") {
+			t.Errorf("%q lacks %q", got, want)
+		}
+	}
+	if all.only("work_mem").OwnRules != nil {
+		t.Error("a setting is shown with rules")
 	}
 }

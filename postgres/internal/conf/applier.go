@@ -5,12 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -28,7 +30,15 @@ const (
 		WHERE pending_restart;
 	SELECT DISTINCT lower(own.name), '` + Overridden + `', false FROM pg_file_settings own, pg_file_settings later
 		WHERE own.sourcefile LIKE '%/` + File + `' AND later.sourcefile <> own.sourcefile
-		AND lower(later.name) = lower(own.name) AND later.seqno > own.seqno AND later.setting <> own.setting`
+		AND lower(later.name) = lower(own.name) AND later.seqno > own.seqno AND later.setting <> own.setting;
+	SELECT name, '` + readOnly + `', false FROM (SELECT name, setting FROM pg_file_settings
+		WHERE lower(name) = 'default_transaction_read_only' ORDER BY seqno DESC LIMIT 1) last
+		WHERE setting ~* '^` + IsTrue + `'`
+
+	// readOnly marks the row of askUnused for a server whose clients cannot write. The node's own sessions override that.
+	readOnly = "read-only"
+	// IsTrue matches the beginning of each way to write true in a setting.
+	IsTrue = "(on|t|y|1)"
 )
 
 // Applier keeps the cluster's values in the files of a running server, and finds out which are not in effect.
@@ -42,7 +52,8 @@ type Applier struct {
 
 	// Owned by Run:
 	unused [][]string
-	basis  string // of unused
+	rules  []string // see failover.SettingsState.OwnRules
+	basis  string   // of both
 }
 
 // Report says which of the cluster's values are in effect.
@@ -113,12 +124,16 @@ func (a *Applier) askUnused(ctx context.Context) ([][]string, error) {
 		return nil, err
 	}
 	text, _ := ReadSettings(a.Server.Data(), func(string) {}) // as far as it can be read
-	if basis := loaded[0][0] + text; basis != a.basis {
+	rules, _ := os.ReadFile(a.Server.DataPath(RulesFile))     // likewise
+	if basis := loaded[0][0] + text + string(rules); basis != a.basis {
 		if a.unused, err = a.Chores.Query(ctx, pace.Patience, askUnused); err != nil {
 			a.basis = ""
 			return nil, err
 		}
-		a.basis = basis
+		rows, err := a.Chores.Query(ctx, pace.Patience, askRules)
+		if a.basis, a.rules = basis, ownRules(rows, parse("", string(rules))); err != nil && pgwire.Code(err) == "" {
+			a.basis = ""
+		}
 	}
 	return a.unused, nil
 }
@@ -134,6 +149,10 @@ func (a *Applier) describe(ctx context.Context, l process.Launch,
 		warnings = append(warnings, fmt.Sprintf("this server does not use the cluster's %s: %s. Set another value, or "+
 			"unset it", name, state.Unused[name]))
 		state.Unused[name] = RefusedHere
+	}
+	state.OwnRules = a.rules
+	if slices.ContainsFunc(rows, func(row []string) bool { return row[1] == readOnly }) {
+		warnings = append(warnings, readOnlyWarning(state.Values))
 	}
 	changed, names := Values(l.Values).Differing(Read(a.Server.Data())), map[string][]string{}
 	for _, row := range rows {
@@ -163,4 +182,14 @@ func (a *Applier) describe(ctx context.Context, l process.Launch,
 			strings.Join(list, ", ")))
 	}
 	return warnings, nil
+}
+
+// readOnlyWarning names the way to end default_transaction_read_only in the files of a server.
+func readOnlyWarning(cluster Values) string {
+	const name = "default_transaction_read_only"
+	cure := "remove " + name + " from the server's files or with ALTER SYSTEM RESET, and reload"
+	if _, set := cluster[name]; set {
+		cure = "run `aiondb-ha postgres unset " + name + "`"
+	}
+	return "transactions are read-only by default, so clients cannot write: unless you want that, " + cure
 }
