@@ -1,5 +1,7 @@
 package failover
 
+import "github.com/aiondb/aiondb-ha/protocol"
+
 // ConditionReporter is implemented by a Database that can tell whether it works for its clients. The
 // probes, the status of every node and the metrics reflect what it reports. A Database without it
 // counts as working.
@@ -24,6 +26,9 @@ type Condition struct {
 	// CannotCommit reports that the fault of this primary keeps it from completing commits, and that another
 	// node might do better. If that lasts for seconds and another node is ready, the primary resigns.
 	CannotCommit bool
+	// Better has the nodes that have shown that they can serve a part of the data which this primary cannot. It hands
+	// over to one of them that stays ready, as it would for a higher priority.
+	Better []protocol.NodeID `json:",omitempty"`
 	// ReplayLag is how many of the LSNs up to Database.Position queries cannot see yet. The node adds
 	// the distance from that position to the primary's.
 	ReplayLag uint64

@@ -48,7 +48,8 @@ func (s *surveyor) table() succession.Table {
 		Promoting: status.State == machine.PromotionPending, Leased: s.cfg.Guard.Check(status.Epoch) == nil,
 		BallotTimeout: s.times.Load().BallotTimeout, MaxLag: s.cfg.MaxFailoverLag}
 	t.Quorum = rules.WriteQuorum(local, t.Voters)
-	if c := s.cfg.condition(); c.CannotCommit {
+	c := s.cfg.condition()
+	if t.Better = c.Better; c.CannotCommit {
 		t.CannotCommit = c.Fault
 	}
 	if err := s.board.lastRead.Load().err; errors.Is(err, ErrStarting) {

@@ -67,7 +67,7 @@ func (s *handovers) unasked(step succession.Step) {
 	})
 	defer stop()
 	if step.Do == succession.Prefer && step.Why != "" {
-		s.cfg.Logger.Info("handing over to a node that is nearer to a write quorum", "to", step.To, "reason", step.Why)
+		s.cfg.Logger.Info("handing over to a node that would serve better", "to", step.To, "reason", step.Why)
 	} else if step.Do == succession.Prefer {
 		s.cfg.Logger.Info("handing over to a node with a higher priority", "to", step.To)
 	}

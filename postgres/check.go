@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -43,6 +44,11 @@ func CheckStart(ctx context.Context, cfg Config, report func(field string, err e
 		fault("Bin", fmt.Errorf("user %s cannot run the programs in %s: %w: allow it, or name other programs",
 			s.Account().Name, s.Bin, err))
 		return
+	}
+	if _, port, err := splitAddr(cfg.Addr); err == nil {
+		if rival := conf.DebianRival("/", port, s.Data()); rival != "" {
+			report("", errors.New(rival))
+		}
 	}
 	var from data.Origin
 	switch {

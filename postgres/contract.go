@@ -124,6 +124,7 @@ func (db *DB) Condition() failover.Condition {
 	c.Warnings = slices.Concat(db.archive.Warnings.Look(), c.Warnings, db.reviewer.Warnings.Look(), settings.Warnings)
 	c.Stream, c.StreamReason = db.mover.Way()
 	c.Settings = settings.State
+	db.databases.Amend(&c)
 	return c
 }
 

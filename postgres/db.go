@@ -56,6 +56,7 @@ type DB struct {
 	monitor    *health.Monitor
 	reviewer   *health.Reviewer
 	portWatch  *health.PortWatch
+	databases  *health.Databases
 	follower   *replica.Follower
 	mover      *replica.Mover
 	owner      *primary.Owner
@@ -91,6 +92,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.running.Go(db.serveOrders)
 	db.running.Go(db.follower.Run)
 	db.running.Go(db.applier.Run)
+	db.running.Go(db.databases.Run)
 	db.every(pace.Poll, db.monitor.Sample)
 	db.every(pace.Poll, db.mover.Tend)
 	db.every(health.PingEvery, db.monitor.Ping)
@@ -151,6 +153,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	db.monitor = &health.Monitor{Role: r, Server: s, Store: store, Tenure: tenure, Relay: relay, Quick: quick,
 		Delayed: &db.reviewer.Delayed}
 	db.portWatch = &health.PortWatch{Role: r, Monitor: db.monitor}
+	db.databases = &health.Databases{Role: r, Server: s, Peers: peers, Chores: chores}
 
 	db.follower = &replica.Follower{Role: r, Server: s, Store: store, Starter: starter, Tenure: tenure,
 		Archive: db.archive, Relay: relay, RepairRelay: db.repairRelay, Peers: peers, Quick: quick, Chores: chores,

@@ -29,6 +29,7 @@ func inspectPostgres(ctx context.Context, n Node, dir string) (found Findings) {
 	}
 	owner := otherOwner(s)
 	cfg := postgres.Config{Dir: dir, Bin: s.PGBin, User: cmp.Or(s.PGUser, owner), Adopt: s.PGAdopt,
+		Addr:        s.DataAddr,
 		InitOptions: strings.Fields(s.PGInitdbOptions)}
 	// CheckStart reports the errors of FindBin and FindGuard.
 	if cfg.Bin == "" {

@@ -214,3 +214,23 @@ func TestModelOfPriorities(t *testing.T) {
 		}
 	})
 }
+
+// A primary that cannot serve a part of the data leaves only for a ready node that has shown that it can.
+func TestModelOfBetterNodes(t *testing.T) {
+	explore(t, func(r *run) {
+		w, better := anyTrio(r, 2), choose(r, "better", protocol.NoNode, 2, 3)
+		paused := choose(r, "paused", false, true)
+		var p succession.Planner
+		next := func(second int) succession.Step {
+			t := w.table(second, false)
+			t.Primary, t.Paused, t.Better = 1, paused, ids{better}
+			return p.Next(t)
+		}
+		r.never(next(100).Do != "" || next(109).Do != "", "it acts too early")
+		if step := next(110); step.Do != "" {
+			r.never(paused || step.Do != succession.Prefer || step.To != better || w.broken[better], "it leaves in vain")
+		} else {
+			r.never(!paused && better != protocol.NoNode && w.serves(better), "it stays although another node is better")
+		}
+	})
+}

@@ -34,14 +34,14 @@ const (
 	Survey Action = "survey" // ask all voters for their positions and their readiness, and call Next again
 	Resign Action = "resign"
 	Vacate Action = "vacate" // a switchover, which ends with the maintenance of this node
-	Prefer Action = "prefer" // a switchover to a node with a higher priority, or to one that is nearer to a write quorum
+	Prefer Action = "prefer" // a switchover to a node that serves more data, has a higher priority, or is nearer
 )
 
 // Step is the answer of Next.
 type Step struct {
 	Do  Action
 	To  protocol.NodeID // of a switchover; NoNode: Target chooses
-	Why string          // of a resignation, and of a switchover to a nearer node
+	Why string          // of a resignation, and of a switchover that is not for a priority
 }
 
 // streak measures for how long something has been true of one node in one epoch.
@@ -112,6 +112,10 @@ func (p *Planner) handover(t Table) Step {
 // when it has been the answer for delay.
 func (p *Planner) better(t Table, fit []protocol.NodeID) (step Step, delay time.Duration) {
 	own, delay := p.place.judge(t)
+	whole := only(fit, func(id protocol.NodeID) bool { return slices.Contains(t.Better, id) })
+	if top := t.foremost(whole); len(top) > 0 {
+		return Step{Do: Prefer, To: t.nearest(top), Why: "this node cannot serve a part of the data"}, priorityDelay
+	}
 	top := t.foremost(fit)
 	if len(top) == 0 {
 		return Step{}, 0

@@ -44,6 +44,8 @@ type Table struct {
 	Promoting, Leased               bool
 	Chosen                          bool // an operator's switchover has made it primary
 	CannotCommit, Backlog, Recovery string
+	// Better has the nodes that have shown that they can serve a part of the data which the local node cannot.
+	Better []protocol.NodeID
 }
 
 // Node is a row of the table.

@@ -126,6 +126,9 @@ func (a *Access) Login(ctx context.Context, hello pgwire.Startup) (net.Conn, []b
 			}
 			refusal = errors.Join(err, conn.Close())
 		}
+		if !stream.Replicates(hello) && hello.Get("database") != "postgres" { // the other node asks whether that one opens
+			return nil, nil, refusal
+		}
 		a.Refused(refusal)
 	}
 	host := a.Server.Host

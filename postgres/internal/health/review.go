@@ -35,6 +35,12 @@ var checks = []struct{ query, warning string }{
 		AND ` + session.AskConfirmed + ` IS NULL`,
 		"aiondb_guard is of an earlier release, with which a former primary shows commits that are lost: run `%s`, and " +
 			"restart this node"},
+	{`SELECT CASE WHEN setdatabase = 0 THEN 'ROLE ALL' ELSE format('DATABASE %I', datname) END
+		FROM pg_db_role_setting LEFT JOIN pg_database ON oid = setdatabase, unnest(setconfig) s
+		WHERE setrole = 0 AND s ~* '^default_transaction_read_only=` + conf.IsTrue + `'
+		AND (setdatabase = 0 OR datallowconn AND NOT datistemplate) ORDER BY setdatabase LIMIT 1`,
+		"transactions are read-only by default, so clients cannot write: unless you want that, run " +
+			"ALTER %s RESET default_transaction_read_only"},
 	{`SELECT subname FROM pg_subscription WHERE NOT pg_is_in_recovery() AND subenabled
 		AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')`,
 		"rows of the subscription %s do not wait for the quorum, and a failover can lose them: " +
@@ -78,6 +84,7 @@ type Reviewer struct {
 	reviews     int
 	reviewed    protocol.LSN // the end of the WAL when the slots were last tended
 	differences []string
+	rival       string // see conf.DebianRival
 }
 
 // Review looks after the log and the slots, and collects the warnings.
@@ -143,6 +150,12 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 	if lacking := r.TendCopies(now.Target, l); len(lacking) > 0 {
 		warnings = append(warnings, fmt.Sprintf("a failover would lose the logical slot %s: PostgreSQL has not copied it "+
 			"to this server yet; if that lasts, let its consumer read on", strings.Join(lacking, ", ")))
+	}
+	if r.reviews%compareEvery == 1 || r.rival != "" {
+		r.rival = conf.DebianRival("/", r.Server.Port, r.Server.Data())
+	}
+	if r.rival != "" {
+		warnings = append(warnings, r.rival)
 	}
 	if !now.Target.Named() || !r.Peers.Trusted {
 		r.differences = nil

@@ -38,13 +38,18 @@ func (p *Peers) Dial(ctx context.Context, to stream.Peer) (net.Conn, error) {
 	return stream.DialPeer(ctx, p.DialNode, to)
 }
 
-// Ask runs a query on the server of a node that trusts this one.
-func (p *Peers) Ask(ctx context.Context, to stream.Peer, query string) ([][]string, error) {
+// Login starts a session in a database of a node that trusts this one. settings has names and values, in turn.
+func (p *Peers) Login(ctx context.Context, to stream.Peer, database string, settings ...string) (*pgwire.Conn, error) {
 	conn, err := p.Dial(ctx, to)
 	if err != nil {
 		return nil, err
 	}
-	session, err := pgwire.Start(ctx, conn, process.ReplicationRole, "postgres")
+	return pgwire.Start(ctx, conn, process.ReplicationRole, database, settings...)
+}
+
+// Ask runs a query on the server of a node that trusts this one.
+func (p *Peers) Ask(ctx context.Context, to stream.Peer, query string) ([][]string, error) {
+	session, err := p.Login(ctx, to, "postgres")
 	if err != nil {
 		return nil, err
 	}

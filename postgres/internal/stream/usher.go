@@ -166,6 +166,7 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	}
 	server, greeting, err := u.host.Login(login, hello)
 	if err != nil {
+		passRefusal(node, err)
 		return err
 	}
 	defer server.Close()
@@ -178,6 +179,16 @@ func (u *Usher) serve(ctx context.Context, node net.Conn) error {
 	}
 	joinUntilExit(node, server, &u.sent)
 	return nil
+}
+
+// passRefusal tells another node why the server has refused its session, if the server has said so.
+func passRefusal(node io.Writer, err error) {
+	const invalidAuthorization = "28000"
+	refusal := &pgwire.Error{Code: invalidAuthorization, Message: pgwire.ErrPassword.Error()}
+	if errors.As(err, &refusal) || errors.Is(err, pgwire.ErrPassword) {
+		body := "SFATAL\x00VFATAL\x00C" + refusal.Code + "\x00M" + refusal.Message + "\x00\x00"
+		_, _ = node.Write(pgwire.Message('E', []byte(body))) // that node may have gone
+	}
 }
 
 // Replicates reports whether a client asks for a connection for replication.
