@@ -221,15 +221,27 @@ func (p *Prepared) DialData(ctx context.Context, addr string) (net.Conn, error) 
 // this machine, and the hosts of the addresses in known; `aiondb-ha token --api-ca`
 // writes the CA that clients need to trust. Call it at most once.
 func (p *Prepared) TLSListener(l net.Listener, certFile, keyFile string, known ...string) (net.Listener, error) {
-	known = append(known, p.config.AdvertiseAddr)
-	if p.config.NodeID <= protocol.NodeID(len(p.config.Nodes)) {
-		known = append(known, p.config.Nodes[p.config.NodeID-1])
-	}
-	conf, err := p.keeper.ServeAPI(certFile, keyFile, credentials.Hosts(l.Addr(), known...))
+	conf, err := p.keeper.ServeAPI(certFile, keyFile, p.hosts(l.Addr(), known))
 	if err != nil {
 		return nil, err
 	}
 	return tls.NewListener(l, conf), nil
+}
+
+// DatabaseCertificate issues a TLS certificate for a database that listens at addr. It has the authority and the names
+// that TLSListener describes. The node renews it, and the returned function returns the current one. Call
+// DatabaseCertificate at most once, before Open.
+func (p *Prepared) DatabaseCertificate(addr net.Addr, known ...string) (func() *tls.Certificate, error) {
+	return p.keeper.ServeDatabase(p.hosts(addr, known))
+}
+
+// hosts returns the names and addresses for the certificate of a listener.
+func (p *Prepared) hosts(listener net.Addr, known []string) []string {
+	known = append(known, p.config.AdvertiseAddr)
+	if p.config.NodeID <= protocol.NodeID(len(p.config.Nodes)) {
+		known = append(known, p.config.Nodes[p.config.NodeID-1])
+	}
+	return credentials.Hosts(listener, known...)
 }
 
 // Close releases the port and the files. Do not call it after Open.

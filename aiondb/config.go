@@ -12,6 +12,7 @@ package aiondb
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -40,6 +41,9 @@ type Config struct {
 	Addr string
 	// Environ is the environment of the server, in the form of os.Environ.
 	Environ []string
+	// Certificate returns the current certificate for SQL clients; see ha.Prepared. It is used if Environ requires TLS
+	// and names no files. Default: the files are needed.
+	Certificate func() *tls.Certificate
 	// CheckpointBytes is the growth of the server's log between two snapshots. Default: the size of the
 	// database, and at least 8 MiB.
 	CheckpointBytes int64
@@ -74,7 +78,7 @@ type Host interface {
 func (c Config) Validate() error {
 	_, program := FindBin(c.Bin)
 	env := parseEnvironment(c.Environ)
-	_, _, clients := env.clientTLS(c.Addr)
+	_, _, clients := env.clientTLS(c.Addr, c.Certificate)
 	errs := []error{program, env.check(), clients, env.checkEncryption(c.Dir)}
 	if c.Dir == "" || c.NodeID == protocol.NoNode || c.CheckpointBytes < 0 {
 		errs = append(errs, errors.New("Dir and NodeID must be set, and CheckpointBytes must not be negative"))

@@ -88,7 +88,7 @@ func Open(cfg Config) (_ *DB, err error) {
 	cfg.Dir, cfg.maxLogBytes = resolve(cfg.Dir), cmp.Or(cfg.maxLogBytes, maxLogBytes)
 	db := &DB{cfg: cfg, env: parseEnvironment(cfg.Environ), mirror: mirror.New(cfg.Dir),
 		logger: cmp.Or(cfg.Logger, hclog.NewNullLogger())}
-	if db.tls, db.requireTLS, err = db.env.clientTLS(cfg.Addr); err != nil {
+	if db.tls, db.requireTLS, err = db.env.clientTLS(cfg.Addr, cfg.Certificate); err != nil {
 		return nil, err
 	}
 	if err := errors.Join(checkNotReleased(cfg.Dir), checkOwnDirectory(cfg.Dir)); err != nil {

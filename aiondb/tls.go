@@ -17,21 +17,21 @@ import (
 )
 
 // clientTLS returns how the gate at addr encrypts. It reads the server's variables, and makes the demands that the
-// server would make at that address.
-func (e environment) clientTLS(addr string) (c *certificates, required bool, err error) {
+// server would make at that address. issued may be nil.
+func (e environment) clientTLS(addr string, issued func() *tls.Certificate) (c *certificates, required bool, _ error) {
 	mode := strings.ToLower(cmp.Or(e[tlsPrefix+"MODE"], "prefer"))
 	cert, key, ca := e[tlsPrefix+"CERT_PATH"], e[tlsPrefix+"KEY_PATH"], e[tlsPrefix+"CLIENT_CA_PATH"]
 	required = mode == "require"
 	switch {
 	case !required && mode != "prefer" && mode != "disable":
 		return nil, false, fmt.Errorf("%sMODE: %q is none of disable, prefer and require", tlsPrefix, mode)
-	case (cert == "") != (key == "") || required && cert == "":
+	case (cert == "") != (key == "") || required && cert == "" && issued == nil:
 		return nil, false, fmt.Errorf("TLS for SQL clients needs both %[1]sCERT_PATH and %[1]sKEY_PATH", tlsPrefix)
 	}
-	if err := e.checkExposure(addr, required); err != nil || cert == "" || mode == "disable" {
+	if err := e.checkExposure(addr, required); err != nil || cert == "" && !required || mode == "disable" {
 		return nil, false, err
 	}
-	c = &certificates{cert: cert, key: key, clientCA: ca}
+	c = &certificates{cert: cert, key: key, clientCA: ca, issued: issued}
 	if err := c.reload(); err != nil {
 		return nil, false, err
 	}
@@ -41,20 +41,21 @@ func (e environment) clientTLS(addr string) (c *certificates, required bool, err
 // certificates is the files with which the gate encrypts. nil means no encryption.
 type certificates struct {
 	cert, key, clientCA string
+	issued              func() *tls.Certificate // in place of cert and key, if those are ""
 
 	last    atomic.Pointer[tls.Config] // from the last files that were usable
 	warning note
 }
 
 func (c *certificates) reload() error {
-	conf, err := loadTLS(c.cert, c.key, c.clientCA)
+	conf, err := c.load()
 	if err != nil {
 		c.warning.Store(fmt.Sprintf("SQL clients get the earlier certificate, and the node could not start again: %v", err))
 		return err
 	}
 	c.last.Store(conf)
 	c.warning.Store("")
-	if leaf := conf.Certificates[0].Leaf; leaf != nil && time.Now().After(leaf.NotAfter) {
+	if leaf := conf.Certificates[0].Leaf; c.cert != "" && leaf != nil && time.Now().After(leaf.NotAfter) {
 		c.warning.Store("the certificate for SQL clients has expired: renew " + c.cert)
 	}
 	return nil
@@ -78,8 +79,8 @@ func (e environment) checkExposure(addr string, encrypted bool) error {
 		return err
 	}
 	if !encrypted && !e.on("AIONDB_ALLOW_PLAINTEXT_PUBLIC") {
-		return fmt.Errorf("the SQL address %s is not loopback, so AionDB demands TLS: set %[2]sMODE=require, "+
-			"%[2]sCERT_PATH and %[2]sKEY_PATH, or AIONDB_ALLOW_PLAINTEXT_PUBLIC=true", addr, tlsPrefix)
+		return fmt.Errorf("the SQL address %s is not loopback, so AionDB demands TLS: set %sMODE=require, "+
+			"or AIONDB_ALLOW_PLAINTEXT_PUBLIC=true", addr, tlsPrefix)
 	}
 	for _, name := range []string{"AIONDB_SECURITY_ALLOW_ANONYMOUS_LOCAL", "AIONDB_SECURITY_ALLOW_EPHEMERAL_USERS"} {
 		if !slices.Contains([]string{"", "false", "0", "no", "off"}, strings.ToLower(e[name])) {
@@ -89,19 +90,28 @@ func (e environment) checkExposure(addr string, encrypted bool) error {
 	return nil
 }
 
-func loadTLS(cert, key, clientCA string) (*tls.Config, error) {
-	certText, certErr := os.ReadFile(cert)
-	keyText, keyErr := os.ReadFile(key)
+// pair returns the certificate and its key.
+func (c *certificates) pair() (tls.Certificate, error) {
+	if c.cert == "" {
+		return *c.issued(), nil
+	}
+	certText, certErr := os.ReadFile(c.cert)
+	keyText, keyErr := os.ReadFile(c.key)
 	pair, err := tls.X509KeyPair(textinput.Unindent(certText), textinput.Unindent(keyText))
-	if err = cmp.Or(certErr, keyErr, err); err != nil {
+	return pair, cmp.Or(certErr, keyErr, err)
+}
+
+func (c *certificates) load() (*tls.Config, error) {
+	pair, err := c.pair()
+	if err != nil {
 		return nil, fmt.Errorf("load %[1]sCERT_PATH and %[1]sKEY_PATH: %w", tlsPrefix, err)
 	}
 	conf := &tls.Config{MinVersion: tls.VersionTLS12, Certificates: []tls.Certificate{pair}}
-	if clientCA == "" {
+	if c.clientCA == "" {
 		return conf, nil
 	}
 	conf.ClientAuth, conf.ClientCAs = tls.RequireAndVerifyClientCert, x509.NewCertPool()
-	if text, err := os.ReadFile(clientCA); !conf.ClientCAs.AppendCertsFromPEM(textinput.Unindent(text)) {
+	if text, err := os.ReadFile(c.clientCA); !conf.ClientCAs.AppendCertsFromPEM(textinput.Unindent(text)) {
 		return nil, fmt.Errorf("load %sCLIENT_CA_PATH: %w", tlsPrefix, cmp.Or(err, errors.New("it has no PEM certificate")))
 	}
 	return conf, nil

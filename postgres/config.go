@@ -3,6 +3,7 @@ package postgres
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -72,6 +73,9 @@ type Config struct {
 	// roles, grants or rules for TCP stops the replication. Replicas then stream directly from the primary's Addr
 	// where that works with TLS.
 	TrustListener bool
+	// Certificate returns the TLS certificate that the server should have now; see ha.Prepared. It replaces server.crt
+	// and server.key, unless they are an operator's or from an earlier release. Default: a self-signed one.
+	Certificate func() *tls.Certificate
 	// InitOptions are more arguments for initdb, in case this node creates the database.
 	InitOptions []string
 	// Guard is the module aiondb_guard for this version of PostgreSQL, see FindGuard. It needs

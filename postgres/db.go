@@ -135,7 +135,7 @@ func (db *DB) prepare(ctx context.Context, cfg Config, service *stream.Service) 
 // furnish gives each room what it needs of those below it, and opens the server to other nodes.
 func (db *DB) furnish(cfg Config, service *stream.Service) {
 	r, s, store, relay, peers := db.role, db.server, db.store, db.relay, db.peers
-	access := &conf.Access{Server: s, Trusted: cfg.TrustListener}
+	access := &conf.Access{Server: s, Trusted: cfg.TrustListener, Certificate: cfg.Certificate}
 	quick, chores := session.New(r.Life, s, access.Refused), session.New(r.Life, s, access.Refused)
 	db.quick, db.chores, db.configurer = quick, chores, &conf.Configurer{Home: s.Home, Access: access}
 	db.applier = &conf.Applier{Role: r, Server: s, Configurer: db.configurer, Chores: chores, Wake: role.NewBell()}

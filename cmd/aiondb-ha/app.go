@@ -34,6 +34,9 @@ type app struct {
 	stdin          io.Reader
 	stdout, stderr io.Writer
 	environ        []string // in the form of os.Environ
+
+	configDir        string // of this machine's service; "": commands do not look for one
+	onlyOwnAuthority bool   // see withMachineCredentials
 }
 
 func (a *app) getenv(name string) string { return engines.Getenv(a.environ, name) }
@@ -156,6 +159,9 @@ func (a *app) report(c *cobra.Command, err error) int {
 	if !errors.As(err, &usage) {
 		for line := range strings.SplitSeq(strings.TrimSpace(explain(err).Error()), "\n") {
 			fmt.Fprintln(daemon.LogTo(a.stderr, a.getenv), "aiondb-ha: "+term.SafeLines(line))
+		}
+		if hint := a.machineHint(err); hint != "" {
+			fmt.Fprintln(a.stderr, "aiondb-ha: "+hint)
 		}
 		if daemon.Dismissed(err) {
 			return exitDismissed

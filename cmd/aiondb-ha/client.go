@@ -37,7 +37,7 @@ const nodeAnnotation = "node"
 // nodeFlags adds the flags that define which node to contact.
 func (in *input) nodeFlags(fs *pflag.FlagSet) {
 	fs.StringVar(&in.node.api, "api", "",
-		"`URL` of its API, or several with commas between (default: $"+apiEnv+", or "+defaultAPI+")")
+		"`URL` of its API, or several with commas (default: $"+apiEnv+", this machine's, or "+defaultAPI+")")
 	fs.StringVar(&in.node.config, "config", "",
 		"its config `FILE`, for the address and the credentials (default: $"+configEnv+")")
 	fs.StringVar(&in.node.tokenFile, "api-token-file", "",
@@ -119,6 +119,7 @@ func (a *app) clientConfig(in *input, timeout time.Duration) (api.Config, error)
 	if err != nil {
 		return api.Config{}, err
 	}
+	a = a.withMachineNode(in.node)
 	text, from := in.node.api, "--api"
 	if text == "" {
 		text, from = a.variable(apiEnv), apiEnv
@@ -136,6 +137,7 @@ func (a *app) clientConfig(in *input, timeout time.Duration) (api.Config, error)
 		}
 		nodes, addresses = append(nodes, u), append(addresses, u.String())
 	}
+	a = a.withMachineCredentials(in.node, nodes)
 	token, err := a.bearer(in, nodes)
 	if err != nil {
 		return api.Config{}, err
@@ -254,7 +256,8 @@ func untrusted(url string, err *tls.CertificateVerificationError) error {
 			url, term.Safe(name.Host), term.Safe(strings.Join(namesOf(chain[0]), ", ")))
 	case errors.As(err, &unknown):
 		return fmt.Errorf("the certificate of %s has an unknown issuer (SHA-256 %s): give --api-ca FILE"+
-			" (create the file on a node: aiondb-ha token --api-ca -o FILE)", url, credentials.Fingerprint(chain[len(chain)-1]))
+			" (create the file on a node: aiondb-ha token --api-ca -o %s)", url,
+			credentials.Fingerprint(chain[len(chain)-1]), credentials.AuthorityFile)
 	}
 	return fmt.Errorf("the certificate of %s is not valid: %w", url, err.Err)
 }

@@ -78,7 +78,7 @@ func (a *app) givenToken(in *input) (token protocol.Secret, from string, err err
 // trust returns the accepted CAs: those in the file that the user has named, or else
 // those of the system and of the cluster secret.
 func (a *app) trust(in *input) (*tls.Config, error) {
-	conf := &tls.Config{MinVersion: tls.VersionTLS13}
+	conf := &tls.Config{MinVersion: tls.VersionTLS13, VerifyConnection: credentials.RejectDatabase}
 	path, from := in.node.ca, "--api-ca"
 	if path == "" {
 		path, from = a.variable(apiCAEnv), apiCAEnv
@@ -95,11 +95,11 @@ func (a *app) trust(in *input) (*tls.Config, error) {
 		return conf, nil
 	}
 	secrets := settings.ClusterSecrets(a.environ)
-	if len(secrets) == 0 {
+	if len(secrets) == 0 && !a.onlyOwnAuthority {
 		return conf, nil // the CAs that the system trusts
 	}
 	pool, err := x509.SystemCertPool()
-	if err != nil {
+	if err != nil || a.onlyOwnAuthority {
 		pool = x509.NewCertPool()
 	}
 	for _, secret := range secrets {

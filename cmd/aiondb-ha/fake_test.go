@@ -26,8 +26,10 @@ type cli struct {
 	url string
 }
 
-func newCLI(t *testing.T, f *fakenode.Node) *cli {
-	server := httptest.NewServer(handler(f, credentials.Tokens{}))
+func newCLI(t *testing.T, f *fakenode.Node) *cli { return newCLIWithTokens(t, f, credentials.Tokens{}) }
+
+func newCLIWithTokens(t *testing.T, f *fakenode.Node, tokens credentials.Tokens) *cli {
+	server := httptest.NewServer(handler(f, tokens))
 	t.Cleanup(server.Close)
 	return &cli{t, server.URL}
 }

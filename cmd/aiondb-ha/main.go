@@ -7,6 +7,8 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+
+	"github.com/aiondb/aiondb-ha/internal/install"
 )
 
 // version is set by the linker in releases.
@@ -21,6 +23,8 @@ func main() {
 		stdout:  os.Stdout,
 		stderr:  os.Stderr,
 		environ: os.Environ(),
+
+		configDir: install.ConfigDir,
 	}
 	os.Exit(a.run(os.Args[1:]))
 }

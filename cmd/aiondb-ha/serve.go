@@ -15,6 +15,7 @@ import (
 
 func (a *app) nodeCommands() []*cobra.Command {
 	return []*cobra.Command{
+		a.setupCommand(),
 		a.command(&cobra.Command{
 			Use: "serve", Short: "run a node",
 			Long: "Settings come from flags, then from the environment, then from the config file. Logs go to standard\n" +

@@ -27,11 +27,11 @@ func (a *app) tokenCommand() *cobra.Command {
 			"it can control the cluster.\n" +
 			"\n" +
 			"With one of the flags --api, --api-read and --api-ca, the command derives what a client of the API\n" +
-			"needs from the secret in AIONDB_HA_AUTH_TOKEN or AIONDB_HA_AUTH_TOKEN_FILE. The secret cannot be\n" +
-			"computed from it.",
+			"needs from the secret in AIONDB_HA_AUTH_TOKEN or AIONDB_HA_AUTH_TOKEN_FILE, or else from that of this\n" +
+			"machine's service. The secret cannot be computed from it.",
 		Example: "aiondb-ha token -o secret\nexport AIONDB_HA_AUTH_TOKEN_FILE=secret\n" +
 			"aiondb-ha token --name alice -o alice-token\n" +
-			"aiondb-ha token --api-read -o grafana-token\naiondb-ha token --api-ca -o api-ca.pem",
+			"aiondb-ha token --api-read -o grafana-token\naiondb-ha token --api-ca -o aiondb-ha-ca.pem",
 	}, setupToken)
 }
 
@@ -47,7 +47,7 @@ func setupToken(flags *pflag.FlagSet) runner {
 	admin := flags.Bool("api", false, "an API token that may do everything")
 	read := flags.Bool("api-read", false, "an API token that may only read")
 	name := flags.String("name", "", "begin a new API token with a `NAME`, which the journal shows for its requests")
-	ca := flags.Bool("api-ca", false, "the certificate by which clients can trust the nodes' APIs")
+	ca := flags.Bool("api-ca", false, "the certificate by which clients can trust the nodes' APIs and databases")
 	config := flags.String("config", "", "derive from the secret of this config `FILE`")
 	return func(a *app, _ *input) error {
 		a, err := a.withConfig(*config)
@@ -82,6 +82,11 @@ func setupToken(flags *pflag.FlagSet) runner {
 func (a *app) deriveToken(admin, read, ca bool, out string) error {
 	if admin && (read || ca) || read && ca {
 		return misused("give only one of --api, --api-read and --api-ca")
+	}
+	if a.variable(authTokenEnv)+a.variable(authTokenEnv+fileSuffix) == "" {
+		if environ := a.machineEnviron(); environ != nil {
+			a = a.withEnviron(environ)
+		}
 	}
 	secrets := settings.ClusterSecrets(a.environ)
 	if len(secrets) == 0 {

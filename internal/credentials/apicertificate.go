@@ -21,6 +21,7 @@ import (
 type APICertificate struct {
 	log               hclog.Logger
 	certFile, keyFile string   // "": the node issues it
+	subject           string   // of an issued one
 	hosts             []string // of an issued one
 
 	authority *Authority // signs an issued one
@@ -51,7 +52,7 @@ func LoadAPICertificate(certFile, keyFile string, now time.Time, log hclog.Logge
 // IssueAPICertificate issues a certificate for hosts, signed by authority.
 func IssueAPICertificate(authority *Authority, hosts []string, now time.Time,
 	log hclog.Logger) (*APICertificate, error) {
-	c := &APICertificate{log: log, hosts: hosts}
+	c := &APICertificate{log: log, subject: apiSubject, hosts: hosts}
 	return c, c.SetAuthority(authority, now)
 }
 
@@ -71,9 +72,9 @@ func (c *APICertificate) SetAuthority(authority *Authority, now time.Time) error
 }
 
 func (c *APICertificate) issue(authority *Authority, now time.Time) error {
-	cert, err := authority.issue(c.hosts, now)
+	cert, err := authority.issue(c.subject, c.hosts, now)
 	if err != nil {
-		return fmt.Errorf("issue a certificate for the API: %w", err)
+		return fmt.Errorf("issue the certificate of the %s: %w", c.subject, err)
 	}
 	c.authority = authority
 	c.current.Store(&apiCertificate{cert: cert})

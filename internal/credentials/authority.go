@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"math/big"
 	"net"
+	"regexp"
 	"strings"
 	"time"
 
@@ -33,11 +34,17 @@ const (
 	// maxCandidates bounds the attempts to derive a key. One fails with a
 	// probability of 2^-32.
 	maxCandidates = 8
+
+	// The subjects of issued certificates.
+	apiSubject, databaseSubject = "aiondb-ha API", "aiondb-ha database"
 )
 
-// Authority signs the certificates that nodes issue for their own APIs. It is
+// AuthorityFile is the name that the manual and the set-up give the file with the authority's certificate.
+const AuthorityFile = "aiondb-ha-ca.pem"
+
+// Authority signs the certificates that nodes issue for their own APIs and databases. It is
 // derived from the cluster secret: all nodes have the same one, and a client
-// that trusts it trusts the API of every node.
+// that trusts it trusts every node.
 type Authority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
@@ -108,9 +115,21 @@ func Fingerprint(cert *x509.Certificate) string {
 	return strings.ReplaceAll(fmt.Sprintf("% X", sum), " ", ":")
 }
 
+// dnsName matches the names that a certificate can have. A machine may have another one.
+var dnsName = regexp.MustCompile(`^[\w.-]+$`)
+
+// RejectDatabase is a tls.Config.VerifyConnection for clients of the API. It rejects the certificate of a database,
+// whose key is in the backups of that database.
+func RejectDatabase(state tls.ConnectionState) error {
+	if len(state.PeerCertificates) > 0 && state.PeerCertificates[0].Subject.CommonName == databaseSubject {
+		return errors.New("the server has the certificate of a database, not that of a node's API")
+	}
+	return nil
+}
+
 // issue returns a certificate with a new key for hosts, which are names and IP
 // addresses.
-func (a *Authority) issue(hosts []string, now time.Time) (*tls.Certificate, error) {
+func (a *Authority) issue(subject string, hosts []string, now time.Time) (*tls.Certificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
@@ -121,16 +140,19 @@ func (a *Authority) issue(hosts []string, now time.Time) (*tls.Certificate, erro
 	}
 	template := &x509.Certificate{
 		SerialNumber: serial.Add(serial, big.NewInt(1)),
-		Subject:      pkix.Name{CommonName: "aiondb-ha API"},
+		Subject:      pkix.Name{CommonName: subject},
 		NotBefore:    now.Add(-clockSlack),
 		NotAfter:     now.Add(issuedLifetime),
 		KeyUsage:     x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:  []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth},
 	}
 	for _, host := range hosts {
-		if ip := net.ParseIP(host); ip != nil {
+		ip := net.ParseIP(host)
+		if ip != nil {
 			template.IPAddresses = append(template.IPAddresses, ip)
-		} else if host != "" {
+		}
+		// Before version 15, libpq looks for an IP address among the names.
+		if dnsName.MatchString(host) && (ip == nil || subject == databaseSubject) {
 			template.DNSNames = append(template.DNSNames, host)
 		}
 	}

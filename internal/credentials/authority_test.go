@@ -43,7 +43,7 @@ func TestAuthorityIsDerivedFromTheSecret(t *testing.T) {
 func TestIssuedCertificates(t *testing.T) {
 	a, other := newTestAuthority(t, testSecret), newTestAuthority(t, testSecret+"2")
 	now := time.Now()
-	leaf, err := a.issue([]string{"db1.example.com", "10.0.0.1", "::1", ""}, now)
+	leaf, err := a.issue(apiSubject, []string{"db1.example.com", "10.0.0.1", "::1", ""}, now)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +63,7 @@ func TestIssuedCertificates(t *testing.T) {
 	// The key of an issued certificate cannot sign others.
 	pool := x509.NewCertPool()
 	pool.AddCert(a.Certificate())
-	forged, err := (&Authority{leaf.Leaf, leaf.PrivateKey.(*ecdsa.PrivateKey)}).issue([]string{"x"}, now)
+	forged, err := (&Authority{leaf.Leaf, leaf.PrivateKey.(*ecdsa.PrivateKey)}).issue(apiSubject, []string{"x"}, now)
 	if err == nil {
 		between := x509.NewCertPool()
 		between.AddCert(leaf.Leaf)

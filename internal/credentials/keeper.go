@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -48,6 +49,7 @@ type Keeper struct {
 	gossip    Gossip
 	authority *Authority      // of the secret in use
 	api       *APICertificate // nil: the API is served without TLS
+	database  *APICertificate // nil: the database has asked for none
 
 	pass      sync.Mutex // held while looking
 	used      digest     // of the Set in use
@@ -88,6 +90,22 @@ func (k *Keeper) ServeAPI(certFile, keyFile string, hosts []string) (_ *tls.Conf
 	return k.api.TLS(), nil
 }
 
+// ServeDatabase issues a certificate for the database at hosts, and renews it like that of the API. It returns a
+// function that returns the current one. Call it at most once, before Run.
+func (k *Keeper) ServeDatabase(hosts []string) (func() *tls.Certificate, error) {
+	c := &APICertificate{log: hclog.NewNullLogger(), subject: databaseSubject, hosts: hosts}
+	if err := c.issue(k.authority, time.Now()); err != nil {
+		return nil, err
+	}
+	k.database = c
+	return func() *tls.Certificate { return c.current.Load().cert }, nil
+}
+
+// certificates returns those of the API and of the database, if they exist.
+func (k *Keeper) certificates() []*APICertificate {
+	return slices.DeleteFunc([]*APICertificate{k.api, k.database}, func(c *APICertificate) bool { return c == nil })
+}
+
 // UseGossip makes the Keeper replace the keys of g too. Call it before Run.
 func (k *Keeper) UseGossip(g Gossip) { k.gossip = g }
 
@@ -113,8 +131,8 @@ func (k *Keeper) Reload() error { return k.look(true) }
 func (k *Keeper) look(atOnce bool) error {
 	k.pass.Lock()
 	defer k.pass.Unlock()
-	if k.api != nil {
-		k.api.Refresh(time.Now())
+	for _, c := range k.certificates() {
+		c.Refresh(time.Now())
 	}
 	if k.cfg.Reload == nil {
 		return nil
@@ -175,8 +193,8 @@ func (k *Keeper) use(set Set) error {
 	if err != nil {
 		return err
 	}
-	if k.api != nil {
-		if err := k.api.SetAuthority(authority, time.Now()); err != nil {
+	for _, c := range k.certificates() {
+		if err := c.SetAuthority(authority, time.Now()); err != nil {
 			return err
 		}
 	}

@@ -1,6 +1,8 @@
 package credentials
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -230,5 +232,30 @@ func TestExpiryWarnings(t *testing.T) {
 		if !slices.EqualFunc(lines, step.want, strings.Contains) {
 			t.Errorf("after %s: got %q, want %q", step.after, lines, step.want)
 		}
+	}
+}
+
+func TestDatabaseCertificateFollowsTheSecret(t *testing.T) {
+	found := &files{set: Set{Secret: protocol.NewSecret(testSecret)}}
+	k, _, _ := newTestKeeper(t, found)
+	current, err := k.ServeDatabase([]string{"db1", "10.0.0.1", "büro", "fe80::1%eth0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, secret := range []string{testSecret, testSecret + "-next"} {
+		found.set.Secret = protocol.NewSecret(secret)
+		roots := x509.NewCertPool()
+		roots.AddCert(newTestAuthority(t, secret).Certificate())
+		err := k.Reload()
+		for _, name := range []string{"db1", "10.0.0.1"} {
+			_, invalid := current().Leaf.Verify(x509.VerifyOptions{Roots: roots, DNSName: name})
+			err = errors.Join(err, invalid)
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	}
+	if RejectDatabase(tls.ConnectionState{PeerCertificates: []*x509.Certificate{current().Leaf}}) == nil {
+		t.Error("a client of the API accepts the certificate of a database")
 	}
 }

@@ -3,6 +3,7 @@ package engines
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -37,6 +38,7 @@ func aiondbConfig(n Node, dir string) aiondb.Config {
 		NodeID: s.Node.NodeID, Dir: dir, Bin: s.AionDBBin, Addr: s.DataAddr, Environ: n.Environ,
 		Adopt:           cmp.Or(s.AionDBAdopt, Getenv(n.Environ, "AIONDB_STORAGE_DATA_DIR"), s.Node.DataDir),
 		CheckpointBytes: s.AionDBCheckpointBytes, ColdStandby: s.AionDBColdStandby,
+		Certificate: func() *tls.Certificate { return new(tls.Certificate) }, // for checks; an open node issues one
 	}
 }
 
@@ -58,6 +60,10 @@ func OpenAionDB(host aiondb.Host) func(context.Context, Node, string) (Opened, e
 			return Opened{}, err
 		}
 		if cfg.Listener, err = prepared.DataListener(nil); err != nil {
+			return Opened{}, err
+		}
+		cfg.Certificate, err = prepared.DatabaseCertificate(port.Addr(), n.Settings.DataAddr, n.Config.DatabaseAddr)
+		if err != nil {
 			return Opened{}, err
 		}
 		cfg.Host, cfg.DialNode, cfg.Logger = host, prepared.DialNode, n.Config.Logger.Named("aiondb")

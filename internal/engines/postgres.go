@@ -79,6 +79,10 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 	if err != nil {
 		return Opened{}, err
 	}
+	certificate, err := prepared.DatabaseCertificate(addr, n.Settings.DataAddr, cfg.DatabaseAddr)
+	if err != nil {
+		return Opened{}, err
+	}
 	db, err := postgres.Open(ctx, postgres.Config{
 		NodeID:   cfg.NodeID,
 		Dir:      dir,
@@ -92,6 +96,7 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		DialNode: prepared.DialNode,
 		Guard:    guard, LeaseFile: cfg.LeaseFile,
 		InitOptions: strings.Fields(n.Settings.PGInitdbOptions),
+		Certificate: certificate,
 		Logger:      cfg.Logger.Named("postgres"),
 	})
 	if errors.Is(err, postgres.ErrAddress) {

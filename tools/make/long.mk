@@ -9,7 +9,7 @@ LONG := TestSwapNodes TestStalledNodeMakesWay TestSnapshotsBehaveAsInTheProduct 
 	TestNodeThatIsBeingRemovedIsTheLastChoice TestStoreBreaksAtEveryCall TestExclusivePreVotesBlockNoElection \
 	TestWriteSetsLoseNoWrite TestModelOfCopies TestFeedGivesEveryRecordOnce TestCanonicalUnderMutation \
 	TestTailDuringWrites TestCompactionFreesADiskThatTheLogHasFilled TestBackupOfALogThatChanges \
-	TestProgramCrashesAtEveryOperationWithParts TestCheckTriesPostgres
+	TestProgramCrashesAtEveryOperationWithParts TestCheckTriesPostgres TestSetupMakesACluster
 
 # Where nearly every test starts servers or nodes, only a sample is quick.
 # postgres, which also runs all its tests that need no server:

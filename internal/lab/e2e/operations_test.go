@@ -111,7 +111,7 @@ func TestAccess(t *testing.T) {
 	var commands [2]string // before and after the start of the node
 	var settings string
 	for line := range strings.Lines(section(t, "Access from other machines", "aiondb-ha status", "status",
-		"sudo -i", "", "sudo ", "", "chown aiondb-ha", "chown root", "/etc/aiondb-ha", dir)) {
+		"sudo ", "", "chown aiondb-ha", "chown root", "/etc/aiondb-ha", dir)) {
 		line, is := strings.CutPrefix(line, "    ")
 		switch {
 		case strings.HasPrefix(line, `"`):
@@ -128,7 +128,7 @@ func TestAccess(t *testing.T) {
 		t.Fatal(err)
 	}
 	out := isolated(t, "aiondb-ha token -o "+dir+"/secret\n"+commands[0]+
-		"aiondb-ha serve --config "+dir+"/config.json 2>log &\n"+commands[1])
+		"export AIONDB_HA_CONFIG="+dir+"/config.json; aiondb-ha serve 2>log &\n"+commands[1])
 	if strings.Count(out, "primary ") != 2 {
 		t.Errorf("the node does not answer twice:\n%s", out)
 	}

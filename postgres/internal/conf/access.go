@@ -2,12 +2,7 @@ package conf
 
 import (
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
-	"encoding/pem"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"net"
@@ -38,6 +33,8 @@ const (
 type Access struct {
 	Server  *process.Server
 	Trusted bool // the nodes authenticate each other
+	// Certificate returns the one that the server should have now. It may be nil.
+	Certificate func() *tls.Certificate
 
 	editing  sync.Mutex // held while a configuration file is edited
 	repaired role.Shared[time.Time]
@@ -140,39 +137,6 @@ func (a *Access) Login(ctx context.Context, hello pgwire.Startup) (net.Conn, []b
 		_, _ = conn.Write(hello.Bytes()) // after an error, the copy ends at once
 	}
 	return conn, nil, err
-}
-
-// The files that PostgreSQL uses for TLS by default.
-const CertificateFile, keyFile = "server.crt", "server.key"
-
-// EnableTLS gives a new database a certificate, and returns the settings that use it. Direct streams need TLS. It
-// returns "" for programs that were built without.
-func EnableTLS(ctx context.Context, home *process.Home, dir string) (settings string, _ error) {
-	if _, err := home.Programs().Run(ctx, "postgres", "-C", "ssl", "-D", dir, "-c", "ssl=on"); err != nil {
-		home.Log.Warn("this PostgreSQL has no TLS, so all WAL goes through the nodes", "error", err)
-		return "", ctx.Err()
-	}
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return "", err
-	}
-	// Nobody checks the dates, and nobody renews the certificate. RFC 5280 has this date for "no end".
-	template := &x509.Certificate{Subject: pkix.Name{CommonName: "aiondb-ha"}, NotBefore: time.Now().Add(-24 * time.Hour),
-		NotAfter: time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), KeyUsage: x509.KeyUsageDigitalSignature,
-		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}}
-	certificate, err := x509.CreateCertificate(rand.Reader, template, template, &key.PublicKey, key)
-	if err != nil {
-		return "", err
-	}
-	private, err := x509.MarshalPKCS8PrivateKey(key)
-	if err != nil {
-		return "", err
-	}
-	write := func(name, kind string, der []byte) error {
-		return home.Account().WriteUnsynced(filepath.Join(dir, name), pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}))
-	}
-	return "ssl = on                        # replicas need it to stream directly\n",
-		errors.Join(write(CertificateFile, "CERTIFICATE", certificate), write(keyFile, "PRIVATE KEY", private))
 }
 
 // HostRules is pg_hba.conf of a new database. pg_ident.conf has the map.

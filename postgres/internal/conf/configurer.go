@@ -213,6 +213,7 @@ func (c *Configurer) write(values Values, replica bool) (changed bool, err error
 	if replica {
 		timers = replicaTimers
 	}
+	changed, err = c.Access.renewCertificate()
 	for name, edit := range map[string]func(string) string{
 		File:      func(string) string { return values.Text(timers) },
 		MainFile:  WithInclude,

@@ -1,0 +1,125 @@
+package install
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/textinput"
+	"github.com/aiondb/aiondb-ha/postgres"
+)
+
+// majorVersion matches the output of `postgres --version`.
+var majorVersion = regexp.MustCompile(`\(PostgreSQL\) (\d+)`)
+
+// majorOf returns the major version of the server in a directory, or 0.
+func majorOf(ctx context.Context, bin string) (major int) {
+	program := filepath.Join(bin, "postgres")
+	out, _ := exec.CommandContext(ctx, program, "--version").Output() //nolint:gosec // G204: the operator chooses it
+	if found := majorVersion.FindSubmatch(out); found != nil {
+		major, _ = strconv.Atoi(string(found[1]))
+	}
+	return major
+}
+
+// choosePostgres returns the directory of the programs with the cluster's major version. If the invitation has no
+// version yet, it gets theirs. bin is what the operator has named, or "".
+func (m *Machine) choosePostgres(ctx context.Context, inv *Invitation, bin string) (_ string, err error) {
+	if packaged := fmt.Sprintf("/usr/lib/postgresql/%d/bin", inv.Major); bin == "" && exists(packaged+"/postgres") {
+		bin = packaged
+	} else if bin == "" {
+		if bin, err = postgres.FindBin(); err != nil {
+			return "", err
+		}
+	}
+	guard, err := postgres.FindGuard(bin)
+	if err != nil {
+		return "", fmt.Errorf("%w: name the directory of its programs with --pg-bin", err)
+	}
+	major := majorOf(ctx, bin)
+	if inv.Major != 0 && major != inv.Major {
+		return "", fmt.Errorf("the cluster runs PostgreSQL %d, and %s has version %d: install version %[1]d, or name "+
+			"its programs with --pg-bin", inv.Major, bin, major)
+	}
+	if inv.Major = major; guard == "" {
+		m.Warn(fmt.Sprintf("PostgreSQL %d will run without aiondb_guard (docs/postgresql.md): run `%s`, and restart the "+
+			"node", major, m.command("aiondb-ha", "postgres", "install-guard", "--pg-bin", bin)))
+	}
+	return bin, nil
+}
+
+// The variables of AionDB's server that all nodes share.
+const (
+	aiondbUser        = "AIONDB_BOOTSTRAP_USER"
+	aiondbPassword    = "AIONDB_BOOTSTRAP_PASSWORD" //nolint:gosec // G101: the name of a variable
+	aiondbTLS         = "AIONDB_PGWIRE_TLS_MODE"
+	aiondbUnencrypted = "AIONDB_ALLOW_UNENCRYPTED_STORAGE"
+)
+
+var aiondbVariables = []string{aiondbUser, aiondbPassword, aiondbTLS, aiondbUnencrypted}
+
+// newAionDB returns the variables of a new cluster.
+func newAionDB(unencrypted bool) map[string]string {
+	// AionDB wants a character of each class.
+	variables := map[string]string{aiondbUser: "admin", aiondbPassword: "Aa1-" + rand.Text(), aiondbTLS: "require"}
+	if unencrypted {
+		variables[aiondbUnencrypted] = "true"
+	}
+	return variables
+}
+
+// readAionDB returns the shared variables of this machine, or nil if it has no such file.
+func (m *Machine) readAionDB() (map[string]string, error) {
+	if !exists(m.path(aiondbFile)) {
+		return nil, nil
+	}
+	raw, err := credentials.ReadPrivateFile(m.path(aiondbFile))
+	variables := variablesIn(raw)
+	maps.DeleteFunc(variables, func(name, _ string) bool { return !slices.Contains(aiondbVariables, name) })
+	return variables, err
+}
+
+// variablesIn returns the variables of a file for systemd's EnvironmentFile.
+func variablesIn(raw []byte) map[string]string {
+	variables := map[string]string{}
+	for line := range strings.Lines(string(textinput.Unindent(raw))) {
+		if name, value, is := strings.Cut(line, "="); is {
+			variables[textinput.Trim(name)] = textinput.Unquote(value)
+		}
+	}
+	return variables
+}
+
+// aiondbText returns a file that systemd and a shell read alike.
+func (inv Invitation) aiondbText() []byte {
+	text := []byte("# The variables of AionDB's server. The service reads them at its start.\n")
+	for _, name := range slices.Sorted(maps.Keys(inv.AionDB)) {
+		text = fmt.Appendf(text, "%s='%s'\n", name, inv.AionDB[name])
+	}
+	return text
+}
+
+func (inv Invitation) aiondbEnviron() (environ []string) {
+	for name, value := range inv.AionDB {
+		environ = append(environ, name+"="+value)
+	}
+	return environ
+}
+
+// withFlags makes an engine's error name the flag of the set-up in place of its variable.
+func withFlags(err error) error {
+	if err == nil {
+		return nil
+	}
+	return errors.New(strings.ReplaceAll(err.Error(), "choose another directory, or set "+aiondbUnencrypted+"=true",
+		"mount one there, or found the cluster with --unencrypted-storage"))
+}
