@@ -14,7 +14,8 @@
 // An embedder implements Database and calls Open. Each promotion comes with a Guard,
 // which the database asks before it acknowledges a write or answers a read that must be
 // current. Node has the other methods: Propose and Read access the metadata, Status and
-// Events explain what happens and why.
+// Events explain what happens and why. A program that only needs to run a job on one node
+// passes WhileLeading to Open instead of a database.
 //
 // At most one node per epoch is ever promoted. If a quorum of the voters had flushed a
 // write before it was acknowledged under an open guard, the write is in the WAL of every

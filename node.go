@@ -23,6 +23,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
+	"github.com/aiondb/aiondb-ha/internal/leader"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
 	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/internal/pace"
@@ -257,6 +258,27 @@ func Open(ctx context.Context, cfg Config, db Database) (*Node, error) {
 		return nil, err
 	}
 	return p.Open(ctx, db)
+}
+
+// WhileLeading returns a Database without data that runs job while its node leads. Pass one to Open on each node of a
+// program that only needs a leader. The job may begin before Open returns. For a nil job, the result is nil.
+//
+// ctx ends with the node's lease, and so before the job of another node begins. Its Err and Done read the clock, so
+// they are right also just after a freeze of the process. A context that was derived from it earlier may end a moment
+// later: ask ctx itself before each step.
+//
+// token is higher than that of every earlier call in the cluster. The process can freeze right after it has asked ctx,
+// so send the token with each write, and let the receiver refuse one below the highest that it has seen.
+//
+// If job returns after ctx has ended, its result is ignored, and it is called again when this node has a lease. If it
+// returns nil earlier, the node stays leader, and the next call is in the next epoch. If it returns an error earlier,
+// another node takes over. A panic is not recovered. The calls of one node never overlap. Close and other planned
+// handovers end ctx, and wait for job for at most Config.DrainTimeout before another node begins. See docs/leader.md.
+func WhileLeading(job func(ctx context.Context, token uint64) error) Database {
+	if job == nil {
+		return nil
+	}
+	return leader.New(job)
 }
 
 // Errors that callers can test with errors.Is.

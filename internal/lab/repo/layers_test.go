@@ -44,6 +44,7 @@ var layers = map[string][]string{
 	"postgres/internal/stream": {"protocol", "postgres/internal/files", "internal/pgwire", "github.com/hashicorp/go-hclog",
 		"postgres/internal/decide", "golang.org/x/sys/unix"},
 	"internal/failstop": {"logstore", "internal/durable", "github.com/hashicorp/raft"},
+	"internal/leader":   {"protocol", "failover", "fencing"},
 	"internal/pace":     {"protocol"},
 	"internal/pgwire":   {},
 	"internal/priority": {"golang.org/x/sys/unix"},

@@ -1,0 +1,182 @@
+package ha
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// jobCluster is a cluster whose nodes run a job. It fails the test if a call begins with a token that is not the
+// highest, or before the context of the previous call has ended.
+type jobCluster struct {
+	*testCluster
+	job func(context.Context) error
+
+	mu    sync.Mutex
+	calls []jobCall
+}
+
+type jobCall struct {
+	node     protocol.NodeID
+	token    uint64
+	ctx      context.Context
+	returned bool
+	overlaps bool // the previous call had not returned at its start
+}
+
+func newJobCluster(t *testing.T, nodes int, change func(*Config), job func(context.Context) error) *jobCluster {
+	c := &jobCluster{job: job,
+		testCluster: &testCluster{t: t, timeout: time.Second, dir: t.TempDir(), nodes: map[protocol.NodeID]*Node{}}}
+	for range nodes {
+		c.addrs = append(c.addrs, freeAddr(t))
+	}
+	t.Cleanup(func() {
+		for id := range c.nodes {
+			c.stop(id)
+		}
+	})
+	for id := range protocol.NodeID(nodes) {
+		cfg := c.config(id + 1)
+		if change != nil {
+			change(&cfg)
+		}
+		c.open(cfg)
+	}
+	return c
+}
+
+func (c *jobCluster) open(cfg Config) {
+	node, err := Open(c.t.Context(), cfg, WhileLeading(func(ctx context.Context, token uint64) error {
+		c.mu.Lock()
+		i, call := len(c.calls), jobCall{node: cfg.NodeID, token: token, ctx: ctx}
+		if i > 0 {
+			last := c.calls[i-1]
+			if call.overlaps = !last.returned; last.token >= token || last.ctx.Err() == nil {
+				c.t.Errorf("token %d follows %d, whose context has the error %v", token, last.token, last.ctx.Err())
+			}
+		}
+		c.calls = append(c.calls, call)
+		c.mu.Unlock()
+		err := c.job(ctx)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.calls[i].returned = true
+		return err
+	}))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.nodes[cfg.NodeID] = node
+}
+
+func (c *jobCluster) history() []jobCall {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.calls)
+}
+
+// running waits until the job runs with a token above after, on a node that has completed its promotion.
+func (c *jobCluster) running(after uint64) (last jobCall) {
+	c.t.Helper()
+	await(c.t, "the next call of the job", func() bool {
+		if calls := c.history(); len(calls) > 0 {
+			last = calls[len(calls)-1]
+		}
+		return last.token > after && last.ctx.Err() == nil && c.nodes[last.node].Status().Role == protocol.RolePrimary
+	})
+	return last
+}
+
+func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
+	c := newJobCluster(t, 3, nil, func(ctx context.Context) error {
+		<-ctx.Done()
+		time.Sleep(300 * time.Millisecond) // its last work takes longer than a handover
+		return ctx.Err()
+	})
+	first := c.running(0)
+	to := first.node%3 + 1
+	if err := c.nodes[first.node].Switchover(c.context(), to); err != nil {
+		t.Fatal(err)
+	}
+	second := c.running(first.token)
+	if second.node != to || second.overlaps {
+		t.Errorf("after the switchover to node %d: %+v", to, second)
+	}
+	c.stop(second.node)
+	if third := c.running(second.token); third.overlaps {
+		t.Errorf("after Close: %+v", third)
+	}
+}
+
+func TestStuckJobMakesWay(t *testing.T) {
+	release := make(chan struct{})
+	defer close(release)
+	c := newJobCluster(t, 3, func(cfg *Config) { cfg.DrainTimeout = 100 * time.Millisecond },
+		func(context.Context) error { <-release; return nil })
+	first := c.running(0)
+	if err := c.nodes[first.node].Switchover(c.context(), protocol.NoNode); err != nil {
+		t.Fatal(err)
+	}
+	second := c.running(first.token)
+	await(t, "a warning of the stuck job", func() bool {
+		return strings.Contains(strings.Join(c.nodes[second.node].Status().Warnings, "\n"), "the job has not returned")
+	})
+
+	// A handover that fails after its drain leaves the primary with a job that cannot be called again.
+	failed := errors.New("failed")
+	if err := c.nodes[second.node].core.Driver.Interrupt(c.context(), "a test",
+		func(context.Context) error { return failed }); !errors.Is(err, failed) {
+		t.Fatal(err)
+	}
+	if third := c.running(second.token); third.node == first.node || third.node == second.node {
+		t.Errorf("node %d runs the job twice", third.node)
+	}
+}
+
+func TestFailingJobMovesOnAndBacksOff(t *testing.T) {
+	c := newJobCluster(t, 3, nil, func(context.Context) error { return errors.New("no luck") })
+	await(t, "a call on another node", func() bool {
+		calls := c.history()
+		return slices.ContainsFunc(calls, func(call jobCall) bool { return call.node != calls[0].node })
+	})
+	time.Sleep(2 * time.Second) // a node waits longer after its second failure
+	calls := c.history()
+	if len(calls) > 9 {
+		t.Errorf("the job was called %d times", len(calls))
+	}
+	var journal string
+	for _, r := range c.nodes[calls[0].node].Journal(0) {
+		journal += r.Detail + "\n"
+	}
+	if !strings.Contains(journal, "the job has failed: no luck") {
+		t.Errorf("the events lack the error:\n%s", journal)
+	}
+}
+
+func TestJobMovesToANewMember(t *testing.T) {
+	c := newJobCluster(t, 1, nil, func(ctx context.Context) error { <-ctx.Done(); return nil })
+	c.running(0)
+	cfg := c.config(2)
+	cfg.Nodes, cfg.Join, cfg.AdvertiseAddr = nil, c.addrs, freeAddr(t)
+	c.open(cfg)
+	if _, err := c.nodes[1].AddMember(c.context(), cfg.AdvertiseAddr, MemberOptions{AcceptRisk: true}); err != nil {
+		t.Fatal(err)
+	}
+	await(t, "a call on node 2", func() bool {
+		_ = c.nodes[1].Switchover(c.context(), 2) // it fails until node 2 has its vote and the next epoch has begun
+		return slices.ContainsFunc(c.history(), func(call jobCall) bool { return call.node == 2 })
+	})
+}
+
+func TestNilJobIsRefused(t *testing.T) {
+	c := &testCluster{timeout: time.Second, dir: t.TempDir(), addrs: []string{freeAddr(t)}}
+	if node, err := Open(t.Context(), c.config(1), WhileLeading(nil)); err == nil {
+		t.Error("the node runs", node.Close())
+	}
+}
