@@ -106,5 +106,5 @@ func control(conn net.Conn, f func(fd int)) error {
 	if err != nil {
 		return err
 	}
-	return raw.Control(func(fd uintptr) { f(int(fd)) }) //nolint:gosec // G115: a file descriptor
+	return raw.Control(func(fd uintptr) { f(int(fd)) })
 }

@@ -261,6 +261,7 @@ func (s *session) logEnd(e *sqlError) {
 		"user", quote(s.startup.parameters["user"]), "database", quote(s.startup.parameters["database"]),
 		"application", quote(s.startup.parameters["application_name"])}
 	switch {
+	case e.code == codeShutdown && s.startup.parameters == nil: // the proxy stops, and this may be a cancel request
 	case s.welcomed:
 		s.proxy.perUser.Info("closed a session with SQLSTATE "+e.code, about...)
 	case s.proxy.refusals.take(time.Now()):
