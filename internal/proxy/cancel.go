@@ -24,7 +24,7 @@ type ProcessID string
 const (
 	// KeepProcessID leaves the client with the old ID. It is the default.
 	KeepProcessID ProcessID = "keep"
-	// UpdateProcessID sends the new ID. The protocol has that message only in a login, and not all drivers accept it later.
+	// UpdateProcessID sends the new ID. A server sends that message only in a login, and some drivers refuse it later.
 	UpdateProcessID ProcessID = "update"
 	// CloseForProcessID closes sessions instead of moving them.
 	CloseForProcessID ProcessID = "close"

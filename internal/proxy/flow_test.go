@@ -22,7 +22,8 @@ func (m *modelServer) answers(request byte) string {
 		m.skipping = true
 		return "E"
 	}
-	return map[byte]string{'P': "1", 'B': "2", 'C': "3", 'D': "tT", 'E': "DC", 'Q': "TDCZ", 'q': "TDCEZ", 'F': "VZ"}[request]
+	return map[byte]string{'P': "1", 'B': "2", 'C': "3", 'D': "tT", 'E': "DC", 'Q': "TDCZ", 'q': "TDCEZ",
+		'F': "VZ"}[request]
 }
 
 // Whatever the timing of the answers, the flow waits for each ReadyForQuery that comes, and for no other.

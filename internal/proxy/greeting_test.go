@@ -27,7 +27,8 @@ func TestDirectTLS(t *testing.T) {
 	if answer, _ := io.ReadAll(nameless); !strings.Contains(string(answer), "ALPN") {
 		t.Errorf("without ALPN: %q", answer)
 	}
-	if _, err := tls.Dial("tcp", r.address, &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}); err == nil {
+	web := &tls.Config{InsecureSkipVerify: true, NextProtos: []string{"h2"}}
+	if _, err := tls.Dial("tcp", r.address, web); err == nil {
 		t.Error("the proxy accepts another protocol")
 	}
 	r.expectLogged("the TLS handshake with the client has failed")

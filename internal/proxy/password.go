@@ -37,8 +37,8 @@ func saslPrepare(password string) string {
 // scramPassword returns the password for pgconn with which SCRAM gives the same proof as in libpq.
 //
 // pgconn applies another profile, but leaves a password with a zero byte alone. The password is the key of an HMAC,
-// which hashes a key that is longer than a block, and fills a shorter one with zero bytes. A key of exactly one block has
-// no such equivalent. It fails if SASLprep refuses it and the other profile changes it.
+// which hashes a key that is longer than a block, and fills a shorter one with zero bytes. A key of exactly one block
+// has no such equivalent. It fails if SASLprep refuses it and the other profile changes it.
 func scramPassword(password string) string {
 	key := saslPrepare(password)
 	if len(key) > sha256.BlockSize {
