@@ -65,7 +65,7 @@ func TestLastRequestsAreAnswered(t *testing.T) {
 					check(t, err)
 					c.lastRequests(append(bytes.Clone(queries), ending.last...), ending.halfClose)
 					seen[i] = c.lastAnswers() + " "
-					seen[i] += admin.must("with d as (delete from "+table+" returning 1) select count(*) from d")
+					seen[i] += admin.must("with d as (delete from " + table + " returning 1) select count(*) from d")
 				}
 				if seen[0] != seen[1] {
 					t.Errorf("%s: the answers and rows are %s directly, and %s through the proxy", name, seen[0], seen[1])
