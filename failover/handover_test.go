@@ -171,7 +171,7 @@ func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 		"checkpoint too slow":     {checkpoint: time.Hour, steps: "prepare", why: "preparation has not finished"},
 		"target receives nothing": {lagging: true, why: "did not catch up"},
 		"target stalls": {transaction: time.Hour, stalls: true, steps: "prepare drain stop resume",
-			why: "catch up"},
+			why: lookAtTarget},
 		"target dies in preparation": {checkpoint: 2 * time.Second, dies: true, steps: "prepare", why: "does not answer"},
 		"target dies in the drain":   {transaction: time.Hour, dies: true, steps: "prepare drain resume", why: "no route"},
 	} {
@@ -194,6 +194,15 @@ func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSuccessorThatHangsIsNoMatterOfTheCallersTimeout(t *testing.T) {
+	withDrainBench(t, func(b *drainBench) {
+		err := b.driver.handovers.awaitSuccessor(b.t.Context(), 7, 2)
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), lookAtTarget) {
+			t.Errorf("got %v, want a timeout with the next step", err)
+		}
+	})
 }
 
 func TestDrainWaitsForTheProxiesThatItWasAnnouncedTo(t *testing.T) {

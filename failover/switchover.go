@@ -14,6 +14,12 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// lookAtTarget is the next step if the target of a switchover is stuck. More time from the caller would not help.
+const lookAtTarget = "see `aiondb-ha status` and the log of that node"
+
+// errOverdue ends a step of a switchover whose limit does not depend on the caller.
+var errOverdue = fmt.Errorf("%w: %s", context.DeadlineExceeded, lookAtTarget)
+
 // Switchover hands the primacy of this node to another one, or to the ready replica with the
 // best position if to is NoNode. A replica that has just failed to take over comes after the
 // others. Switchover returns nil when the target is primary.
@@ -124,7 +130,7 @@ func (s *handovers) checkTarget(ctx context.Context, h handover) error {
 
 // handOver waits until the target has all writes, and offers it the primacy.
 func (s *handovers) handOver(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, s.times.far().Handover)
+	ctx, cancel := context.WithTimeoutCause(ctx, s.times.far().Handover, errOverdue)
 	defer cancel()
 	if err := s.catchUp(ctx, to); err != nil {
 		return err
@@ -181,7 +187,7 @@ func (s *handovers) catchUp(ctx context.Context, to protocol.NodeID) error {
 			return fmt.Errorf("node %d did not catch up in time: it is at %v, this node at %v: %w", to, last, own, why)
 		}
 		if patience := s.times.far().BallotTimeout; time.Since(advanced) >= patience {
-			return behind(cmp.Or(err, fmt.Errorf("no progress for %v", patience)))
+			return behind(fmt.Errorf("%w: %s", cmp.Or(err, fmt.Errorf("no progress for %v", patience)), lookAtTarget))
 		}
 		if !pause(ctx, min(s.times.Load().poll, pace.PollUrgent)) {
 			return behind(context.Cause(ctx))
@@ -192,7 +198,7 @@ func (s *handovers) catchUp(ctx context.Context, to protocol.NodeID) error {
 // awaitSuccessor waits until a node has completed its promotion in a later epoch. An entry in
 // the timeline history is not enough, because the database of that node may still refuse.
 func (s *handovers) awaitSuccessor(ctx context.Context, epoch protocol.Epoch, to protocol.NodeID) error {
-	ctx, cancel := context.WithTimeout(ctx, s.times.far().Handover)
+	ctx, cancel := context.WithTimeoutCause(ctx, s.times.far().Handover, errOverdue)
 	defer cancel()
 	var promoted machine.EpochSeen
 	succeeded := func(now DriverStatus) bool { promoted = s.board.lastPromotion(now); return promoted.Epoch > epoch }

@@ -226,6 +226,15 @@ func TestRefusedConnection(t *testing.T) {
 	}
 }
 
+func TestLongerTimeoutIsAdvisedOnlyIfItCanHelp(t *testing.T) {
+	for message, helps := range map[string]bool{"it took long": true, "node 2 hangs: see `aiondb-ha status`": false} {
+		err := explain(&api.Error{Code: api.CodeTimeout, Message: message})
+		if strings.Contains(err.Error(), "--timeout") != helps {
+			t.Errorf("%s: %v", message, err)
+		}
+	}
+}
+
 func TestNoQuorum(t *testing.T) {
 	f := fakenode.New()
 	f.Err = failover.ErrNoQuorum

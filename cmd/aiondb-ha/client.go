@@ -186,6 +186,9 @@ func explain(err error) error {
 	case errors.As(err, &answer) && answer.Code == api.CodeUnauthorized:
 		reason, _, _ := strings.Cut(answer.Message, ":") // the rest is for programs
 		return fmt.Errorf("%s: give --api-token-file FILE, or set %s", term.Safe(reason), apiTokenEnv+fileSuffix)
+	case errors.As(err, &answer) && answer.Code == api.CodeTimeout &&
+		strings.Contains(answer.Message, "`aiondb-ha status`"):
+		return errors.New(term.Safe(answer.Message)) // the limit was the node's, which has named the next step
 	case errors.As(err, &answer):
 		return errors.New(term.Safe(answer.Message) + nextStep(answer.Code))
 	case errors.As(err, &silence):

@@ -4,8 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -20,6 +23,8 @@ type Custodian struct {
 	orders    *Orders
 
 	lacksLog atomic.Bool // the trouble is a part of Raft's log, which any leader would send
+	// lacksSince is when that trouble began. A node that has just started has it until it hears of the leader.
+	lacksSince atomic.Pointer[time.Time]
 }
 
 // judge notes what is wrong with this node's copy. A state that lags lacks the forks that explain a position.
@@ -33,8 +38,8 @@ func (c *Custodian) judge() {
 	switch last := c.raft.Raft().LastIndex(); {
 	case leader == protocol.NoNode && last < c.ledger.committed():
 		lacksLog = true
-		err = fmt.Errorf("node %s lacks committed entries of Raft's log, and cannot lead: it has %d of %d. Start the "+
-			"other nodes; if they are lost, see `aiondb-ha help recover`", c.cfg.Local, last, c.ledger.committed())
+		err = fmt.Errorf("node %s lacks committed entries of Raft's log, and cannot lead: it has %d of %d. %s",
+			c.cfg.Local, last, c.ledger.committed(), c.lackAdvice())
 	case applied != term && leader != protocol.NoNode:
 		return
 	case applied != term:
@@ -48,9 +53,24 @@ func (c *Custodian) judge() {
 		now = err.Error()
 	}
 	c.lacksLog.Store(lacksLog)
-	if before := c.ledger.noteTrouble(now); before == "" && now != "" {
+	before := c.ledger.noteTrouble(now)
+	if now != "" && (before == "" || strings.HasSuffix(before, awaitLeader) && !strings.HasSuffix(now, awaitLeader)) {
 		c.cfg.Logger.Warn(now)
 	}
+}
+
+// awaitLeader is the advice while the lack of a leader is ordinary.
+const awaitLeader = "It gets them from the next leader"
+
+// lackAdvice returns the next step for a node that lacks committed entries, and knows no leader.
+func (c *Custodian) lackAdvice() string {
+	if !c.lacksLog.Load() {
+		c.lacksSince.Store(new(time.Now()))
+	}
+	if time.Since(*c.lacksSince.Load()) < c.distance().Extend(pace.Patience) {
+		return awaitLeader
+	}
+	return "Start the other nodes; if they are lost, see `aiondb-ha help recover`"
 }
 
 // Trouble returns why a node cannot serve or become primary with the disk that it has, "" if nothing is known.

@@ -64,6 +64,22 @@ func TestUnfitNodeAdvisesAPermitForAnother(t *testing.T) {
 	})
 }
 
+// A node that has just started lacks entries, and has not heard of the leader yet.
+func TestOnlyALastingLackOfEntriesAdvisesARecovery(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h := r.third
+		r.primary.stop()
+		r.replica.stop()
+		time.Sleep(time.Minute)
+		h.ledger.locked(func() { h.ledger.memo.Committed += 1000 })
+		for _, advice := range []string{awaitLeader, "help recover"} {
+			h.Custodian.judge()
+			r.refused(errors.New(h.Custodian.Trouble(h.id)), advice)
+			time.Sleep(time.Minute)
+		}
+	})
+}
+
 func TestForkChecksItsVotersAgain(t *testing.T) {
 	inRig(t, func(r *rig) {
 		ctx, c, at := r.Context(), r.primary.inspector, *r.end.Load()
