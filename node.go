@@ -320,6 +320,7 @@ type Node struct {
 	files     *statedir.Files
 	describer Describer              // nil if the database is none
 	warning   atomic.Pointer[string] // see SetWarning
+	update    atomic.Pointer[string] // see SetUpdateWarning
 
 	addresses *addressBook
 	recorder  *overview.Recorder
@@ -533,6 +534,10 @@ func (n *Node) ID() protocol.NodeID { return n.config.NodeID }
 
 // SetWarning adds a warning of the embedder to Status, in place of the last one. "" removes it.
 func (n *Node) SetWarning(text string) { n.warning.Store(&text) }
+
+// SetUpdateWarning is like SetWarning, for the news that the program of this node was updated on the disk. The status
+// of the other nodes shows it too.
+func (n *Node) SetUpdateWarning(text string) { n.update.Store(&text) }
 
 // Guard returns the guard of this node. Every Promotion has the same one.
 func (n *Node) Guard() *fencing.Guard { return n.core.Guard }

@@ -106,7 +106,8 @@ func reportedRisk(r core.Readiness, primary protocol.NodeID) string {
 // fitness returns what this node publishes about its files and credentials.
 func (n *Node) fitness() core.Fitness {
 	c := n.config.withAPICertificate(n.credentials.Status())
-	return core.Fitness{Storage: n.logFault(), Restart: restartFault(c, time.Now()), Warnings: credentialWarnings(c)}
+	return core.Fitness{Storage: n.logFault(), Restart: restartFault(c, time.Now()),
+		Warnings: append(credentialWarnings(c), n.updateWarning()...)}
 }
 
 // restartFault returns why a node with these credentials would not start, or would not reach the others. Open

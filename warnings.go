@@ -1,6 +1,7 @@
 package ha
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -59,6 +60,8 @@ var warnings = []struct {
 		}
 		return nil
 	}},
+	{[]string{"… aiondb-ha is installed than the one that runs"},
+		func(n *Node, _ survey) []string { return n.updateWarning() }},
 	{[]string{"the new secrets or certificates are unusable", "… certificate expires on …", "… certificate expired on …"},
 		func(_ *Node, s survey) []string { return credentialWarnings(s.Credentials) }},
 	{[]string{"this node still uses a health check timeout of …", "the settings of this node have …"},
@@ -88,6 +91,9 @@ func some(text string) []string {
 	}
 	return []string{text}
 }
+
+// updateWarning returns what SetUpdateWarning has got.
+func (n *Node) updateWarning() []string { return some(*cmp.Or(n.update.Load(), new(string))) }
 
 // readiness returns the readiness of this node, and of the other voters that have reported one lately.
 func (n *Node) readiness() (all []core.Readiness) {

@@ -102,5 +102,5 @@ func (a *app) serveWith(flags *settings.Flags, adapt func(engines.Engine) engine
 		return err
 	}
 	return daemon.Process{Stdin: a.stdin, Stdout: a.stdout, Stderr: a.stderr, Environ: a.environ,
-		Version: readVersion().Version, Adapt: adapt}.Serve(a.ctx, s, flags)
+		Version: readVersion().Version, Program: daemon.OwnProgram(), Adapt: adapt}.Serve(a.ctx, s, flags)
 }

@@ -42,6 +42,8 @@ type Process struct {
 	Stdout, Stderr io.Writer
 	Environ        []string
 	Version        string
+	// Program is the file whose update the status reports. It may be zero.
+	Program Program
 	// Adapt may change the engine that the settings name. It may be nil.
 	Adapt func(engines.Engine) engines.Engine
 }
@@ -129,6 +131,8 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 	var failure error
 	for running := true; running; {
 		select {
+		case <-time.After(2 * pace.PollSlow):
+			srv.node.SetUpdateWarning(p.Program.updateWarning(p.Version))
 		case <-reload:
 			srv.reload(flags, p.Environ, fixed)
 		case <-ctx.Done():
