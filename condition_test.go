@@ -63,6 +63,8 @@ func TestConditionOfTheDatabaseShowsEverywhere(t *testing.T) {
 			"primary master read-write read-only read-only?lag=1MB ready health", "warns: a slot is idle", ""},
 		{replica, Condition{Copy: &CopyProgress{DoneBytes: 2e6, TotalBytes: 9e6}}, "health", "2 of 9 MB", "being copied"},
 		{replica, Condition{ReplayLag: 2 << 20}, "read-only replica replica?lag=2MB ready health", "", "2097152 LSNs"},
+		{replica, Condition{RestartFault: "no module"},
+			"read-only read-only?lag=1MB replica replica?lag=1MB replica?lag=2MB ready health", "", "come back: no module"},
 		{replica, Condition{}, "read-only read-only?lag=1MB replica replica?lag=1MB replica?lag=2MB ready health", "", ""},
 	} {
 		c.dbs[step.node].report(step.condition)
@@ -73,6 +75,11 @@ func TestConditionOfTheDatabaseShowsEverywhere(t *testing.T) {
 				strings.Contains(s.RestartRisk, step.risk) && (s.RestartRisk == "") == (step.risk == "")
 		})
 	}
+	c.nodes[replica].SetUpdateWarning("an update")
+	await(t, "the node and another one show its update", func() bool {
+		return slices.Contains(c.nodes[replica].Status().Warnings, "an update") &&
+			slices.Contains(third.Status().Warnings, "node "+replica.String()+" warns: an update")
+	})
 }
 
 func TestLongConditionFitsAReport(t *testing.T) {

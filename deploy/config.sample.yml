@@ -115,6 +115,10 @@ data_dir: /var/lib/aiondb-ha
 # user that runs PostgreSQL if this program runs as root (default: postgres)
 #pg_user: NAME
 
+# run PostgreSQL without aiondb_guard, even if that is installed or this node has had it (default:
+# false)
+#pg_without_guard: BOOL
+
 # for a new database: options of initdb, separated by spaces
 #pg_initdb_options: OPTIONS
 

@@ -34,6 +34,9 @@ type Condition struct {
 	ReplayLag uint64
 	// Warnings describes what needs attention although the database works, most important first.
 	Warnings []string
+	// RestartFault is why the database would not start again, although it runs. The status of every node then
+	// advises against restarts.
+	RestartFault string
 	// Copy is set while the database is copied from another node. It does not serve then.
 	Copy *CopyProgress
 	// Stream names the way by which a replica gets its log, if the database has several: "direct" or "relay" for

@@ -12,7 +12,6 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
-	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -203,11 +202,7 @@ func TestReplicaThatCouldNotStartDoesNotRestartInAdvance(t *testing.T) {
 	writer, _, err := leasefile.Create(lease, time.Minute)
 	check(t, errors.Join(err, c.nodes[1].Close()))
 	t.Cleanup(func() { _ = writer.Close() })
-	bin := filepath.Join(c.dir, "bin") // no guard is installed beside it
-	check(t, os.Mkdir(bin, 0o755))
-	for _, name := range process.ProgramNames {
-		check(t, os.Symlink(filepath.Join(c.bin, name), filepath.Join(bin, name)))
-	}
+	bin := c.linkedBin()
 	db := c.open(2, func(cfg *Config) { cfg.Bin, cfg.Guard, cfg.LeaseFile = bin, guard, lease })
 	c.nodes[1] = db
 	c.demote(2, 2, 1)

@@ -50,6 +50,9 @@ func CheckStart(ctx context.Context, cfg Config, report func(field string, err e
 			report("", errors.New(rival))
 		}
 	}
+	if cfg.lacksGuard() {
+		fault("", process.GuardError(s.Programs(), ""))
+	}
 	var from data.Origin
 	switch {
 	case s.HasData():

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -46,7 +48,7 @@ type Config struct {
 	// Dir holds the data, the socket and the log of the server. Open creates it, but not its
 	// parents.
 	Dir string
-	// Bin is the directory of PostgreSQL's programs. Default: FindBin.
+	// Bin is the directory of PostgreSQL's programs. Default: FindBinFor.
 	Bin string
 	// Addr is where the server listens, host:port.
 	Addr string
@@ -79,9 +81,13 @@ type Config struct {
 	// InitOptions are more arguments for initdb, in case this node creates the database.
 	InitOptions []string
 	// Guard is the module aiondb_guard for this version of PostgreSQL, see FindGuard. It needs
-	// LeaseFile, the lease file of the node (package fencing/leasefile). After an update of PostgreSQL, the
-	// server starts with the module for the new version, and not at all while that is missing. Default: none.
+	// LeaseFile, the lease file of the node (package fencing/leasefile). Each start of the server looks for the module
+	// again, and no server starts while it is missing or refuses the installed programs. Default: none.
+	//
+	// A node that has run with the guard (see HadGuard) needs it also if Guard is empty.
 	Guard, LeaseFile string
+	// WithoutGuard lets a node that has run with the guard go on without it.
+	WithoutGuard bool
 	// Logger may be nil.
 	Logger hclog.Logger
 }
@@ -99,6 +105,7 @@ func (c Config) Validate() error {
 	fault(c.Adopt != "" && !filepath.IsAbs(c.Adopt), "Adopt is %q: name a directory with its full path", c.Adopt)
 	fault(c.Password.Len() == 0, "Password is empty: replicas need it")
 	fault(c.Guard != "" && c.LeaseFile == "", "Guard is set without LeaseFile, which it needs")
+	fault(c.Guard != "" && c.WithoutGuard, "Guard and WithoutGuard contradict each other: set only one")
 	fault((c.Listener == nil) != (c.DialNode == nil), "Listener and DialNode belong together: set both or none")
 	fault(strings.ContainsAny(c.Dir, ",\n\r"), "Dir is %q: PostgreSQL cannot use a socket whose path has a comma or a "+
 		"line break: choose another data directory", c.Dir)
@@ -124,7 +131,22 @@ func splitAddr(addr string) (host string, port int, err error) {
 
 // FindBin returns the directory of PostgreSQL's programs: what pg_config names, or else that
 // of the newest version under /usr/lib/postgresql. The error wraps ErrNotInstalled.
-func FindBin() (string, error) {
+func FindBin() (string, error) { return findBin(nil) }
+
+// FindBinFor is FindBin for the node whose Config.Dir is dir. It prefers the major version of that node's data,
+// because an upgrade of the operating system installs a later one beside it.
+func FindBinFor(dir string) (string, error) {
+	version, _ := os.ReadFile(filepath.Join(dir, process.DataDir, "PG_VERSION")) // there may be no data yet
+	if major := process.Number(strings.TrimSpace(string(version))); major != 0 {
+		if bin, err := findBin(func(in process.Programs) bool { return in.Major == major }); err == nil {
+			return bin, nil
+		}
+	}
+	return FindBin()
+}
+
+// findBin is FindBin for the programs that meet a condition, which may be nil.
+func findBin(suits func(process.Programs) bool) (string, error) {
 	var candidates []string
 	if out, err := exec.Command("pg_config", "--bindir").Output(); err == nil {
 		candidates = append(candidates, strings.TrimSpace(string(out)))
@@ -133,11 +155,11 @@ func FindBin() (string, error) {
 	slices.SortFunc(packaged, func(a, b string) int { return packagedVersion(b) - packagedVersion(a) })
 	found := "none in PATH and /usr/lib/postgresql"
 	for _, dir := range append(candidates, packaged...) {
-		_, err := process.Find(dir)
-		if err == nil {
+		if in, err := process.Find(dir); err != nil {
+			found = err.Error()
+		} else if suits == nil || suits(in) {
 			return dir, nil
 		}
-		found = err.Error()
 	}
 	return "", fmt.Errorf("%w (%s): install version %d or later with its client", ErrNotInstalled, found, MinVersion)
 }
@@ -148,7 +170,7 @@ func packagedVersion(dir string) int {
 }
 
 // FindGuard returns the path of the module aiondb_guard for the server in the directory bin, or
-// "" if it is not installed. A module for another minor version is not suitable.
+// "" if it is not installed. The module of an earlier release serves only the minor version in its name.
 func FindGuard(bin string) (string, error) {
 	in, err := process.Find(bin)
 	if err != nil {
@@ -157,10 +179,27 @@ func FindGuard(bin string) (string, error) {
 	return in.FindGuard(), nil
 }
 
+// HadGuard reports whether the node whose Config.Dir is dir has run with aiondb_guard. Such a node needs
+// Config.LeaseFile even while the module is missing, and starts its server when that is back.
+func HadGuard(dir string) bool { return process.HadGuard(dir) }
+
+// lacksGuard reports whether a node would lose the guard although nobody has asked for that.
+func (c Config) lacksGuard() bool {
+	return c.Guard == "" && !c.WithoutGuard && HadGuard(c.Dir)
+}
+
+// noteGuard records whether a node has the guard.
+func noteGuard(home *process.Home) error {
+	if home.Guard != "" {
+		return home.Save(process.HadGuardFile, true)
+	}
+	return files.Remove(home.Path(process.HadGuardFile))
+}
+
 // newHome finds the programs and the user of a server. It changes nothing.
 func newHome(cfg Config) (_ *process.Home, err error) {
 	if cfg.Bin == "" { // for good: a later major version in another directory could not run the data
-		if cfg.Bin, err = FindBin(); err != nil {
+		if cfg.Bin, err = FindBinFor(cfg.Dir); err != nil {
 			return nil, err
 		}
 	}

@@ -57,6 +57,7 @@ type DB struct {
 	reviewer   *health.Reviewer
 	portWatch  *health.PortWatch
 	databases  *health.Databases
+	updates    *process.UpdateWatch
 	follower   *replica.Follower
 	mover      *replica.Mover
 	owner      *primary.Owner
@@ -75,6 +76,12 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	home, err := newHome(cfg)
 	if err != nil {
 		return nil, err
+	}
+	if cfg.lacksGuard() { // the node votes, and its server starts when the module is back
+		if home.Guard = home.Programs().UsualGuard(); cfg.LeaseFile == "" {
+			return nil, fmt.Errorf("the node in %s has run with aiondb_guard: set Guard and LeaseFile, or WithoutGuard to "+
+				"give the guard up", cfg.Dir)
+		}
 	}
 	db := &DB{peers: &session.Peers{Home: home, DialNode: cfg.DialNode, Trusted: cfg.TrustListener}}
 	db.server = &process.Server{Home: home, Exited: db.exited}
@@ -100,6 +107,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.every(pace.PollSlow, db.monitor.CheckRoom)
 	db.every(pace.PollSlow, db.monitor.WatchReceiver)
 	db.every(2*pace.PollSlow, db.portWatch.Check)
+	db.every(2*pace.PollSlow, db.updates.Check)
 	db.every(2*pace.PollSlow, db.archive.Send)
 	return db, nil
 }
@@ -109,6 +117,9 @@ func (db *DB) prepare(ctx context.Context, cfg Config, service *stream.Service) 
 	s := db.server
 	if err := s.Make(cfg.Password); err != nil {
 		return err
+	}
+	if err := noteGuard(s.Home); err != nil { // a full disk must not keep the node from starting
+		s.Log.Warn("cannot record whether this node has aiondb_guard", "error", err)
 	}
 	if err := errors.Join(s.Load(process.QuorumFile, &cfg.Quorum), s.StopLeftover()); err != nil {
 		return err
@@ -154,6 +165,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Delayed: &db.reviewer.Delayed}
 	db.portWatch = &health.PortWatch{Role: r, Monitor: db.monitor}
 	db.databases = &health.Databases{Role: r, Server: s, Peers: peers, Chores: chores}
+	db.updates = &process.UpdateWatch{Server: s}
 
 	db.follower = &replica.Follower{Role: r, Server: s, Store: store, Starter: starter, Tenure: tenure,
 		Archive: db.archive, Relay: relay, RepairRelay: db.repairRelay, Peers: peers, Quick: quick, Chores: chores,

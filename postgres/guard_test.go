@@ -22,9 +22,10 @@ import (
 )
 
 // buildGuard builds the module of the directory guard in dir, as its Makefile does for operators.
+// AIONDB_TEST_GUARD_BIN names another minor version, with whose headers it is built. Headers in dir come first.
 func buildGuard(t *testing.T, bin, dir string) string {
 	t.Helper()
-	config := filepath.Join(bin, "pg_config")
+	config := filepath.Join(cmp.Or(os.Getenv("AIONDB_TEST_GUARD_BIN"), bin), "pg_config")
 	headers, err := exec.Command(config, "--includedir-server").Output()
 	if err == nil {
 		_, err = os.Stat(filepath.Join(strings.TrimSpace(string(headers)), "postgres.h"))

@@ -25,11 +25,7 @@ func TestEachStartUsesWhatIsInstalled(t *testing.T) {
 	writer, _, err := leasefile.Create(lease, time.Minute)
 	check(t, err)
 	t.Cleanup(func() { _ = writer.Close() })
-	bin := filepath.Join(c.dir, "bin")
-	check(t, os.Mkdir(bin, 0o755))
-	for _, name := range process.ProgramNames {
-		check(t, os.Symlink(filepath.Join(c.bin, name), filepath.Join(bin, name)))
-	}
+	bin := c.linkedBin()
 	update := func(major, minor int) {
 		script := fmt.Sprintf("#!/bin/sh\n[ \"$1\" = --version ] && exec echo 'postgres (PostgreSQL) %d.%d'\n"+
 			"exec %s/postgres \"$@\"\n", major, minor, c.bin)
@@ -56,18 +52,23 @@ func TestEachStartUsesWhatIsInstalled(t *testing.T) {
 		guard = next
 	}
 
-	t.Log("a minor update with its guard, and a user whose entry has changed")
+	t.Log("a minor update with a guard under its former name, and a user whose entry has changed")
 	update(actual.Major, 90)
 	moveGuard(90)
 	check(t, db.CheckSetting(c.within(), nil, "work_mem", new("5MB")))
 	describes(actual.Minor, "with") // the old server still runs
+	c.untilWarning(1, fmt.Sprintf("a newer PostgreSQL is installed (%d.90) than the one that runs (%[1]d.%d): when all "+
+		"machines have it, run: aiondb-ha postgres restart %s", actual.Major, actual.Minor, c.dir))
 	outdated := db.server.Programs()
 	home := outdated.Account.Home
 	outdated.Account.Home = "/former"
 	db.server.Installed.Store(&outdated)
 	restart()
 	describes(90, "with")
-	c.untilAnswer(1, "SHOW shared_preload_libraries", strings.TrimSuffix(guard, ".so"))
+	if warnings := db.Condition().Warnings; strings.Contains(strings.Join(warnings, ""), "is installed") {
+		t.Errorf("after the restart, the node warns: %q", warnings)
+	}
+	c.untilGuard(1, guard)
 	if env := db.server.Current().Cmd.Env; !slices.Contains(env, "HOME="+home) {
 		t.Errorf("the server has not got the home %s of its user", home)
 	}
@@ -77,6 +78,13 @@ func TestEachStartUsesWhatIsInstalled(t *testing.T) {
 	c.untilWarning(1, "install-guard")
 	if err := db.obey(restartOrder); err == nil || !strings.Contains(err.Error(), "install-guard") || !db.server.Ready() {
 		t.Errorf("an order to restart: %v", err)
+	}
+	if fault := db.Condition().RestartFault; !strings.Contains(fault, "install-guard") {
+		t.Errorf("the fault of a restart is %q", fault)
+	}
+	err = db.PrepareHandover(c.within(), failover.Handover{To: 2, Progress: func(string) {}})
+	if err == nil || !strings.Contains(err.Error(), "would not start again") {
+		t.Errorf("a switchover, which would cost the cluster this server: %v", err)
 	}
 	check(t, db.Demote(c.within(), failover.Demotion{Epoch: 2}))
 	c.until("the fault", func() error {
@@ -89,12 +97,15 @@ func TestEachStartUsesWhatIsInstalled(t *testing.T) {
 		return nil
 	})
 	moveGuard(91)
-	c.untilAnswer(1, "SHOW shared_preload_libraries", strings.TrimSuffix(guard, ".so"))
+	c.untilGuard(1, guard)
 	describes(91, "with")
 	c.promote(3, 1)
 
 	t.Log("programs that cannot run the data")
 	update(actual.Major+1, 0)
+	if err := process.FindUpdate(db.server).Obstacle; err == nil || !strings.Contains(err.Error(), "--pg-bin") {
+		t.Errorf("the obstacle to a restart is %v", err)
+	}
 	restart()
 	select {
 	case err := <-c.failed:

@@ -148,7 +148,7 @@ func (db *DB) obey(order string) error {
 		db.server.Signal(syscall.SIGHUP)
 		return nil
 	}
-	if _, err := db.server.InstalledGuard(); err != nil {
+	if err := process.FindUpdate(db.server).Obstacle; err != nil {
 		return err
 	}
 	db.configurer.FellBack.Set(nil)

@@ -13,7 +13,8 @@ import (
 
 func (a *app) installGuardCommand() *cobra.Command {
 	return a.data(&cobra.Command{Use: "install-guard", Short: "build and install the module aiondb_guard",
-		Long: "Run it as root on each machine with PostgreSQL, and again after each update of PostgreSQL or aiondb-ha.\n" +
+		Long: "The Debian package has the module for Debian's PostgreSQL. Elsewhere, run this as root on each machine,\n" +
+			"and again after each update of aiondb-ha. One module serves all minor versions of PostgreSQL.\n" +
 			"It needs a C compiler and the headers of the server, and names the package if one is missing.",
 		Example: "sudo aiondb-ha postgres install-guard"}, setupInstallGuard)
 }

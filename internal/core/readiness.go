@@ -152,6 +152,9 @@ func (r *Reports) own() Readiness {
 		own.Fitness = r.cfg.Fitness()
 	}
 	own.Storage = cmp.Or(r.disk.Full(), own.Storage)
+	if own.Database != nil {
+		own.Restart = cmp.Or(own.Restart, own.Database.RestartFault)
+	}
 	var fault, starting, leaving string
 	if _, _, unread := r.custodian.ledger.facts(allEpochs); errors.Is(unread, failover.ErrStarting) {
 		starting = "its database is starting"

@@ -57,15 +57,15 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		nodes = append(nodes, protocol.NodeID(i+1))
 	}
 	if n.Settings.PGBin == "" {
-		if n.Settings.PGBin, err = postgres.FindBin(); err != nil {
+		if n.Settings.PGBin, err = postgres.FindBinFor(dir); err != nil {
 			return Opened{}, err
 		}
 	}
-	guard, err := postgres.FindGuard(n.Settings.PGBin)
+	guard, needsLease, err := findGuard(n.Settings, n.Settings.PGBin, dir)
 	if err != nil {
 		return Opened{}, err
 	}
-	if guard != "" && cfg.LeaseFile == "" {
+	if needsLease && cfg.LeaseFile == "" {
 		if cfg.LeaseFile, err = leaseFile(filepath.Dir(dir), cfg.NodeID); err != nil {
 			return Opened{}, err
 		}
@@ -94,7 +94,7 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		Quorum:   protocol.NewWriteQuorum(nodes, nil),
 		Listener: servers, TrustListener: true,
 		DialNode: prepared.DialNode,
-		Guard:    guard, LeaseFile: cfg.LeaseFile,
+		Guard:    guard, LeaseFile: cfg.LeaseFile, WithoutGuard: n.Settings.PGWithoutGuard,
 		InitOptions: strings.Fields(n.Settings.PGInitdbOptions),
 		Certificate: certificate,
 		Logger:      cfg.Logger.Named("postgres"),
@@ -106,6 +106,16 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		return Opened{}, err
 	}
 	return Opened{DB: db, Addr: addr.String()}, nil
+}
+
+// findGuard returns the module that the server in dir loads, or "". A node whose module is missing needs its lease
+// file too, for the time when the module is back.
+func findGuard(s settings.Settings, bin, dir string) (guard string, needsLease bool, err error) {
+	if s.PGWithoutGuard {
+		return "", false, nil
+	}
+	guard, err = postgres.FindGuard(bin)
+	return guard, guard != "" || postgres.HadGuard(dir), err
 }
 
 // leaseFile returns where a node with this data directory writes its lease: in memory, because a

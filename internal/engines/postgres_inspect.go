@@ -30,12 +30,13 @@ func inspectPostgres(ctx context.Context, n Node, dir string) (found Findings) {
 	owner := otherOwner(s)
 	cfg := postgres.Config{Dir: dir, Bin: s.PGBin, User: cmp.Or(s.PGUser, owner), Adopt: s.PGAdopt,
 		Addr:        s.DataAddr,
-		InitOptions: strings.Fields(s.PGInitdbOptions)}
+		InitOptions: strings.Fields(s.PGInitdbOptions), WithoutGuard: s.PGWithoutGuard}
 	// CheckStart reports the errors of FindBin and FindGuard.
 	if cfg.Bin == "" {
-		cfg.Bin, _ = postgres.FindBin()
+		cfg.Bin, _ = postgres.FindBinFor(dir)
 	}
-	if cfg.Guard, _ = postgres.FindGuard(cfg.Bin); cfg.Guard != "" && s.Node.LeaseFile == "" {
+	var needsLease bool
+	if cfg.Guard, needsLease, _ = findGuard(s, cfg.Bin, dir); needsLease && s.Node.LeaseFile == "" {
 		_, err := leaseDir()
 		found.Add(Perhaps, "lease_file", err) // systemd gives the service a directory
 	} else if filepath.IsAbs(s.Node.LeaseFile) {

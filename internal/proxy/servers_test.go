@@ -71,7 +71,7 @@ func startServers() (pair serverPair, err error) {
 		return pair, err
 	}
 	cleanups = append(cleanups, func() { os.RemoveAll(home) })
-	module, err := guard.Install(context.Background(), bin, home)
+	module, err := guard.Install(context.Background(), cmp.Or(os.Getenv("AIONDB_TEST_GUARD_BIN"), bin), home)
 	if err != nil && strings.Contains(err.Error(), "missing: install") {
 		return pair, fmt.Errorf("%w: %w", errNoPostgres, err)
 	} else if err != nil {

@@ -144,6 +144,8 @@ func optionTable() []Option {
 			Help: "directory of PostgreSQL's programs, for the engine postgres"},
 		{Name: "pg-user", Value: "NAME", Default: "postgres", Field: "PGUser", Engine: EnginePostgres,
 			Help: "user that runs PostgreSQL if this program runs as root"},
+		{Name: "pg-without-guard", Value: "BOOL", Default: "false", Field: "PGWithoutGuard", Engine: EnginePostgres,
+			Help: "run PostgreSQL without aiondb_guard, even if that is installed or this node has had it"},
 		{Name: "pg-initdb-options", Value: "OPTIONS", Field: "PGInitdbOptions", Engine: EnginePostgres,
 			Help: "for a new database: options of initdb, separated by spaces"},
 		{Name: "pg-adopt", Value: "DIR", Field: "PGAdopt", Engine: EnginePostgres,

@@ -29,6 +29,7 @@ type Settings struct {
 	PGAdopt string
 	// PGInitdbOptions are separated by spaces.
 	PGInitdbOptions string
+	PGWithoutGuard  bool
 	// These are for EngineAionDB.
 	AionDBBin             string
 	AionDBAdopt           string

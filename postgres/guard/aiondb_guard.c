@@ -18,6 +18,9 @@
  * documents each byte. Timeline IDs are the epochs of the cluster, so the server knows its epoch.
  *
  * The module also lists the settings of a session for aiondb-ha proxy, because no view has them all.
+ *
+ * One build serves all minor versions of a major version. PostgreSQL keeps its public structures
+ * within one, and check_server verifies the private ones that the module reads.
  */
 #include "postgres.h"
 
@@ -40,7 +43,9 @@
 #include "fmgr.h"
 #include "lib/stringinfo.h"
 #include "miscadmin.h"
+#include "optimizer/optimizer.h"
 #include "replication/syncrep.h"
+#include "replication/walsender.h"
 #include "replication/walsender_private.h"
 #include "storage/ipc.h"
 #include "storage/latch.h"
@@ -376,7 +381,128 @@ show_confirmed(void)
 	return psprintf("%X/%X", LSN_FORMAT_ARGS(lsn));
 }
 
-/* on_shmem_startup takes the few bytes of the exposure from the reserve that PostgreSQL keeps. */
+/* all_settings returns the settings of the server, and stores their number. */
+static struct config_generic **
+all_settings(int *count)
+{
+#if PG_VERSION_NUM >= 160000
+	return get_guc_variables(count);
+#else
+	*count = GetNumConfigOptions();
+	return get_guc_variables();
+#endif
+}
+
+/* find_setting returns a setting if its type and flags are where this module expects them, or NULL. */
+static void *
+find_setting(const char *name, enum config_type type)
+{
+	int			count;
+	struct config_generic **settings = all_settings(&count);
+
+	for (int i = 0; i < count; i++)
+		if (strcmp(settings[i]->name, name) == 0 && settings[i]->vartype == type &&
+			settings[i]->flags == GetConfigOptionFlags(name, false))
+			return settings[i];
+	return NULL;
+}
+
+/* settings_fit reports whether a known setting of each type reads as it must. It follows no pointer to a value. */
+static bool
+settings_fit(void)
+{
+	struct config_bool *flag = find_setting("transaction_read_only", PGC_BOOL);
+	struct config_int *number = find_setting("work_mem", PGC_INT);
+	struct config_real *real = find_setting("random_page_cost", PGC_REAL);
+	struct config_enum *choice = find_setting("synchronous_commit", PGC_ENUM);
+	struct config_string *text = find_setting("synchronous_standby_names", PGC_STRING);
+	struct config_generic *overridden = find_setting("data_directory", PGC_STRING);
+
+	return flag != NULL && flag->variable == &XactReadOnly &&
+		number != NULL && number->variable == &work_mem &&
+		real != NULL && real->variable == &random_page_cost &&
+		choice != NULL && choice->variable == &synchronous_commit &&
+		text != NULL && text->variable == &SyncRepStandbyNames &&
+		overridden != NULL && overridden->source == PGC_S_OVERRIDE;
+}
+
+/* head_size returns the size of the server's WalSndCtlData without the senders, which this module does not read. */
+static Size
+head_size(void)
+{
+	int			senders = max_wal_senders;
+	Size		size;
+
+	max_wal_senders = 0;
+	size = WalSndShmemSize();
+	max_wal_senders = senders;
+	return size;
+}
+
+/* queues_fit reports whether the queues before WalSndCtl->lsn are in their place. An empty one points to itself. */
+static bool
+queues_fit(void)
+{
+	for (int i = 0; i < NUM_SYNC_REP_WAIT_MODE; i++)
+	{
+		void	   *queue = &WalSndCtl->SyncRepQueue[i];
+		void	   *links[] = {queue, queue};
+
+		if (memcmp(queue, links, sizeof(links)) != 0)
+			return false;
+	}
+	return true;
+}
+
+/*
+ * status_fits reports whether the byte after WalSndCtl->lsn is in its place. The server sets that
+ * byte in a blank copy of the structure, as if it had just got synchronous standbys.
+ */
+static bool
+status_fits(void)
+{
+	WalSndCtlData *shared = WalSndCtl;
+	char	   *names = SyncRepStandbyNames;
+	char	   *blank = palloc0(sizeof(WalSndCtlData));
+	bool		fits;
+
+	WalSndCtl = (WalSndCtlData *) blank;
+	SyncRepStandbyNames = "any";
+	SyncRepUpdateSyncStandbysDefined();
+	SyncRepStandbyNames = names;
+	WalSndCtl = shared;
+	fits = blank[offsetof(WalSndCtlData, lsn) + sizeof(shared->lsn)] != 0;
+	pfree(blank);
+	return fits;
+}
+
+/* require_fit ends the start of a server whose structure is not the one that this module was built with. */
+static void
+require_fit(bool fits, const char *what)
+{
+	if (!fits)
+		ereport(FATAL,
+				(errmsg("aiondb_guard was built with PostgreSQL %d.%d, and this server differs in %s",
+						PG_VERSION_NUM / 10000, PG_VERSION_NUM % 10000, what),
+				 errhint("Run aiondb-ha postgres install-guard.")));
+}
+
+/*
+ * check_server verifies the private structures that this module reads. With a wrong place of
+ * WalSndCtl->lsn, it would silently confirm commits that no quorum has. Nothing but its neighbors
+ * shows that place. The shared memory must be new, and no other process may run yet.
+ */
+static void
+check_server(void)
+{
+	require_fit(strcmp(GetLWLockIdentifier(PG_WAIT_LWLOCK, SyncRepLock->tranche), "SyncRep") == 0, "SyncRepLock");
+	require_fit(head_size() == offsetof(WalSndCtlData, walsnds), "the size of WalSndCtlData");
+	require_fit(queues_fit(), "the queues of WalSndCtlData");
+	require_fit(status_fits(), "the positions of WalSndCtlData");
+	require_fit(settings_fit(), "the structures of its settings");
+}
+
+/* on_shmem_startup checks the server, and takes the few bytes of the exposure from PostgreSQL's reserve. */
 static void
 on_shmem_startup(void)
 {
@@ -387,6 +513,7 @@ on_shmem_startup(void)
 	exposure = ShmemInitStruct("aiondb_guard", sizeof(Exposure), &found);
 	if (!found)
 	{
+		check_server();
 		pg_atomic_init_u64(&exposure->at_start, InvalidXLogRecPtr);
 		pg_atomic_init_u64(&exposure->cancelled, InvalidXLogRecPtr);
 	}
@@ -756,12 +883,7 @@ show_session(void)
 
 	if (!IsTransactionState())
 		return "";
-#if PG_VERSION_NUM >= 160000
-	settings = get_guc_variables(&count);
-#else
-	settings = get_guc_variables();
-	count = GetNumConfigOptions();
-#endif
+	settings = all_settings(&count);
 	initStringInfo(&listing);
 	appendStringInfoChar(&listing, '1');
 	for (int i = 0; i < count; i++)
@@ -776,13 +898,6 @@ show_session(void)
 void
 _PG_init(void)
 {
-	const char *version = GetConfigOption("server_version_num", false, false);
-
-	/* Structures of the server change between minor versions. */
-	if (atoi(version) != PG_VERSION_NUM)
-		ereport(ERROR,
-				(errmsg("aiondb_guard was built for version %d of PostgreSQL, and this is %s", PG_VERSION_NUM, version),
-				 errhint("Build and install it again.")));
 	if (!process_shared_preload_libraries_in_progress)
 		ereport(ERROR, (errmsg("aiondb_guard must be loaded with shared_preload_libraries")));
 	DefineCustomStringVariable("aiondb_guard.lease_file", "File with the lease of this server's node.", NULL,

@@ -25,9 +25,10 @@ var (
 	serverVersion = regexp.MustCompile(`\(PostgreSQL\) (\d+)(?:\.(\d+))?`)
 )
 
-// Install builds the module for the server whose programs are in bin, and returns its path. It puts the module into
-// dir; "" means the server's directory of libraries, where a node finds it. Running servers keep the module that they
-// have loaded. The compiler is $CC, or else cc.
+// Install builds the module for the major version of the server whose programs are in bin, and returns its path. It
+// puts the module into dir; "" means the server's directory of libraries, where a node finds it. The module also gets
+// a name with the minor version, because nodes of earlier releases know no other. Running servers keep the module that
+// they have loaded. The compiler is $CC, or else cc.
 func Install(ctx context.Context, bin, dir string) (string, error) {
 	if runtime.GOOS != "linux" {
 		return "", errors.New("aiondb_guard works only on Linux")
@@ -36,7 +37,10 @@ func Install(ctx context.Context, bin, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	path := filepath.Join(cmp.Or(dir, server.libraries), fmt.Sprintf("aiondb_guard-%d.so", server.version))
+	named := func(version int) string {
+		return filepath.Join(cmp.Or(dir, server.libraries), fmt.Sprintf("aiondb_guard-%d.so", version))
+	}
+	path := named(server.version / 10000)
 	// A server crashes if the file that it has mapped is overwritten, so the module gets there by a rename.
 	work, err := os.MkdirTemp(filepath.Dir(path), ".aiondb_guard-")
 	if errors.Is(err, fs.ErrPermission) {
@@ -49,7 +53,7 @@ func Install(ctx context.Context, bin, dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if err := publish(built, path); err != nil {
+	if err := publish(built, named(server.version), path); err != nil {
 		return "", fmt.Errorf("install aiondb_guard: %w", err)
 	}
 	return path, nil
@@ -115,8 +119,8 @@ func (s installation) compile(ctx context.Context, work string) (string, error) 
 	return built, nil
 }
 
-// publish makes a file readable for all users, and gives it its name when it is on the disk.
-func publish(built, path string) error {
+// publish makes a file readable for all users, and gives it its names when it is on the disk.
+func publish(built string, paths ...string) error {
 	f, err := os.Open(built)
 	if err != nil {
 		return err
@@ -124,5 +128,13 @@ func publish(built, path string) error {
 	if err := errors.Join(f.Chmod(0o755), f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return os.Rename(built, path)
+	for _, path := range paths {
+		if err := os.Link(built, built+".link"); err != nil {
+			return err
+		}
+		if err := os.Rename(built+".link", path); err != nil {
+			return err
+		}
+	}
+	return nil
 }

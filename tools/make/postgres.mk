@@ -40,6 +40,19 @@ $(PGPREFIX)/postgresql-%/bin/postgres:
 postgres-all: $(foreach v,$(PGMAJORS),$(call pgbin,$v)postgres) ## test the engine on 15 to 18; fetches missing ones
 	@$(MAKE) --no-print-directory postgres-versions PGBINS="$(^D)"
 
+# The earliest minor versions that conda-forge has.
+PGEARLY ?= 15.2 18.0
+
+.PHONY: postgres-minors
+postgres-minors: $(foreach v,$(PGEARLY),$(PGPREFIX)/postgresql-$v/bin/postgres $(call pgbin,$(basename $v))postgres) ## test the guard of one minor version of PostgreSQL on another, in both directions
+	@set -- $(^D); while [ $$# -gt 0 ]; do \
+		for pair in "$$1 $$2" "$$2 $$1"; do \
+			echo "the guard of $$($${pair% *}/postgres -V) in $$($${pair#* }/postgres -V)"; \
+			AIONDB_TEST_GUARD_BIN=$${pair% *} AIONDB_TEST_PG_BIN=$${pair#* } \
+				$(GO) test -count=1 -run 'Guard|Snapshot' ./postgres ./internal/proxy || exit 1; \
+		done; shift 2; \
+	done
+
 .PHONY: postgres-regress
 postgres-regress: ## run the regression suite in PGSOURCE plain, with the guard, and by proxy; PGBIN=dir of programs
 	@test -d "$(PGSOURCE)/src/test/regress" || \

@@ -143,7 +143,9 @@ func parameters(s *process.Server, l process.Launch) []string {
 		all = append(all, name, strconv.Itoa(l.Limits[name]))
 	}
 	if guard := strings.TrimSuffix(l.Programs.Guard, ".so"); guard != "" { // the operator's modules stay
-		modules := strings.TrimPrefix(l.Configured["shared_preload_libraries"]+","+guard, ",")
+		// Otherwise each WAL receiver loads its library from the disk. That of an update may not work with this postmaster,
+		// and no other postmaster starts if the update has left the node without a guard.
+		modules := strings.TrimPrefix(l.Configured["shared_preload_libraries"]+",libpqwalreceiver,"+guard, ",")
 		all = append(all, "shared_preload_libraries", modules, "aiondb_guard.lease_file", s.LeaseFile,
 			"aiondb_guard.unconfirmed_file", s.Path(UnconfirmedFile))
 	}

@@ -57,6 +57,8 @@ type ReplicaState struct {
 	Limited  bool // its limits are lower than a primary's, so it has stopped its replay
 	Delayed  bool // it replays late on purpose
 	RenewDue bool // its settings do not allow a promotion, and it is this node's turn
+	// Superseded means that it starts no WAL receiver, and that an update has installed programs that would start.
+	Superseded bool
 	Progress
 
 	// The primary:
@@ -90,6 +92,8 @@ func Replica(o ReplicaState) Step {
 	case !o.Running:
 		return Start
 	case o.Hangs || o.Silent > pace.PatienceLong: // Hurry has not helped
+		return Restart
+	case o.Superseded && o.Named: // the old postmaster cannot load the new library of the receiver
 		return Restart
 	case o.Stuck && (!o.Named || o.StuckBefore < maxStuck || !o.MayReplace):
 		return Restart

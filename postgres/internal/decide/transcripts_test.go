@@ -29,7 +29,8 @@ func TestEscalation(t *testing.T) {
 		{"the restart has not helped", func() { o.Tried.Restarts = 1 }, CopyAgain},
 		{"the WAL is gone", func() { o.Tried, o.Refusal = Attempts{}, &pgwire.Error{Code: UndefinedFile} }, CopyAgain},
 		{"a stream works", func() { o.Working = true }, Rest},
-		{"the replay stands still", func() { o.Stuck = true }, Restart},
+		{"no receiver starts after an update", func() { o.Superseded = true }, Restart},
+		{"the replay stands still", func() { o.Superseded, o.Stuck = false, true }, Restart},
 		{"restarts do not help, but the data is needed", func() { o.StuckBefore = maxStuck }, Restart},
 		{"a quorum does without it", func() { o.MayReplace = true }, CopyAgain},
 		{"the copy works", func() { o.Stuck, o.MayReplace = false, false }, Rest},
@@ -57,7 +58,7 @@ func TestDecisionsKeepData(t *testing.T) {
 		for _, fact := range []*bool{&o.Usable, &o.Foreign, &o.Rejoining, &o.Complete, &o.Rewound, &o.Orphaned, &o.Running,
 			&o.Hangs, &o.Limited, &o.Delayed, &o.RenewDue, &o.Asking, &o.Open, &o.Working, &o.Named, &o.Established,
 			&o.MayReplace, &o.Diverged, &o.Misled, &o.Connected, &o.OnTimeline, &o.Shared, &o.Restored,
-			&o.Stuck} {
+			&o.Stuck, &o.Superseded} {
 			*fact = random.IntN(2) == 0
 		}
 		next := Replica(o)

@@ -144,9 +144,6 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 		warnings = append(warnings, fmt.Sprintf("%s is %d instead of %s, because a primary had that much: when all "+
 			"nodes have the same value, restart them once more", name, l.Limits[name], l.Configured[name]))
 	}
-	if _, err := r.Server.InstalledGuard(); err != nil {
-		warnings = append(warnings, "PostgreSQL would not start again: "+err.Error())
-	}
 	if lacking := r.TendCopies(now.Target, l); len(lacking) > 0 {
 		warnings = append(warnings, fmt.Sprintf("a failover would lose the logical slot %s: PostgreSQL has not copied it "+
 			"to this server yet; if that lasts, let its consumer read on", strings.Join(lacking, ", ")))
@@ -162,12 +159,20 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 	} else if r.reviews%compareEvery == 1+checkEvery || len(r.differences) > 0 {
 		r.differences = r.Compare(now.Target)
 	}
-	if len(r.differences) > 0 {
-		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(r.differences, ", ")+
+	settings := slices.DeleteFunc(slices.Clone(r.differences), func(name string) bool { return name == guardItem })
+	if len(settings) < len(r.differences) {
+		warnings = append(warnings, "only one of this server and the primary has aiondb_guard, so a failover changes "+
+			"what clients can rely on: install it on all machines, and restart the nodes that lack it")
+	}
+	if len(settings) > 0 {
+		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(settings, ", ")+
 			"; a failover would change them, so configure the same on all nodes, or use `aiondb-ha postgres set`")
 	}
 	return warnings, nil
 }
+
+// guardItem is the name in ownConfiguration that only a server with the guard has.
+const guardItem = "aiondb_guard"
 
 // ownConfiguration lists what a failover would change for clients, as names and values:
 //
@@ -180,6 +185,7 @@ const ownConfiguration = `SELECT DISTINCT ON (lower(name)) lower(name), setting 
 		'wal_receiver_timeout') ORDER BY lower(name), seqno DESC;
 SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', 'max_worker_processes', 'max_wal_senders',
 	'max_prepared_transactions', 'max_locks_per_transaction', 'data_checksums');
+SELECT '` + guardItem + `', 'on' WHERE current_setting('aiondb_guard.lease_file', true) <> '';
 SELECT 'pg_hba.conf', ROW(type, database, user_name, address, netmask, auth_method, options)::text
 	FROM pg_hba_file_rules WHERE options IS DISTINCT FROM '{map=aiondb_ha}' ORDER BY line_number;
 SELECT 'pg_ident.conf', ROW(map_name, sys_name, pg_username)::text FROM pg_ident_file_mappings

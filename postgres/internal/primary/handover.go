@@ -36,10 +36,19 @@ type Handover struct {
 	Slots         *Slots
 }
 
-// Prepare writes checkpoints until they are quick or get no quicker, so that the one of the shutdown is short.
+// Prepare makes the shutdown short. It fails if the server would not start again, because each handover would then
+// cost the cluster a server, until no write finds a quorum. That comes last, because a node that shuts down goes on.
 func (h *Handover) Prepare(ctx context.Context, plan failover.Handover) error {
 	h.Role.Update(func(cur *role.Standing) { cur.Planned = role.Planned{To: plan.To, Stays: plan.To == protocol.NoNode} })
 	h.Slots.holdWAL(ctx)
+	if err := h.checkpoint(ctx, plan); err != nil {
+		return err
+	}
+	return process.FindUpdate(h.Server).Obstacle
+}
+
+// checkpoint writes checkpoints until they are quick or get no quicker, so that the one of the shutdown is short.
+func (h *Handover) checkpoint(ctx context.Context, plan failover.Handover) error {
 	plan.Progress("writing a checkpoint")
 	defer time.AfterFunc(pace.Patience, h.Server.Continue).Stop()
 	for last := session.Forever; ; {

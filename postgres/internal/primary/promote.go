@@ -54,6 +54,11 @@ func (o *Owner) Promote(ctx context.Context, promotion failover.Promotion) error
 		return err
 	}
 	defer o.Role.Unlock()
+	if server := o.Server.Current(); server != nil && !server.Launch.Counts(promotion.Quorum) {
+		if err := process.FindUpdate(o.Server).Obstacle; err != nil { // as a replica, it can still confirm commits
+			return fmt.Errorf("the promotion needs a restart, and %w", err)
+		}
+	}
 	began, p := time.Now(), &role.Primacy{Promotion: promotion}
 	if n := len(p.Lineage); n > 1 {
 		p.Fork = protocol.Position{Timeline: p.Lineage[n-2].Epoch, LSN: p.Lineage[n-2].End}
@@ -229,7 +234,7 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 	}
 	p.launch.Quorum, p.replay = quorum, health.ReplayWatch{Looked: time.Now()}
 	if p.server = s.Current(); p.server != nil {
-		p.launch.Lowering, p.launch.KeepsSlots = p.server.Launch.Lowerable, true
+		p.launch.Lowering, p.launch.KeepsSlots = p.server.Launch.Lowerable && process.FindUpdate(s).Obstacle == nil, true
 		p.unfit = p.launch.Lowering || len(p.launch.Unwanted) > 0 || !p.server.Launch.Counts(quorum)
 	}
 	var helping sync.WaitGroup

@@ -53,6 +53,8 @@ type Home struct {
 	Installed                   atomic.Pointer[Programs] // what Inspect has last found
 	Distances                   stream.Distances         // of the other nodes
 
+	trials guardTrials
+
 	mu      sync.Mutex
 	control string            // the pg_control that was last read
 	fields  map[string]string // of control
@@ -79,20 +81,6 @@ func (h *Home) Inspect() (Programs, error) {
 		h.Installed.Store(&in)
 	}
 	return in, err
-}
-
-// InstalledGuard returns the module that a server must load if it starts now. It is "" only for a node that was opened
-// without one. A module with a version in its name stands for those of all versions.
-func (h *Home) InstalledGuard() (string, error) {
-	if versioned, _ := filepath.Match(GuardName+"[0-9]*", filepath.Base(h.Guard)); !versioned { // the pattern is valid
-		return h.Guard, nil
-	}
-	in, err := Find(h.Bin)
-	if in.Guard = in.FindGuard(filepath.Dir(h.Guard)); err == nil && in.Guard == "" {
-		err = fmt.Errorf("this node starts no server without aiondb_guard, and neither %s nor PostgreSQL has the module "+
-			"for version %d.%d: run `aiondb-ha postgres install-guard`", filepath.Dir(h.Guard), in.Major, in.Minor)
-	}
-	return in.Guard, err
 }
 
 func (h *Home) Programs() Programs { return *cmp.Or(h.Installed.Load(), &Programs{}) }

@@ -19,8 +19,6 @@ const (
 	MinVersion = 15
 	// DefaultUser runs the server if this process is root.
 	DefaultUser = "postgres"
-	// GuardName begins the name of the module in the directory guard. The version for which it was built follows.
-	GuardName = "aiondb_guard-"
 )
 
 // ErrNotInstalled means that there is no suitable PostgreSQL on this machine.
@@ -50,18 +48,6 @@ func Find(bin string) (Programs, error) {
 		return in, fmt.Errorf("%s has version %d.%d, and %d is the oldest that works", bin, in.Major, in.Minor, MinVersion)
 	}
 	return in, nil
-}
-
-// FindGuard returns the module aiondb_guard for exactly this version, or "". It looks in dirs, and then where packagers
-// put the libraries.
-func (in Programs) FindGuard(dirs ...string) string {
-	for _, dir := range append(dirs, filepath.Join(in.Bin, "../lib"), filepath.Join(in.Bin, "../lib/postgresql")) {
-		path := filepath.Join(dir, fmt.Sprintf("%s%d.so", GuardName, in.Major*10000+in.Minor))
-		if _, err := os.Stat(path); err == nil {
-			return path
-		}
-	}
-	return ""
 }
 
 var versions versionCache

@@ -91,3 +91,16 @@ func TestInstalledGuard(t *testing.T) {
 		}
 	}
 }
+
+func TestGuardOfTheMajorVersionComesFirst(t *testing.T) {
+	h := &Home{Bin: install(t, "15.2"), Guard: filepath.Join(t.TempDir(), GuardName+"150001.so")}
+	for _, version := range []string{"150001", "16", "150002", "15"} {
+		module := filepath.Join(filepath.Dir(h.Guard), GuardName+version+".so")
+		if err := os.WriteFile(module, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := h.InstalledGuard(); (got == module) != (version == "150002" || version == "15") {
+			t.Errorf("with the module for %s: got %q: %v", version, got, err)
+		}
+	}
+}

@@ -63,6 +63,7 @@ type Postmaster struct {
 	Cmd      *exec.Cmd
 	Launch   Launch
 	data     string // its directory
+	loaded   build  // the files that it has started from
 	done     chan struct{}
 	Promoted atomic.Bool // by this node
 	Ended    atomic.Bool
@@ -80,7 +81,7 @@ func (s *Server) Spawn(l Launch, args, env []string) error {
 	cmd := l.Programs.Command(context.Background(), "postgres", args...)
 	cmd.Stdout, cmd.Stderr, cmd.Env = log, log, append(cmd.Env, env...)
 	endWithNode(cmd.SysProcAttr, ImmediateShutdown)
-	p := &Postmaster{Cmd: cmd, Launch: l, data: s.Data(), done: make(chan struct{})}
+	p := &Postmaster{Cmd: cmd, Launch: l, data: s.Data(), loaded: buildOf(l.Programs), done: make(chan struct{})}
 	started := make(chan error)
 	go func() {
 		// The server gets a signal when the thread that started it ends. This goroutine

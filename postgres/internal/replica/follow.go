@@ -27,6 +27,8 @@ const (
 	RenewAfter = pace.PollSlow
 	// renewalTurn is how long each replica waits after the one before it, until it restarts without being spared.
 	renewalTurn = 2 * pace.Patience
+	// receiverPatience is how long a server whose programs were replaced may need a WAL receiver, and have none.
+	receiverPatience = 2 * pace.PatienceBrief
 )
 
 // Follower runs the server as a replica of the primary that Demote has named. Each round observes,
@@ -48,6 +50,7 @@ type Follower struct {
 	// Guarded by the lock of Role:
 	about        context.Context // of the target that the rest is about
 	worked       time.Time       // when the replica last worked, or got a remedy
+	asked        time.Time       // when the server last had a WAL receiver, or needed none
 	tried        decide.Attempts
 	LimitedSince time.Time
 	Refused      time.Time // when the primary last did not allow a restart in advance
@@ -223,6 +226,10 @@ func (f *Follower) observeServer(r *Round) {
 		return
 	}
 	r.Hangs, r.Delayed = health.Hangs(p), f.Delayed.Load() && !p.Launch.Undelayed
+	if v := f.Vitals.Look(); r.Asking || p.Ready() && (v.Server != p || !v.KeepsUp) {
+		f.asked = time.Now()
+	}
+	r.Superseded = time.Since(f.asked) > receiverPatience && process.Replaced(p) && process.FindUpdate(s).News != ""
 	patience := health.ReplayPatience
 	if r.Asking { // the receiver still confirms commits
 		patience *= 4

@@ -52,7 +52,7 @@ func (f *Follower) act(next decide.Step, r Round) error {
 	case decide.Restart:
 		f.Server.Log.Info("restarting PostgreSQL", "in_advance", next == decide.Renew, "limits_too_low", r.Limited,
 			"hangs", r.Hangs, "timelines_without_records", r.unwanted, "fruitless_connections", r.Fruitless,
-			"replay_stuck", r.Stuck)
+			"replay_stuck", r.Stuck, "no_receiver_after_update", r.Superseded)
 		if f.tried.Restarts++; r.Stuck {
 			f.stuckBefore++
 		}
@@ -61,7 +61,7 @@ func (f *Follower) act(next decide.Step, r Round) error {
 			how = process.ImmediateShutdown
 		}
 		f.Server.Stop(how, process.ShutdownLimit)
-		return f.start(r, r.Delayed && next == decide.Restart)
+		return f.start(r, r.Delayed && next == decide.Restart && !r.Superseded)
 	case decide.Rewind, decide.CopyAgain:
 		return f.replace(next, r)
 	}
@@ -71,7 +71,7 @@ func (f *Follower) act(next decide.Step, r Round) error {
 // prepareRenewal returns nil if the server may restart in advance now.
 func (f *Follower) prepareRenewal(r Round) error {
 	t, purpose := r.standing.Target, decide.ToLeave(r.standing.Quorum)
-	if _, err := f.Server.InstalledGuard(); err != nil { // the server would not start again
+	if err := process.FindUpdate(f.Server).Obstacle; err != nil {
 		return err
 	} else if !r.Limited {
 		_, _ = f.Chores.Query(t.Current, process.ShutdownLimit, "CHECKPOINT") // so that the one of the shutdown is short
