@@ -139,7 +139,7 @@ func TestInstallCrate(t *testing.T) {
 func TestInstallArchiveAndPackage(t *testing.T) {
 	needHistory(t)
 	dist := filepath.Join(t.TempDir(), "dist")
-	in(t, root, "VERSION=v9.9.9", "PLATFORMS=linux/"+runtime.GOARCH).run("tools/release", dist)
+	in(t, root, "VERSION=v9.9.9", "PLATFORMS=linux/"+runtime.GOARCH, "GUARDS=installed").run("tools/release", dist)
 	in(t, dist).run("sha256sum", "--check", "SHA256SUMS")
 	use := func(t *testing.T, prefix string) {
 		checkServes(t, prefix+"/bin/aiondb-ha")
@@ -156,5 +156,10 @@ func TestInstallArchiveAndPackage(t *testing.T) {
 		sh := in(t, t.TempDir())
 		sh.run("dpkg-deb", "--extract", filepath.Join(dist, "aiondb-ha_v9.9.9_"+runtime.GOARCH+".deb"), ".")
 		use(t, sh.dir+"/usr")
+		headers, _ := filepath.Glob("/usr/include/postgresql/*/server/postgres.h") // the pattern is valid
+		for _, header := range headers {
+			major := strings.Split(header, "/")[4]
+			sh.run("grep", "-q", "aiondb_guard.lease_file", "usr/lib/postgresql/"+major+"/lib/aiondb_guard-"+major+".so")
+		}
 	})
 }
