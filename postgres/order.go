@@ -9,6 +9,7 @@ import (
 	"net"
 	"path/filepath"
 	"syscall"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
@@ -155,11 +156,16 @@ func (db *DB) obey(order string) error {
 	if err := db.restartServer(ctx); err != nil {
 		return err
 	}
-	for {
-		now := db.role.Look()
-		if db.server.Ready() && (now.Primacy != nil || db.relay.Progress().Working) && db.Condition().Fault == "" {
+	for started := time.Now(); ; {
+		now, fault := db.role.Look(), db.Condition().Fault
+		switch {
+		case !db.server.Ready() || now.Primacy == nil && !db.relay.Progress().Working:
+			started = time.Now()
+		case fault == "":
 			db.applier.Wake.Ring()
 			return db.configurer.FellBack.Look()
+		case time.Since(started) > db.server.Distances.To().Extend(pace.PatienceLong):
+			return errors.New("PostgreSQL does not work after its restart: " + fault)
 		}
 		if db.configurer.FellBack.Look() != nil { // it gets another start
 			now.Crash = nil

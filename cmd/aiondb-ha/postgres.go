@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -63,9 +64,7 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 		return err
 	}
 	nodes = slices.DeleteFunc(nodes, func(n api.NodeInfo) bool { return n.Witness })
-	if i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.Primary }); i >= 0 {
-		nodes = slices.Concat(nodes[:i], nodes[i+1:], nodes[i:i+1])
-	}
+	sortForOrders(nodes)
 	if interrupts {
 		a.askAndNoteSessions(c, "the restart")
 	}
@@ -73,7 +72,7 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 	for _, n := range nodes {
 		ctx, cancel := context.WithTimeout(a.ctx, cmp.Or(time.Duration(in.timeout), orderTimeout))
 		if interrupts {
-			err = awaitServers(ctx, c)
+			err = awaitServers(ctx, c, n.NodeID)
 		}
 		if err == nil {
 			stop := a.showHandover(c)
@@ -94,13 +93,40 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 	return nil
 }
 
-// awaitServers waits until all voters run and their databases work.
-func awaitServers(ctx context.Context, c *api.Client) error {
+// sortForOrders puts the replicas that need a restart first, and the primary last.
+func sortForOrders(nodes []api.NodeInfo) {
+	rank := func(n api.NodeInfo) int {
+		if n.Primary {
+			return 1
+		} else if needsRestart(n) {
+			return -1
+		}
+		return 0
+	}
+	slices.SortStableFunc(nodes, func(a, b api.NodeInfo) int { return rank(a) - rank(b) })
+}
+
+// needsRestart reports whether a replica has a fault while it awaits the restart after an update. The update may be the
+// cause, because an old server can fail to load a new library.
+func needsRestart(n api.NodeInfo) bool {
+	return n.Alive && !n.Primary && n.Condition != nil && n.Condition.Fault != "" &&
+		slices.ContainsFunc(n.Condition.Warnings, func(w string) bool { return strings.Contains(w, "postgres restart") })
+}
+
+// holdsUpRestart returns the index of a voter that does not work, or -1. Replicas that need a restart do not wait for
+// each other. One that still confirms commits gets its turn from the primary.
+func holdsUpRestart(nodes []api.NodeInfo, next protocol.NodeID) int {
+	repairs := slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == next && needsRestart(n) })
+	return slices.IndexFunc(nodes, func(n api.NodeInfo) bool {
+		return n.Voter && (!n.Alive || n.Condition != nil && n.Condition.Fault != "") && (!repairs || !needsRestart(n))
+	})
+}
+
+// awaitServers waits until the cluster can do without the server of the next node.
+func awaitServers(ctx context.Context, c *api.Client, next protocol.NodeID) error {
 	for began := time.Now(); ; time.Sleep(restartPoll) {
 		nodes, err := c.Nodes(ctx)
-		i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool {
-			return n.Voter && (!n.Alive || n.Condition != nil && n.Condition.Fault != "")
-		})
+		i := holdsUpRestart(nodes, next)
 		if err != nil || i < 0 {
 			return err
 		}

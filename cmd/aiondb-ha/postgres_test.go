@@ -1,0 +1,35 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func TestRestartRepairsReplicasThatAnUpdateHasBroken(t *testing.T) {
+	update := []string{"a newer PostgreSQL is installed: run: aiondb-ha postgres restart /data"}
+	conditions := map[rune]*api.Condition{'w': {Warnings: update}, 'u': {Fault: "no library", Warnings: update},
+		'f': {Fault: "no data"}, 'd': nil}
+	for _, c := range []struct {
+		states string // of the nodes: works, updated and broken, another fault, down. Node 1 is primary
+		first  protocol.NodeID
+		waits  bool
+	}{
+		{"www", 2, false}, {"wwu", 3, false}, {"wuu", 2, false},
+		{"wwf", 2, true}, {"wfu", 3, true}, {"wud", 2, true}, {"uuw", 2, true},
+	} {
+		var nodes []api.NodeInfo
+		for i, state := range c.states {
+			nodes = append(nodes, api.NodeInfo{NodeID: protocol.NodeID(i + 1), Voter: true, Primary: i == 0,
+				Alive: state != 'd', Condition: conditions[state]})
+		}
+		sortForOrders(nodes)
+		if waits := holdsUpRestart(nodes, nodes[0].NodeID) >= 0; nodes[0].NodeID != c.first || waits != c.waits {
+			t.Errorf("%s: node %s is first, and waits: %v", c.states, nodes[0].NodeID, waits)
+		}
+		if !nodes[2].Primary || (holdsUpRestart(nodes, 1) < 0) != (c.states == "www") {
+			t.Errorf("%s: the primary is not last, or does not wait for its replicas", c.states)
+		}
+	}
+}
