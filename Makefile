@@ -321,6 +321,10 @@ upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commi
 		$(GO) -C $$dir build -trimpath -ldflags "-X main.version=$(OLD)" ./cmd/aiondb-ha && \
 		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade(Postgres)?$$' ./internal/lab/e2e
 
+.PHONY: machines-test
+machines-test: ## follow docs/install.md on Debian machines under systemd-nspawn, then reboot, update and upgrade them
+	@GO="$(GO)" tools/machines $(OLD) $(TESTFLAGS)
+
 .PHONY: bench-release
 bench-release: ## compare writes, failovers and idle CPU with the last release (OLD=commit); takes four minutes
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
