@@ -22,7 +22,7 @@ func (a *app) machineEnviron() []string {
 		return nil
 	}
 	path := filepath.Join(a.configDir, install.ConfigFile)
-	if file, err := os.Open(path); err == nil { //nolint:gosec // G304: the package's file
+	if file, err := os.Open(path); err == nil {
 		_ = file.Close() // nothing was read
 		// An address in the environment names the node to ask, and not where this machine's node listens.
 		isAddress := func(pair string) bool { return strings.HasPrefix(pair, apiEnv+"=") }

@@ -63,8 +63,10 @@ func (m *Machine) enter(ctx context.Context, inv Invitation, own Own) (s setting
 	if err == nil {
 		err = m.check(ctx, inv, v)
 	}
-	if best := cluster.best(); err == nil && best != nil && int(best.status.NodeID) <= len(inv.Founders) { //nolint:gosec
-		err = checkHAPort(ctx, inv.Founders[best.status.NodeID-1])
+	for _, a := range cluster {
+		if id := a.status.NodeID; err == nil && id != protocol.NoNode && id <= protocol.NodeID(len(inv.Founders)) {
+			err = checkHAPort(ctx, inv.Founders[id-1])
+		}
 	}
 	if err != nil {
 		return s, err
