@@ -1,6 +1,7 @@
 package install
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -77,15 +78,44 @@ func newAionDB(unencrypted bool) map[string]string {
 	return variables
 }
 
-// readAionDB returns the shared variables of this machine, or nil if it has no such file.
-func (m *Machine) readAionDB() (map[string]string, error) {
+// readAionDB returns the text of this machine's variables for AionDB, or nil if it has no such file.
+func (m *Machine) readAionDB() ([]byte, error) {
 	if !exists(m.path(aiondbFile)) {
 		return nil, nil
 	}
-	raw, err := credentials.ReadPrivateFile(m.path(aiondbFile))
+	return credentials.ReadPrivateFile(m.path(aiondbFile))
+}
+
+// sharedAionDB returns those of the variables that all nodes share.
+func (m *Machine) sharedAionDB() (map[string]string, error) {
+	raw, err := m.readAionDB()
 	variables := variablesIn(raw)
 	maps.DeleteFunc(variables, func(name, _ string) bool { return !slices.Contains(aiondbVariables, name) })
 	return variables, err
+}
+
+// planAionDB returns the file of variables for a new node: an operator's text, and what it lacks of the invitation.
+// systemd and a shell read those lines alike.
+func (m *Machine) planAionDB(inv Invitation) ([]byte, error) {
+	if len(inv.AionDB) == 0 {
+		return nil, nil
+	}
+	text, err := m.readAionDB()
+	has := variablesIn(text)
+	if text == nil {
+		text = []byte("# The variables of AionDB's server. The service reads them at its start.\n")
+	} else if !bytes.HasSuffix(text, []byte("\n")) {
+		text = append(text, '\n')
+	}
+	for _, name := range slices.Sorted(maps.Keys(inv.AionDB)) {
+		if value, is := has[name]; !is {
+			text = fmt.Appendf(text, "%s='%s'\n", name, inv.AionDB[name])
+		} else if value != inv.AionDB[name] {
+			err = errors.Join(err, fmt.Errorf("%s in %s is not that of the cluster: remove that line", name,
+				m.path(aiondbFile)))
+		}
+	}
+	return text, err
 }
 
 // variablesIn returns the variables of a file for systemd's EnvironmentFile.
@@ -97,22 +127,6 @@ func variablesIn(raw []byte) map[string]string {
 		}
 	}
 	return variables
-}
-
-// aiondbText returns a file that systemd and a shell read alike.
-func (inv Invitation) aiondbText() []byte {
-	text := []byte("# The variables of AionDB's server. The service reads them at its start.\n")
-	for _, name := range slices.Sorted(maps.Keys(inv.AionDB)) {
-		text = fmt.Appendf(text, "%s='%s'\n", name, inv.AionDB[name])
-	}
-	return text
-}
-
-func (inv Invitation) aiondbEnviron() (environ []string) {
-	for name, value := range inv.AionDB {
-		environ = append(environ, name+"="+value)
-	}
-	return environ
 }
 
 // withFlags makes an engine's error name the flag of the set-up in place of its variable.

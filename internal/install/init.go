@@ -76,7 +76,7 @@ func (m *Machine) readFounder(ctx context.Context, inv Invitation, f Founding, o
 	if err != nil {
 		return s, err
 	}
-	variables, err := m.readAionDB()
+	variables, err := m.sharedAionDB()
 	switch {
 	case f.DataPort != 0 && f.DataPort != portOf(s.DataAddr):
 		return s, m.differs("data_addr")
@@ -98,9 +98,10 @@ func (m *Machine) found(ctx context.Context, inv *Invitation, f Founding, own Ow
 		m.Warn("the cluster gets the secret that is in " + m.path(secretFile))
 	}
 	if f.Engine == settings.EngineAionDB {
-		if inv.AionDB, err = m.readAionDB(); inv.AionDB == nil {
-			inv.AionDB = newAionDB(f.Unencrypted)
-		}
+		var has map[string]string
+		has, err = m.sharedAionDB()
+		inv.AionDB = newAionDB(f.Unencrypted)
+		maps.Copy(inv.AionDB, has)
 	}
 	if err := errors.Join(err, inv.validate(), m.checkUnused(*inv)); err != nil {
 		return s, err
@@ -195,7 +196,7 @@ func (m *Machine) invitation(ctx context.Context, s settings.Settings) (inv Invi
 	if s.PGBin != "" {
 		inv.Major = majorOf(ctx, s.PGBin)
 	}
-	if inv.AionDB, err = m.readAionDB(); err != nil {
+	if inv.AionDB, err = m.sharedAionDB(); err != nil {
 		return inv, err
 	}
 	inv.APIs = inv.present(ctx, s)

@@ -122,13 +122,18 @@ func (m *Machine) serviceOwner() Owner {
 	return Owner{uid, gid}
 }
 
-// create writes a file that the node can read and not change. It fails if the file exists.
+// create is placeForNode for a file that must not exist.
 func (m *Machine) create(name string, content []byte) error {
+	return m.placeForNode(name, content, os.Link)
+}
+
+// placeForNode is place for a file that the node can read and not change.
+func (m *Machine) placeForNode(name string, content []byte, publish func(from, to string) error) error {
 	mode := fs.FileMode(0o600)
 	if m.Service != nil {
 		mode = 0o640
 	}
-	return place(m.path(name), content, mode, Owner{-1, m.serviceOwner().GID}, os.Link)
+	return place(m.path(name), content, mode, Owner{-1, m.serviceOwner().GID}, publish)
 }
 
 // place writes a temporary file, and lets publish give it its name: os.Link never replaces a file, and os.Rename does.

@@ -42,13 +42,27 @@ func TestShellReadsWhatIsWritten(t *testing.T) {
 	m := newMachine(t)
 	m.ConfigDir = filepath.Join(m.ConfigDir, `it's $HOME "x"`)
 	must(t, os.Mkdir(m.ConfigDir, 0o700))
-	must(t, m.create(aiondbFile, sample().aiondbText()))
+	text, err := m.planAionDB(sample())
+	must(t, err)
+	must(t, m.create(aiondbFile, text))
 	out, err := exec.Command("sh", "-c", m.command(".", m.path(aiondbFile))+`; printf %s "$`+aiondbPassword+`"`).Output()
-	read, readErr := m.readAionDB()
+	read, readErr := m.sharedAionDB()
 	if want := sample().AionDB[aiondbPassword]; string(out) != want || read[aiondbPassword] != want {
 		t.Errorf("the shell reads %q (%v), the set-up %q (%v)", out, err, read, readErr)
 	}
 	wantError(t, m.create(aiondbFile, nil), "exists")
+}
+
+func TestOperatorsVariablesStay(t *testing.T) {
+	m := newMachine(t)
+	must(t, m.create(aiondbFile, []byte("RUST_LOG=debug")))
+	text, err := m.planAionDB(sample())
+	if v := variablesIn(text); err != nil || v["RUST_LOG"] != "debug" || v[aiondbPassword] == "" {
+		t.Errorf("got %q, %v", text, err)
+	}
+	must(t, os.WriteFile(m.path(aiondbFile), []byte(aiondbPassword+"=another"), 0o600))
+	_, err = m.planAionDB(sample())
+	wantError(t, err, "is not that of the cluster")
 }
 
 func TestOtherMajorVersionIsRefused(t *testing.T) {

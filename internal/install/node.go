@@ -110,11 +110,18 @@ func (m *Machine) check(ctx context.Context, inv Invitation, v values) error {
 	if err != nil {
 		return err
 	}
+	variables, err := m.planAionDB(inv)
+	if err != nil {
+		return err
+	}
+	var environ []string
+	for name, value := range variablesIn(variables) {
+		environ = append(environ, name+"="+value)
+	}
 	const other = "give this node another HA port, as in HOST:7601"
 	err = errors.Join(engines.CheckHost(ctx, "HA", "bind-addr", s.Node.BindAddr),
 		checkFree(ctx, "for the other nodes", s.Node.BindAddr, other, true),
 		checkFree(ctx, "of the API", s.APIAddr, other, false))
-	environ := inv.aiondbEnviron()
 	if engine, _ := engines.Named(s.Engine); !s.Node.Witness {
 		err = errors.Join(err, checkFree(ctx, "of the database", s.DataAddr,
 			"found the cluster with another --data-port", false))
@@ -172,16 +179,19 @@ func (m *Machine) readSecret() ([]byte, error) {
 // write writes the files of a new node, and returns the settings as the node will read them.
 func (m *Machine) write(inv Invitation, v values) (settings.Settings, error) {
 	v["auth-token-file"] = m.path(secretFile)
-	const enter = 0o711 // PostgreSQL's user must pass, if the node runs as root
-	err := os.MkdirAll(m.ConfigDir, enter)
+	variables, err := m.planAionDB(inv)
+	if err == nil {
+		const enter = 0o711 // PostgreSQL's user must pass, if the node runs as root
+		err = os.MkdirAll(m.ConfigDir, enter)
+	}
 	if err == nil && !exists(m.path(secretFile)) {
 		err = m.create(secretFile, append(slices.Clip(inv.Secret), '\n'))
 	} else if err == nil && m.Service != nil { // the node must be able to read it
 		err = errors.Join(os.Chown(m.path(secretFile), -1, m.serviceOwner().GID),
 			os.Chmod(m.path(secretFile), 0o640)) //nolint:gosec // G302: the group is that of the service
 	}
-	if err == nil && len(inv.AionDB) > 0 && !exists(m.path(aiondbFile)) {
-		err = m.create(aiondbFile, inv.aiondbText())
+	if err == nil && variables != nil {
+		err = m.placeForNode(aiondbFile, variables, os.Rename) // it has all that the old file has
 	}
 	if owner := m.serviceOwner(); err == nil && m.Service != nil && !exists(m.DataDir) { // also without systemd
 		err = errors.Join(os.Mkdir(m.DataDir, 0o700), os.Chown(m.DataDir, owner.UID, owner.GID))

@@ -99,6 +99,8 @@ func (m *Machine) admit(ctx context.Context, inv Invitation, s settings.Settings
 	change, changed := r.change(id)
 	_, unclaimed := c.Get(ctx, claimKey(id))
 	switch {
+	case unclaimed != nil && !hasCode(unclaimed, api.CodeNotFound):
+		return fmt.Errorf("the node runs, but the cluster does not answer: %w: repeat this command", unclaimed)
 	case changed && change.Identity == "":
 		return fmt.Errorf("the cluster has removed node %s: to use this machine anew, see docs/members.md", id)
 	case r.has(id) && unclaimed != nil:

@@ -183,7 +183,7 @@ func TestInstall(t *testing.T) {
 	s.purge(l, nodes)
 }
 
-// updatePostgres follows docs/postgresql-updates.md, with a switchover before the restart.
+// updatePostgres installs the update of Debian, with a switchover before the restart.
 func (s *site) updatePostgres(l *load, nodes []int) {
 	version := func() string { return s.query("SHOW server_version_num")[0] }
 	before := version()
