@@ -62,9 +62,14 @@ CRATES  := rust/aiondb-ha rust/aiondb-ha-link rust/aiondb-ha-embed examples/rust
 export AIONDB_HA_LIBRARY := $(CURDIR)/$(LIB)
 export CARGO_TARGET_DIR := $(CURDIR)/bin/cargo
 
+# Linux maps a file that has just been written in large pieces, and counts pages that nobody touches: the same library
+# then takes 3 MB more. So the tests of its memory read it from the disk, as a server does after a boot.
+UNCACHE = dd of=$(LIB) oflag=nocache conv=notrunc,fdatasync count=0 status=none 2>/dev/null || true
+
 .PHONY: test-rust
 test-rust: lib bin/testreport ## test the Rust crates; says so if Rust is not installed
 	@command -v $(CARGO) >/dev/null || $(REPORT) skip "the Rust crates" "cargo is not installed"
+	@$(UNCACHE)
 	@rust/test $(CRATES)
 
 TOUR    ?= -kills 20 -stops 10 -cuts 3
@@ -85,6 +90,7 @@ test-rust-demo:
 
 .PHONY: rust-limits
 rust-limits: lib ## open and close 1,000 nodes in one process, and measure time, memory and threads
+	@$(UNCACHE)
 	cd rust/aiondb-ha && AIONDB_HA_FULL=1 $(CARGO) test --release --test limits -- --nocapture
 
 .PHONY: test-dashboard
