@@ -31,8 +31,8 @@ type DriverConfig struct {
 	Inspector Inspector
 	// Readiness tells which nodes could serve soon as primary. nil: all that answer.
 	Readiness Readiness
-	// RoundTrip returns the recent round trip to a node, and for NoNode the longest. nil: all nodes are near.
-	RoundTrip func(protocol.NodeID) time.Duration
+	// RoundTrips tells how far the other nodes are. nil: all are near.
+	RoundTrips *RoundTrips
 
 	// Timing holds the times of the machine's decisions. SetTiming changes it, Timeouts.Stall
 	// and PollInterval.
@@ -50,7 +50,7 @@ type DriverConfig struct {
 }
 
 // Timeouts bound the driver's calls. Zero values mean the defaults. The driver adds some round trips to Commit,
-// Handover and Resign; see DriverConfig.RoundTrip.
+// Handover and Resign; see DriverConfig.RoundTrips.
 type Timeouts struct {
 	// Database bounds one call of the database. Promote has no deadline, but ends if the
 	// database does not return its position for that long. 0: DefaultDatabaseTimeout.

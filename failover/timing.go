@@ -31,7 +31,10 @@ type waits struct {
 
 // far returns the times for a wait for other nodes. Each is the configured one plus some round trips.
 func (p *pacer) far() waits {
-	distance := pace.Trips(p.cfg.RoundTrip).To()
+	distance := pace.Near
+	if trips := p.cfg.RoundTrips; trips != nil {
+		distance = pace.Trips(trips.Recent).To()
+	}
 	answer, work := distance.Extend(0), distance.Work()-pace.Near.Work()
 	w := waits{p.Load().Timing, p.cfg.Timeouts, time.Duration(distance)}
 	w.BallotTimeout += answer

@@ -14,7 +14,7 @@ func TestBallotWaitsForFarVoters(t *testing.T) {
 	const trip = 300 * time.Millisecond
 	for known, want := range map[time.Duration]protocol.NodeRole{0: protocol.RoleReplica, trip: protocol.RolePrimary} {
 		withBench(t, func(b *bench) {
-			b.driver.cfg.RoundTrip = func(protocol.NodeID) time.Duration { return known }
+			b.driver.cfg.RoundTrips = &RoundTrips{Recent: func(protocol.NodeID) time.Duration { return known }}
 			b.call = func(ctx context.Context, to protocol.NodeID, m protocol.Message) (protocol.Message, error) {
 				if !pause(ctx, 4*trip) {
 					return nil, ctx.Err()

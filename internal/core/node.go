@@ -136,7 +136,7 @@ func Construct(cfg Config) *Parts {
 		Timing:         now.driver(),
 		Timeouts:       failover.Timeouts{Stall: now.Stall, Drain: cfg.DrainTimeout, Resign: resignTimeout},
 		PollInterval:   now.Poll,
-		RoundTrip:      cfg.Meter.Trip,
+		RoundTrips:     &failover.RoundTrips{Recent: cfg.Meter.Trip, Shortest: cfg.Meter.Path},
 		MaxFailoverLag: cfg.MaxFailoverLag,
 	}}
 }
