@@ -36,8 +36,11 @@ func (g *Gossip) ownEndpoints() ([]netip.AddrPort, error) {
 	}
 	port := all[0].Port()
 	peer, remote := g.config.resolve.Remote(g.ctx, slices.Concat(g.config.Peers, g.more, g.memberAddrs()))
-	if !remote { // or the name server is down
-		return append(all, g.endpoint), nil
+	if g.endpoint.IsValid() && !g.endpoint.Addr().IsLoopback() { // it stays while the name server or the route is down
+		all = append(all, g.endpoint)
+	}
+	if !remote {
+		return all, nil
 	}
 	if bound, _, err := g.config.Transport.FinalAdvertiseAddr("", int(port)); err == nil && !bound.IsUnspecified() {
 		if ip, valid := netip.AddrFromSlice(bound); valid {
@@ -47,7 +50,7 @@ func (g *Gossip) ownEndpoints() ([]netip.AddrPort, error) {
 	if ip, err := g.config.source(peer); err == nil && !hosts.NeedsZone(ip) {
 		return []netip.AddrPort{netip.AddrPortFrom(ip, port)}, nil
 	}
-	return append(all, g.endpoint), nil
+	return all, nil
 }
 
 func (g *Gossip) restartAt(endpoint netip.AddrPort) error {

@@ -73,3 +73,20 @@ func TestOwnNameOnLoopbackIsNotAdvertised(t *testing.T) {
 		}
 	})
 }
+
+// In a cluster on one machine, a name moves from one loopback address to another.
+func TestGossipFollowsANameOnLoopback(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var own atomic.Value
+		own.Store("127.0.1.9")
+		net, peers := newTestNet(t), []string{"127.0.1.1:7600", "b:7600"}
+		resolve := func(c *gossip.Config) { c.SetResolver(func(string) string { return own.Load().(string) }) }
+		a := start(t, net, 1, peers[0], peers, resolve)
+		start(t, net, 2, "127.0.1.2:7600", peers, func(c *gossip.Config) { c.Advertise = peers[1]; resolve(c) })
+		own.Store("127.0.1.2")
+		time.Sleep(time.Minute)
+		if !a.saw(2, gossip.Heartbeat, time.Now().Add(-time.Second), func(e gossip.Evidence) bool { return e.RTT > 0 }) {
+			t.Error("node 2 answers no probe")
+		}
+	})
+}
