@@ -67,7 +67,6 @@ type server struct {
 	settings settings.Settings
 	log      hclog.Logger
 	api      net.Listener
-	apiName  string       // its address as configured; settings may have the IP address instead
 	prepared *ha.Prepared // until node takes it over
 	engine   engines.Engine
 	data     engines.Opened // without a database on a witness

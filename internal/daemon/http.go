@@ -21,7 +21,7 @@ func (s *server) secureAPI() error {
 	if !s.settings.APITLS {
 		return nil
 	}
-	secure, err := s.prepared.TLSListener(s.api, s.settings.APICert, s.settings.APIKey, s.apiName)
+	secure, err := s.prepared.TLSListener(s.api, s.settings.APICert, s.settings.APIKey, s.settings.APIAddr)
 	if err == nil {
 		s.api = secure
 	}

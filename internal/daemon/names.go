@@ -22,10 +22,14 @@ func ownAddresses(s settings.Settings) hosts.Own {
 }
 
 // pinned returns the settings with bind as the HA address, and with its host for each port that had the same name.
+// That must be the advertised name, which certificates have anyway.
 func pinned(s settings.Settings, bind string) settings.Settings {
 	name := hostOf(s.Node.BindAddr)
+	if !hosts.MayChange(s.Node.BindAddr) || name != hostOf(ownAddresses(s).Advertise) {
+		return s
+	}
 	for _, addr := range []*string{&s.Node.BindAddr, &s.APIAddr, &s.DataAddr} {
-		if host, port, _ := net.SplitHostPort(*addr); host == name && hosts.MayChange(*addr) {
+		if host, port, _ := net.SplitHostPort(*addr); host == name {
 			*addr = net.JoinHostPort(hostOf(bind), port)
 		}
 	}

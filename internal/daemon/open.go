@@ -27,7 +27,7 @@ func (s *server) open(ctx context.Context) (err error) {
 	for _, warning := range unreachablePorts(ctx, hosts.System, s.settings) {
 		s.log.Warn(warning.Error())
 	}
-	s.apiName, s.settings = s.settings.APIAddr, pinned(s.settings, bind)
+	s.settings = pinned(s.settings, bind)
 	if err := s.checkMachine(ctx); err != nil {
 		return err
 	}
