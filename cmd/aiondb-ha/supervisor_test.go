@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -15,7 +16,8 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core"
 )
 
-// A node under systemd says that it is ready, alive and stopping. On SIGHUP it reads its config file again.
+// A node under systemd says that it is ready, alive and stopping, and is still alive during a slow stop. On SIGHUP it
+// reads its config file again.
 func TestSupervisedNode(t *testing.T) {
 	dir, err := os.MkdirTemp("", "aiondb-ha-") // the path of a socket must be short
 	if err != nil {
@@ -37,7 +39,7 @@ func TestSupervisedNode(t *testing.T) {
 			if err != nil {
 				t.Fatalf("waiting for %s: %v", want, err)
 			}
-			if string(message[:n]) == want {
+			if strings.HasPrefix(string(message[:n]), want) {
 				return
 			}
 		}
@@ -50,7 +52,13 @@ func TestSupervisedNode(t *testing.T) {
 		}
 	}
 	configure(`{"log_format": "json"}`)
-	s := startNode(t, filepath.Join(dir, "data"), "AIONDB_HA_CONFIG="+config,
+	// The role command holds the shutdown up until the test lets it go.
+	slow, hold := filepath.Join(dir, "slow"), filepath.Join(dir, "hold")
+	script := "#!/bin/sh\nwhile [ $1 = stopped ] && [ -e \"${0%/*}/hold\" ]; do sleep 0.02; done\n"
+	if err := errors.Join(os.WriteFile(slow, []byte(script), 0o700), os.WriteFile(hold, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	s := startNode(t, filepath.Join(dir, "data"), "AIONDB_HA_CONFIG="+config, "AIONDB_HA_ROLE_COMMAND="+slow,
 		"NOTIFY_SOCKET="+filepath.Join(dir, "notify"), "WATCHDOG_USEC=20000", fmt.Sprintf("WATCHDOG_PID=%d", os.Getpid()))
 	s.ready()
 	expect("READY=1")
@@ -80,6 +88,15 @@ func TestSupervisedNode(t *testing.T) {
 	logged(`"@level":"debug"`)
 	s.cancel()
 	expect("STOPPING=1")
+	expect("EXTEND_TIMEOUT_USEC=22000000")
+	expect("EXTEND_TIMEOUT_USEC=42000000") // for the role command
+	for range 5 {
+		expect("WATCHDOG=1")
+	}
+	if err := os.Remove(hold); err != nil {
+		t.Fatal(err)
+	}
+	go func() { _, _ = io.Copy(io.Discard, systemd) }() // a full socket would block the node
 	if code := s.ended(); code != 0 {
 		t.Errorf("exit %d: %s", code, s.stderr)
 	}

@@ -3,7 +3,6 @@
 package daemon
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,7 +11,6 @@ import (
 	"net/http"
 	"os"
 	"strings"
-	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -20,21 +18,13 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/exporter"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 )
 
-const (
-	// exitEnv, set to 1, makes serve end at the end of its standard input, so that no
-	// node survives a parent that dies.
-	exitEnv = "AIONDB_HA_EXIT_WITH_STDIN"
-
-	// closeTimeout limits a clean exit, including the handover to another node. The time of the drain is added.
-	closeTimeout = 7 * pace.PatienceShort
-	// drainTimeout limits the requests that are still running at the end.
-	drainTimeout = 2 * pace.PatienceBrief
-)
+// exitEnv, set to 1, makes serve end at the end of its standard input, so that no
+// node survives a parent that dies.
+const exitEnv = "AIONDB_HA_EXIT_WITH_STDIN"
 
 // Process is the process that runs a node.
 type Process struct {
@@ -127,7 +117,13 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 	fixed := settings.Fixed(flags, p.Environ)
 	supervisor := newSupervisor(p.getenv, srv.log)
 	supervisor.say("READY=1")
-	supervisor.watch(ctx, func() { srv.node.Status() })
+	watching, endWatch := context.WithCancel(context.WithoutCancel(ctx))
+	defer endWatch()
+	supervisor.watch(watching, func() {
+		if ctx.Err() == nil { // the watchdog goes on during a shutdown, which has limits of its own
+			srv.node.Status()
+		}
+	})
 	var failure error
 	for running := true; running; {
 		select {
@@ -147,25 +143,7 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 		supervisor.say("STOPPING=1")
 	}
 	stop()
-	closed := make(chan error, 1)
-	go func() { closed <- srv.close() }()
-	patience := closeTimeout + cmp.Or(s.Node.DrainTimeout, ha.DefaultDrainTimeout)
-	limit := time.NewTimer(patience)
-	defer limit.Stop()
-	select {
-	case err := <-closed:
-		return errors.Join(failure, err)
-	case <-limit.C:
-		return errors.Join(failure, failureOf(srv.node), fmt.Errorf("the node did not close within %s", patience))
-	}
-}
-
-// failureOf returns why a node has failed, or nil.
-func failureOf(node *ha.Node) error {
-	if err := node.Err(); Failed(err) {
-		return err
-	}
-	return nil
+	return errors.Join(failure, srv.shutDown(supervisor))
 }
 
 // reload uses what has changed in the config file and in files with secrets. fixed has the settings
@@ -190,21 +168,4 @@ func (s *server) reload(flags *settings.Flags, environ []string, fixed map[strin
 	if len(names) > 0 {
 		s.log.Warn("restart the node to use the new values of these settings", "settings", strings.Join(names, ", "))
 	}
-}
-
-// close hands over to another node, then closes everything, the database last.
-func (s *server) close() error {
-	s.log.Info("closing the node")
-	errs := []error{s.node.Close()} // ends the event streams too
-	s.told()
-	s.exporter.Wait()
-	ctx, cancel := context.WithTimeout(context.Background(), drainTimeout)
-	defer cancel()
-	if s.http.Shutdown(ctx) != nil {
-		errs = append(errs, s.http.Close())
-	}
-	if s.data.DB != nil {
-		errs = append(errs, s.data.DB.Close())
-	}
-	return errors.Join(errs...)
 }

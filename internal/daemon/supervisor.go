@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // supervisor is the systemd that has started this program, or nothing. See sd_notify(3).
@@ -39,6 +41,7 @@ func (s supervisor) say(state string) {
 	}
 	conn, err := net.Dial("unixgram", s.socket) // "@" at the start means an abstract socket, as for systemd
 	if err == nil {
+		_ = conn.SetWriteDeadline(time.Now().Add(pace.PatienceShort)) // a shutdown does not wait for a systemd that hangs
 		_, err = conn.Write([]byte(state))
 		_ = conn.Close()
 	}
