@@ -125,6 +125,10 @@ data_dir: /var/lib/aiondb-ha
 # for a new cluster: data directory of a PostgreSQL server to take over, after it was shut down
 #pg_adopt: DIR
 
+# copy PostgreSQL's log, which may have statements, to the node's: for the journal or a pod's output
+# (default: false)
+#pg_forward_log: BOOL
+
 # vote, but hold no data and never become primary (default: false)
 #witness: BOOL
 

@@ -90,6 +90,8 @@ type Config struct {
 	WithoutGuard bool
 	// Logger may be nil.
 	Logger hclog.Logger
+	// ForwardLog copies the server's log to Logger, up to 250 lines a second. It may have statements and their data.
+	ForwardLog bool
 }
 
 // Validate reports all problems of c at once.

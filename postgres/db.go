@@ -62,6 +62,7 @@ type DB struct {
 	mover      *replica.Mover
 	owner      *primary.Owner
 	handover   *primary.Handover
+	forwarder  *process.Forwarder // nil without Config.ForwardLog
 
 	running sync.WaitGroup
 	closing sync.Once
@@ -96,6 +97,10 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 		return nil, err
 	}
 	db.furnish(cfg, service)
+	if cfg.ForwardLog {
+		db.forwarder = process.NewForwarder(home.Path(process.LogFile), home.Log.Named("server"))
+		db.every(pace.PollSlow, db.forwarder.Forward)
+	}
 	db.running.Go(db.serveOrders)
 	db.running.Go(db.follower.Run)
 	db.running.Go(db.applier.Run)
@@ -219,6 +224,9 @@ func (db *DB) Close() (err error) {
 		db.relay.Close()
 		db.spares.Close()
 		db.running.Wait()
+		if db.forwarder != nil {
+			db.forwarder.Flush()
+		}
 		db.quick.Close()
 		db.chores.Close()
 		err = data.RemoveMemberSlots(db.server.Home)

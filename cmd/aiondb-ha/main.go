@@ -26,5 +26,5 @@ func main() {
 
 		configDir: install.ConfigDir,
 	}
-	os.Exit(a.run(os.Args[1:]))
+	reapOrphans(func() { os.Exit(a.run(os.Args[1:])) })
 }

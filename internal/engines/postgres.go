@@ -98,6 +98,7 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		InitOptions: strings.Fields(n.Settings.PGInitdbOptions),
 		Certificate: certificate,
 		Logger:      cfg.Logger.Named("postgres"),
+		ForwardLog:  n.Settings.PGForwardLog,
 	})
 	if errors.Is(err, postgres.ErrAddress) {
 		return Opened{}, listenError("data", "data-addr", addr.String(), err)

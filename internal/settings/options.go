@@ -150,6 +150,8 @@ func optionTable() []Option {
 			Help: "for a new database: options of initdb, separated by spaces"},
 		{Name: "pg-adopt", Value: "DIR", Field: "PGAdopt", Engine: EnginePostgres,
 			Help: "for a new cluster: data directory of a PostgreSQL server to take over, after it was shut down"},
+		{Name: "pg-forward-log", Value: "BOOL", Default: "false", Field: "PGForwardLog", Engine: EnginePostgres,
+			Help: "copy PostgreSQL's log, which may have statements, to the node's: for the journal or a pod's output"},
 		{Name: "witness", Value: "BOOL", Default: "false", Field: "Node.Witness",
 			Help: "vote, but hold no data and never become primary"},
 		{Name: "priority", Value: "N", Default: "0", Field: "Node.Priority", Max: ha.MaxPriority,

@@ -30,6 +30,7 @@ type Settings struct {
 	// PGInitdbOptions are separated by spaces.
 	PGInitdbOptions string
 	PGWithoutGuard  bool
+	PGForwardLog    bool
 	// These are for EngineAionDB.
 	AionDBBin             string
 	AionDBAdopt           string

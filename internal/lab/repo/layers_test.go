@@ -39,7 +39,7 @@ var layers = map[string][]string{
 		"aiondb/internal/mirror", "internal/replog", "internal/durable", "internal/clock", "internal/term",
 		"internal/textinput", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5"},
 	"postgres/internal/decide": {"protocol", "internal/pgwire"},
-	"postgres/internal/files":  {"internal/durable"},
+	"postgres/internal/files":  {"internal/durable", "golang.org/x/sys/unix"},
 	"postgres/internal/wal":    {"protocol", "postgres/internal/files", "internal/durable"},
 	"postgres/internal/stream": {"protocol", "postgres/internal/files", "internal/pgwire", "github.com/hashicorp/go-hclog",
 		"postgres/internal/decide", "golang.org/x/sys/unix"},

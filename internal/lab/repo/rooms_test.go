@@ -26,7 +26,7 @@ var rooms = []string{"files", "decide", "wal", "stream", "process", "role", "ses
 // belowRoom returns what a package in postgres/internal may import. One that is not in rooms may import no room.
 func belowRoom(pkg string) (allowed []string, isRoom bool) {
 	name, isRoom := strings.CutPrefix(pkg, "postgres/internal/")
-	allowed = []string{"protocol", "failover", "internal/pgwire", "internal/durable", "internal/priority",
+	allowed = []string{"protocol", "failover", "internal/pgwire", "internal/durable", "internal/priority", "internal/term",
 		"github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}
 	for _, room := range rooms[:max(slices.Index(rooms, name), 0)] {
 		allowed = append(allowed, "postgres/internal/"+room)

@@ -41,6 +41,9 @@ func (s *Starter) Start(ctx context.Context, l process.Launch) (err error) {
 	if err := cmp.Or(s.Server.CheckVersion(s.Server.Data()), s.Server.StopLeftover(), err); err != nil {
 		return err
 	}
+	if err := process.CloseToGroup(s.Server.Home); err != nil { // another pod may have mounted the volume
+		return err
+	}
 	if !l.Primary && s.Store.Look().Rejoin == nil {
 		if err := s.Store.noteChangesByHand(ctx); err != nil {
 			return err

@@ -25,21 +25,21 @@ type Account struct {
 	UID, GID uint32
 	groups   []uint32 // supplementary ones, which may own the key for TLS
 	Other    bool     // not the user of this process, which is root
+	Env      []string // the variables that its programs need to find its Name
 }
 
 // FindAccount returns the account for name. "" means the user of this process, or forRoot if that is root.
 func FindAccount(name, forRoot string) (Account, error) {
-	self, err := user.Current()
-	if err != nil {
-		return Account{}, fmt.Errorf("find the user of this process: %w", err)
-	}
 	if os.Geteuid() != 0 {
-		if name != "" && name != self.Username {
-			return Account{}, fmt.Errorf("cannot run PostgreSQL as user %s: this process runs as %s, and only root can "+
-				"start programs as another user", name, self.Username)
+		own, err := self()
+		if err == nil && name != "" && name != own.Name {
+			err = fmt.Errorf("cannot run PostgreSQL as user %s: this process runs as %s, and only root can start programs as "+
+				"another user", name, own.Name)
 		}
-		return Account{Name: self.Username, Home: cmp.Or(os.Getenv("HOME"), self.HomeDir), UID: uint32(os.Geteuid()),
-			GID: uint32(os.Getegid())}, nil
+		if err != nil {
+			return Account{}, err
+		}
+		return own, nil
 	}
 	if name == "" {
 		name = forRoot

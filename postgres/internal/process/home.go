@@ -106,7 +106,7 @@ func (h *Home) Make(password protocol.Secret) error {
 		return err
 	}
 	// The sockets in RelayDir lead to the primary without a password. A volume manager may have opened the directory.
-	err := cmp.Or(owner.MakeDir(h.Dir), owner.KeepPrivate(h.Path(RelayDir)))
+	err := cmp.Or(owner.MakeDir(h.Dir), CloseToGroup(h), owner.KeepPrivate(h.Path(RelayDir)))
 	if err == nil && h.Guard != "" { // the server must be able to read it
 		err = owner.Own(h.LeaseFile)
 	}

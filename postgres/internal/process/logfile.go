@@ -52,6 +52,9 @@ func LastComplaint(path string) (last string) {
 // MaxLogBytes is the size at which the server's log is rotated.
 const MaxLogBytes = 32 << 20
 
+// rotatedSuffix ends the name of the file with the older part of a log.
+const rotatedSuffix = ".1"
+
 // RotateLog moves the contents of a log that exceeds limit to the file with the suffix ".1". The server's
 // processes keep the log open, so it is copied and truncated.
 func RotateLog(path string, limit int64) error {
@@ -63,7 +66,7 @@ func RotateLog(path string, limit int64) error {
 		return err
 	}
 	defer log.Close()
-	old, err := os.OpenFile(path+".1", os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
+	old, err := os.OpenFile(path+rotatedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
 	if err != nil {
 		return err
 	}

@@ -70,7 +70,7 @@ func environment(own []string, a files.Account) []string {
 		return slices.ContainsFunc(withheld, has) && !has("PGBACKREST_") && !has("PG_OOM_")
 	})
 	// Of two values, the last one counts.
-	return append(env, "LC_ALL=C", "TZ=UTC", "HOME="+a.Home, "USER="+a.Name, "LOGNAME="+a.Name)
+	return append(append(env, a.Env...), "LC_ALL=C", "TZ=UTC", "HOME="+a.Home, "USER="+a.Name, "LOGNAME="+a.Name)
 }
 
 // SessionSettings returns the settings that the node's queries depend on. At the start of a connection
