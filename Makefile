@@ -38,7 +38,8 @@ image: ## build a container image (ENGINE=postgres, or aiondb with AIONDB_BIN; C
 	@mkdir -p bin/image/root/data && cp deploy/container/Containerfile$(addprefix .,$(WITH)) bin/image/Containerfile
 	@[ "$(WITH)" != aiondb ] || cp "$${AIONDB_BIN:?name the program of AionDB}" bin/image/aiondb
 	CGO_ENABLED=0 $(GO) build -trimpath -ldflags "-s -w $(LDFLAGS)" -o bin/image/root/aiondb-ha ./cmd/aiondb-ha
-	$(or $(CONTAINER),docker) build $(IMAGEFLAGS) -t $(IMAGE):$(VERSION) -t $(IMAGE):latest -f bin/image/Containerfile bin/image
+	$(or $(CONTAINER),docker) build $(IMAGEFLAGS) -t $(IMAGE):$(VERSION) -t $(IMAGE):latest \
+		-f bin/image/Containerfile bin/image
 
 LIB     := bin/libaiondb_ha.so
 EXPORTS := -Wl,-soname,libaiondb_ha.so,--version-script=$(CURDIR)/capi/exports.map

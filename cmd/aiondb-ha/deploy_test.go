@@ -122,7 +122,8 @@ func TestManifests(t *testing.T) {
 			}
 		}
 	}
-	if want := map[string]string{"aiondb-ha": "aiondb-ha", "aiondb-ha-primary": "aiondb-ha-proxy"}; !maps.Equal(leads, want) {
+	want := map[string]string{"aiondb-ha": "aiondb-ha", "aiondb-ha-primary": "aiondb-ha-proxy"}
+	if !maps.Equal(leads, want) {
 		t.Errorf("the Services lead to %v", leads)
 	}
 }
@@ -148,7 +149,8 @@ func checkContainer(t *testing.T, c container) {
 		}
 		secrets := t.TempDir()
 		for _, name := range []string{"secret", "api-token"} {
-			if err := os.WriteFile(filepath.Join(secrets, name), []byte(name+"-4f1c9a7be2d08356c1f7a9e3b5d2048671"), 0o600); err != nil {
+			value := []byte(name + "-4f1c9a7be2d08356c1f7a9e3b5d2048671")
+			if err := os.WriteFile(filepath.Join(secrets, name), value, 0o600); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -116,8 +116,8 @@ spec:
         resources:
           requests: {storage: 10Gi}
 ---
-# Only a ready pod gets traffic, and a replica must be ready for an update to go on. So no selector can pick the primary,
-# and this Service leads to proxies, which also keep sessions through a switchover.
+# Only a ready pod gets traffic, and a replica must be ready for an update to go on. So no selector can pick the
+# primary, and this Service leads to proxies, which also keep sessions through a switchover.
 apiVersion: v1
 kind: Service
 metadata:
@@ -151,7 +151,12 @@ spec:
     spec:
       enableServiceLinks: false
       automountServiceAccountToken: false
-      securityContext: {runAsNonRoot: true, runAsUser: 65532, runAsGroup: 65532, fsGroup: 65532, seccompProfile: {type: RuntimeDefault}}
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        runAsGroup: 65532
+        fsGroup: 65532
+        seccompProfile: {type: RuntimeDefault}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1

@@ -32,8 +32,8 @@ var severity = regexp.MustCompile(
 var levels = map[string]hclog.Level{"DEBUG": hclog.Debug, "LOG": hclog.Info, "INFO": hclog.Info, "NOTICE": hclog.Info,
 	"WARNING": hclog.Warn, "ERROR": hclog.Warn, "FATAL": hclog.Warn, "PANIC": hclog.Error}
 
-// Forwarder copies the server's log to that of the node. It reads the file, because a pipe with a slow reader would stop
-// the server. Only one goroutine at a time may use it.
+// Forwarder copies the server's log to that of the node. It reads the file, because a pipe with a slow reader would
+// stop the server. Only one goroutine at a time may use it.
 type Forwarder struct {
 	path    string
 	to      hclog.Logger

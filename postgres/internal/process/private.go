@@ -17,7 +17,8 @@ func CloseToGroup(h *Home) error {
 	if !slices.ContainsFunc(signs, groupWrites) {
 		return nil
 	}
-	h.Log.Info("the group may write to the files of PostgreSQL, which refuses that: closing them to the group", "in", h.Dir)
+	h.Log.Info("the group may write to the files of PostgreSQL, which refuses that: closing them to the group",
+		"in", h.Dir)
 	// The separator lets a link to the directory count. The signs come last, so that the work goes on after a crash.
 	err := filepath.WalkDir(h.Dir+string(filepath.Separator), func(path string, _ fs.DirEntry, err error) error {
 		if err == nil && !slices.Contains(signs, path) {

@@ -11,12 +11,13 @@ import (
 )
 
 func TestCloseToGroup(t *testing.T) {
+	type modes = []fs.FileMode
 	names := []string{"./", "data/", "data/tls/", "data/tls/own.key", "password"}
-	for name, c := range map[string]struct{ before, after []fs.FileMode }{
-		"fsGroup":         {[]fs.FileMode{0o770, 0o770, 0o770, 0o660, 0o660}, []fs.FileMode{0o700, 0o700, 0o700, 0o600, 0o600}},
-		"after a crash":   {[]fs.FileMode{0o700, 0o770, 0o700, 0o660, 0o600}, []fs.FileMode{0o700, 0o700, 0o700, 0o600, 0o600}},
-		"the password":    {[]fs.FileMode{0o755, 0o750, 0o750, 0o640, 0o660}, []fs.FileMode{0o755, 0o750, 0o750, 0o640, 0o600}},
-		"the group reads": {[]fs.FileMode{0o775, 0o750, 0o750, 0o660, 0o640}, []fs.FileMode{0o775, 0o750, 0o750, 0o660, 0o640}},
+	for name, c := range map[string]struct{ before, after modes }{
+		"fsGroup":         {modes{0o770, 0o770, 0o770, 0o660, 0o660}, modes{0o700, 0o700, 0o700, 0o600, 0o600}},
+		"after a crash":   {modes{0o700, 0o770, 0o700, 0o660, 0o600}, modes{0o700, 0o700, 0o700, 0o600, 0o600}},
+		"the password":    {modes{0o755, 0o750, 0o750, 0o640, 0o660}, modes{0o755, 0o750, 0o750, 0o640, 0o600}},
+		"the group reads": {modes{0o775, 0o750, 0o750, 0o660, 0o640}, modes{0o775, 0o750, 0o750, 0o660, 0o640}},
 	} {
 		h := &Home{Dir: t.TempDir(), Log: hclog.NewNullLogger()}
 		for i, file := range names {
