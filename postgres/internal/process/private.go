@@ -7,7 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 )
+
+// groupWrite is the bit of a mode that lets the group write.
+const groupWrite = 0o020
 
 // CloseToGroup undoes what the fsGroup of a pod does at each mount: it lets the group write to every file. PostgreSQL
 // then refuses its data directory and its key, and libpq ignores the password. Rights to read only are an operator's
@@ -42,17 +46,23 @@ func CloseToGroup(h *Home) error {
 // groupWrites reports whether the group may write to a file or a directory. A link is neither.
 func groupWrites(path string) bool {
 	info, err := os.Lstat(path)
-	return err == nil && (info.IsDir() || info.Mode().IsRegular()) && info.Mode()&0o020 != 0
+	return err == nil && (info.IsDir() || info.Mode().IsRegular()) && info.Mode()&groupWrite != 0
 }
 
-// closeFile takes all rights from the group if it may write.
+// closeFile takes all rights from the group if it may write. It reads and sets the mode of one open file, because this
+// process may be root, and the server's user could put a link in its place.
 func closeFile(path string) error {
 	if !groupWrites(path) {
 		return nil
 	}
-	info, err := os.Lstat(path)
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return err
 	}
-	return os.Chmod(path, info.Mode()&^0o070)
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil || info.Mode()&groupWrite == 0 {
+		return err
+	}
+	return f.Chmod(info.Mode() &^ 0o070)
 }
