@@ -9,6 +9,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -67,4 +68,36 @@ func (b backend) WatchPrimary(ctx context.Context, parks bool) iter.Seq[api.Prim
 			}
 		}
 	}
+}
+
+// Reads implements httpapi.Backend.
+func (b backend) Reads(ctx context.Context, until protocol.Position) api.ReadState {
+	return b.readState(b.readers.Await(ctx, until))
+}
+
+// WatchReads implements httpapi.Backend.
+func (b backend) WatchReads(ctx context.Context, parks bool) iter.Seq[api.ReadState] {
+	return func(yield func(api.ReadState) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		defer context.AfterFunc(b.life, cancel)()
+		for s := range b.readers.Watch(ctx, parks) {
+			if !yield(b.readState(s)) {
+				return
+			}
+		}
+	}
+}
+
+func (b backend) readState(s core.ReadState) api.ReadState {
+	state := api.ReadState{Node: b.config.NodeID, Address: b.config.DatabaseAddr, Primary: s.Primary, Epoch: s.Epoch,
+		Visible: s.Position, Leaving: s.Leaving, Awaited: s.Awaited}
+	if err := b.Err(); err != nil {
+		state.Fault = err.Error()
+	} else if c := b.core.Reports.Condition(); c == nil || !s.Readable {
+		state.Fault = "this node has no database whose replicas answer queries"
+	} else {
+		state.Fault = c.Fault
+	}
+	return state
 }

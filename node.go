@@ -324,6 +324,7 @@ type Node struct {
 
 	addresses *addressBook
 	recorder  *overview.Recorder
+	readers   *core.Readers
 
 	credentials *credentials.Keeper
 	access      *httpapi.Access
@@ -377,6 +378,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		addresses: p.nodes, timed: p.timed,
 	}
 	n.describer, _ = db.(Describer)
+	n.readers = core.NewReaders(db, n.config.DrainTimeout)
 	n.life, n.end = context.WithCancel(context.Background())
 	log := n.config.Logger
 	var err error
@@ -497,6 +499,8 @@ func (n *Node) start(ctx context.Context) error {
 // be called more than once, and returns the same result each time. After a failure the result includes Err.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
+		// A primary has a drain of its own, and a node that has failed must not wait.
+		n.readers.Close(n.Err() == nil && n.core.Driver.Status().Role != protocol.RolePrimary)
 		n.end()
 		n.tasks.Wait()
 		err := errors.Join(n.core.Close(), n.closePort(), n.files.Close())

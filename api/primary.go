@@ -54,13 +54,18 @@ type PrimaryState struct {
 // WatchPrimary does not reconnect. Unless ctx or the loop ends first, the last value is an error. That error is
 // ErrStreamEnded if the node had accepted the request.
 func (c *Client) WatchPrimary(ctx context.Context, parks bool) iter.Seq2[PrimaryState, error] {
-	return func(yield func(PrimaryState, error) bool) {
-		s := &stream{client: c, path: "/v1/primary/watch", query: url.Values{}}
+	return watchStates[PrimaryState](ctx, c, "/v1/primary/watch", parks)
+}
+
+// watchStates reads a stream of states from one node.
+func watchStates[State any](ctx context.Context, c *Client, path string, parks bool) iter.Seq2[State, error] {
+	return func(yield func(State, error) bool) {
+		s := &stream{client: c, path: path, query: url.Values{}}
 		if parks {
 			s.query.Set("parks", "true")
 		}
 		if _, err := s.read(ctx, c.order(), decoder(yield)); !errors.Is(err, errStopped) && ctx.Err() == nil {
-			yield(PrimaryState{}, err)
+			yield(*new(State), err)
 		}
 	}
 }

@@ -57,8 +57,8 @@ func (w endsAtFlush) Flush() { w.end() }
 
 // openToStrangers repeats the routes that other users may use, so that a wrong class in the table is noticed.
 var openToStrangers = strings.Fields(`status nodes overview events watchPrimary failovers metrics rules timing
-	putKey getKey deleteKey listKeys writeKeys watch watchSeveral putSetting getSetting deleteSetting listSettings
-	shards assignShard transferShard dashboard session logIn logOut
+	reads watchReads putKey getKey deleteKey listKeys writeKeys watch watchSeveral putSetting getSetting deleteSetting
+	listSettings shards assignShard transferShard dashboard session logIn logOut
 	probePrimary probeReadWrite probeMaster probeReplica probeReadOnly probeLeader probeReady probeHealth`)
 
 // walk sends the example of every route, and checks that exactly those for which want is false are refused.

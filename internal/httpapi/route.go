@@ -64,6 +64,8 @@ var parameters = map[string][2]string{
 	"from":         {"integer", "Begin with the updates of this revision"},
 	"follow":       {"boolean", "Stream new events; true by default"},
 	"parks":        {"boolean", "The caller is a proxy: a drain waits until it closes this stream"},
+	"timeline":     {"integer", "A replica waits briefly until it has replayed this timeline, up to lsn"},
+	"lsn":          {"integer", "See timeline"},
 	"partial":      {"boolean", "Accept a restore that cannot be complete"},
 	"move_shards":  {"string", "Give the shards of nodes to others, such as 4=1,5=2"},
 	"node":         {"integer", "The node whose maintenance ends"},

@@ -88,6 +88,11 @@ type Backend interface {
 	// WatchPrimary returns what the node knows about the primary, and each change, until ctx ends or the node closes.
 	// With parks, a drain waits for the end of the loop.
 	WatchPrimary(ctx context.Context, parks bool) iter.Seq[api.PrimaryState]
+	// Reads returns whether the database should get reads. A replica first waits briefly for a position.
+	Reads(ctx context.Context, until protocol.Position) api.ReadState
+	// WatchReads returns that state again and again, until ctx ends or the node closes. With parks, a planned stop of a
+	// replica waits for the end of the loop.
+	WatchReads(ctx context.Context, parks bool) iter.Seq[api.ReadState]
 }
 
 type service struct {

@@ -279,6 +279,16 @@ func (n *Node) WatchPrimary(ctx context.Context, parks bool) iter.Seq[api.Primar
 	}
 }
 
+// Reads implements httpapi.Backend. The database has just reached the position.
+func (n *Node) Reads(_ context.Context, until protocol.Position) api.ReadState {
+	return api.ReadState{Node: 1, Visible: until}
+}
+
+// WatchReads implements httpapi.Backend. It returns one state, in which the node is leaving.
+func (n *Node) WatchReads(_ context.Context, parks bool) iter.Seq[api.ReadState] {
+	return func(yield func(api.ReadState) bool) { yield(api.ReadState{Node: 1, Leaving: true, Awaited: parks}) }
+}
+
 // Probe implements httpapi.Backend.
 func (n *Node) Probe(name string) api.Probe {
 	return api.Probe{OK: n.Probes[name], Reason: "asked for " + name}

@@ -34,18 +34,14 @@ func AskTurn(p *session.Peers, t role.Target, purpose decide.Purpose, unguided b
 	return err
 }
 
-// Restart stops the server for an operator, and lets the follower start it. A replica with a stream that works needs
-// the turn for that.
+// Restart stops the server for an operator, and lets the follower start it.
 func (f *Follower) Restart(ctx context.Context) error {
-	defer time.AfterFunc(pace.Patience, f.Server.Continue).Stop()
-	_, _ = f.Chores.Query(ctx, session.Forever, "CHECKPOINT") // so that the one of the shutdown is short
-	for began, now := time.Now(), f.Role.Look(); now.Target.Named() && f.Relay.Progress().Working; now = f.Role.Look() {
-		if refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true); refusal == nil {
-			break
-		} else if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*f.Server.Distances.To().Work() {
-			return fmt.Errorf("PostgreSQL was not restarted: %w. See aiondb-ha status, and try again", refusal)
-		}
+	reopen, err := f.vacate(ctx, func() error { return f.prepareRestart(ctx) })
+	defer reopen()
+	if err != nil {
+		return err
 	}
+	defer time.AfterFunc(pace.Patience, f.Server.Continue).Stop()
 	if err := f.Role.Lock(ctx); err != nil {
 		return err
 	}
@@ -56,4 +52,32 @@ func (f *Follower) Restart(ctx context.Context) error {
 	f.Server.Stop(process.FastShutdown, process.ShutdownLimit)
 	f.Role.Wake.Ring()
 	return nil
+}
+
+// prepareRestart returns nil if the server may restart now. A replica with a stream that works needs the turn for that.
+func (f *Follower) prepareRestart(ctx context.Context) error {
+	defer time.AfterFunc(pace.Patience, f.Server.Continue).Stop()
+	_, _ = f.Chores.Query(ctx, session.Forever, "CHECKPOINT") // so that the one of the shutdown is short
+	for began, now := time.Now(), f.Role.Look(); now.Target.Named() && f.Relay.Progress().Working; now = f.Role.Look() {
+		if refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true); refusal == nil {
+			break
+		} else if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*f.Server.Distances.To().Work() {
+			return fmt.Errorf("PostgreSQL was not restarted: %w. See aiondb-ha status, and try again", refusal)
+		}
+	}
+	return nil
+}
+
+// vacate prepares a planned stop, and lets proxies take their sessions away. If that takes long, the turn may have
+// passed, so it prepares again. The caller calls reopen after the stop, or after an error.
+func (f *Follower) vacate(ctx context.Context, prepare func() error) (reopen func(), err error) {
+	readers := f.Readers.Look()
+	if err := prepare(); err != nil || readers == nil {
+		return func() {}, err
+	}
+	began := time.Now()
+	if reopen = readers(ctx); time.Since(began) > pace.Poll && ctx.Err() == nil {
+		err = prepare()
+	}
+	return reopen, err
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
@@ -46,6 +47,7 @@ type Follower struct {
 	Quick, Chores *session.Session
 	Vitals        *role.Shared[health.Vitals]
 	Delayed       *atomic.Bool // recovery_min_apply_delay is set
+	Readers       role.Shared[failover.Vacate]
 
 	// Guarded by the lock of Role:
 	about        context.Context // of the target that the rest is about

@@ -44,7 +44,9 @@ func (f *Follower) act(next decide.Step, r Round) error {
 	case decide.Unblock:
 		f.continueReplay(r)
 	case decide.Renew:
-		if f.prepareRenewal(r) != nil || !t.Named() {
+		reopen, err := f.vacate(t.Current, func() error { return f.prepareRenewal(r) })
+		defer reopen()
+		if err != nil || !t.Named() {
 			f.Refused = time.Now()
 			return nil
 		}

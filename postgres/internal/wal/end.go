@@ -52,6 +52,13 @@ func (t *Tracker) Known() protocol.LSN {
 	return t.last.LSN
 }
 
+// Last is like Known, with the timelines.
+func (t *Tracker) Last() End {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.last
+}
+
 // End returns the end of all WAL in the files, and makes that WAL durable.
 func (t *Tracker) End() (End, error) {
 	t.mu.Lock()
