@@ -38,8 +38,9 @@ const (
 
 func (a *app) proxyCommand() *cobra.Command {
 	c := &cobra.Command{Use: "proxy", Short: "give an application one address that leads to the primary",
-		Long: "Run it on the machine of the application, with the APIs of all nodes and a token that can read. It holds\n" +
-			"connections while there is no primary, and moves idle sessions to a new one. It never repeats a request.\n" +
+		Long: "Run it on the machine of the application, with the API of one node or more and a token that can read. It\n" +
+			"finds the other nodes, holds connections while there is no primary, and moves idle sessions to a new one.\n" +
+			"It never repeats a request.\n" +
 			"SIGTERM or Ctrl-C lets open transactions end; a second signal ends the program at once.",
 		Example: "aiondb-ha proxy --listen 127.0.0.1:6432 --api 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700 \\\n" +
 			"    --api-token-file read-token --api-ca ca.pem"}
@@ -116,12 +117,13 @@ func (a *app) runProxy(in *input, f proxyFlags, cfg proxy.Config) error {
 	var background sync.WaitGroup
 	defer background.Wait()
 	defer fail(nil)
-	nodes, err := a.nodeClients(in)
-	if err != nil {
+	var err error
+	if cfg.API, err = a.clientConfig(in, cmp.Or(time.Duration(in.timeout), api.DefaultTimeout)); err != nil {
 		return err
 	}
-	for _, node := range nodes {
-		cfg.Nodes = append(cfg.Nodes, node)
+	nodes, err := nodeClients(cfg.API)
+	if err != nil {
+		return err
 	}
 	if f.cert != "" {
 		cert, err := credentials.LoadAPICertificate(a.path(f.cert), a.path(f.key), time.Now(), cfg.Logger)
@@ -162,11 +164,7 @@ func (a *app) runProxy(in *input, f proxyFlags, cfg proxy.Config) error {
 }
 
 // nodeClients returns a client for each node. It connects to none, because the proxy may start before them.
-func (a *app) nodeClients(in *input) (clients []*api.Client, err error) {
-	all, err := a.clientConfig(in, cmp.Or(time.Duration(in.timeout), api.DefaultTimeout))
-	if err != nil {
-		return nil, err
-	}
+func nodeClients(all api.Config) (clients []*api.Client, err error) {
 	for _, address := range all.Addresses {
 		one := all
 		one.Addresses = []string{address}

@@ -13,7 +13,7 @@ func (r *rig) expectLogged(part string) {
 }
 
 func TestProxyWarnsIfNoStreamLeadsToThePrimary(t *testing.T) {
-	const warning = "--api does not name the primary's node"
+	const warning = "cannot reach the API of the primary's node"
 	r := newRig(t)
 	r.promote()
 	if strings.Contains(r.logged.String(), warning) {

@@ -12,6 +12,7 @@
 // The files, from the outside in:
 //
 //	proxy.go, listen.go   accept connections, within the limits, and stop
+//	members.go            finds the nodes of the cluster
 //	feed.go, tracker.go   learn from the nodes where the primary is
 //	drain.go              parks the sessions when a handover is announced
 //	greeting.go, login.go the start of a session, toward the client and toward the server

@@ -11,7 +11,6 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/api"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -20,6 +19,8 @@ const (
 	// enginePostgres is the only engine whose sessions can be read and restored.
 	enginePostgres = "postgres"
 )
+
+var errStreamEnded = errors.New("the node has ended its stream")
 
 // Node is a node's stream of states. *api.Client implements it.
 type Node interface {
@@ -64,14 +65,14 @@ type feed struct {
 	// park runs during a drain until the sessions are parked. It changes the admission through admit.
 	park    func(ctx context.Context, deadline time.Time, admit func(admission), parked func())
 	changed func() // is called after each new view
+	// also runs for each peer, as long as the feed follows it. It may be nil.
+	also func(context.Context, *peer)
 
 	view    atomic.Pointer[view]
 	workers sync.WaitGroup
 
 	mu       sync.Mutex
 	tracker  *tracker
-	streams  int            // that the proxy keeps open
-	unheard  protocol.Epoch // the last one whose primary had no stream
 	drain    *drain
 	endReign context.CancelFunc
 }
@@ -84,42 +85,49 @@ func newFeed(log hclog.Logger) *feed {
 	return f
 }
 
-// run follows the nodes until ctx ends.
-func (f *feed) run(ctx context.Context, nodes []Node) {
-	f.streams = len(nodes)
-	for i, node := range nodes {
-		f.workers.Go(func() { f.follow(ctx, i, node) })
+// start follows a peer until ctx ends, or the peer is stopped.
+func (f *feed) start(ctx context.Context, p *peer) {
+	var wanted context.Context
+	wanted, p.stop = context.WithCancel(ctx)
+	f.workers.Go(func() { f.follow(ctx, wanted, p) })
+	if f.also != nil {
+		f.workers.Go(func() { f.also(wanted, p) })
 	}
-	f.workers.Wait()
 }
 
-// follow keeps a stream to one node open.
-func (f *feed) follow(ctx context.Context, stream int, node Node) {
-	for failing := false; ctx.Err() == nil; {
-		heard, err := f.read(ctx, stream, node)
+// follow keeps a stream to one node open until wanted ends. A drain that the stream announces lasts beyond that.
+func (f *feed) follow(ctx, wanted context.Context, p *peer) {
+	if client, is := p.Node.(*api.Client); is {
+		defer client.Close()
+	}
+	for wanted.Err() == nil {
+		err := f.read(ctx, wanted, p)
 		if err == nil {
 			continue
 		}
-		if heard || !failing {
+		if !p.failing.Swap(true) {
 			f.log.Warn("no news from a node; trying again", "error", err)
 		}
-		failing = true
-		f.update(ctx, func(t *tracker) { t.lose(stream) })
-		sleep(ctx, reconnectPause)
+		f.update(ctx, func(t *tracker) { t.lose(p) })
+		sleep(wanted, reconnectPause)
+	}
+	if ctx.Err() == nil {
+		f.update(ctx, func(t *tracker) { t.lose(p) })
 	}
 }
 
-// read reads one stream. It returns no error if ctx has ended, or if it has closed the stream to report that the
+// read reads one stream. It returns no error if wanted has ended, or if it has closed the stream to report that the
 // sessions are parked.
-func (f *feed) read(ctx context.Context, stream int, node Node) (heard bool, err error) {
-	open, hangUp := context.WithCancel(ctx)
+func (f *feed) read(ctx, wanted context.Context, p *peer) error {
+	open, hangUp := context.WithCancel(wanted)
 	defer hangUp()
-	for state, err := range node.WatchPrimary(open, true) {
+	for state, err := range p.WatchPrimary(open, true) {
 		if err != nil {
-			return heard, err
+			return err
 		}
-		heard = true
-		d := f.update(ctx, func(t *tracker) { t.hear(stream, state, time.Now()) })
+		p.answered(state.Node)
+		p.failing.Store(false)
+		d := f.update(ctx, func(t *tracker) { t.hear(p, state, time.Now()) })
 		if state.Awaited && d != nil {
 			f.workers.Go(func() {
 				select {
@@ -131,9 +139,16 @@ func (f *feed) read(ctx context.Context, stream int, node Node) (heard bool, err
 		}
 	}
 	if open.Err() == nil {
-		return heard, errors.New("the node has ended its stream")
+		return errStreamEnded
 	}
-	return heard, nil
+	return nil
+}
+
+// informant returns the peer that knows the cluster best, or nil, and reports whether that is the primary's node.
+func (f *feed) informant() (_ *peer, primary bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.tracker.informant()
 }
 
 // update changes the tracker, and publishes the result. It returns the drain that is under way, if any.
@@ -143,11 +158,6 @@ func (f *feed) update(ctx context.Context, change func(*tracker)) *drain {
 	change(f.tracker)
 	old := f.view.Load()
 	next := view{belief: f.tracker.believe(time.Now()), admission: old.admission, reign: old.reign}
-	if next.epoch > f.unheard && f.tracker.lacksPrimary(f.streams) {
-		f.unheard = next.epoch
-		f.log.Warn("--api does not name the primary's node, so its handovers come unannounced and end busy sessions: "+
-			"name all nodes", "primary", next.address)
-	}
 	if next.belief == old.belief {
 		return f.drain
 	}

@@ -52,7 +52,7 @@ func newMetrics(p *Proxy) *metrics {
 		gauge("aiondb_ha_proxy_streams", "Nodes whose stream is open.", func() float64 {
 			p.feed.mu.Lock()
 			defer p.feed.mu.Unlock()
-			return float64(len(p.feed.tracker.open))
+			return float64(p.feed.tracker.nodes())
 		}))
 	return m
 }

@@ -81,9 +81,10 @@ func FuzzListing(f *testing.F) {
 }
 
 func TestTracker(t *testing.T) {
+	var peers [4]peer
 	tr, now := newTracker(), time.Now()
 	hear := func(node, primary protocol.NodeID, epoch protocol.Epoch, phase api.Phase) {
-		tr.hear(int(node), api.PrimaryState{Node: node, Primary: primary, Epoch: epoch, Phase: phase, LeftMS: 3000,
+		tr.hear(&peers[node], api.PrimaryState{Node: node, Primary: primary, Epoch: epoch, Phase: phase, LeftMS: 3000,
 			Address: primary.String()}, now)
 	}
 	expect := func(why, want string) {
@@ -101,14 +102,14 @@ func TestTracker(t *testing.T) {
 	hear(1, 1, 5, api.PhaseDraining)
 	hear(2, 1, 5, api.PhaseServing)
 	expect("the primary's own word", "5 1 draining")
-	tr.lose(1)
+	tr.lose(&peers[1])
 	expect("a primary that has stopped", "5 1 draining")
 	now = now.Add(3*time.Second + switchPatience)
 	expect("a handover without an end", "5 1 serving")
 	hear(2, 2, 6, api.PhaseNone)
 	expect("a promotion", "6 2 none")
-	tr.lose(2)
-	tr.lose(3)
+	tr.lose(&peers[2])
+	tr.lose(&peers[3])
 	expect("no API", "6 2 serving")
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
 )
 
@@ -30,9 +31,12 @@ const (
 	acceptPause = 50 * time.Millisecond
 )
 
-// Config configures a Proxy. Only Nodes is required.
+// Config configures a Proxy. Only API or Nodes is required.
 type Config struct {
-	// Nodes are the streams of all nodes.
+	// API has the addresses of one node or more. The proxy finds the other members there, and uses the same credentials
+	// for them.
+	API api.Config
+	// Nodes are streams that the proxy follows besides. It asks them for no members.
 	Nodes []Node
 	// Server has the settings for connections to the servers, in libpq's form: "sslmode=verify-full sslrootcert=FILE".
 	Server string
@@ -58,6 +62,7 @@ type Proxy struct {
 	log     hclog.Logger
 	perUser hclog.Logger // for lines that each session can cause
 	feed    *feed
+	members *members
 	metrics *metrics
 	exposed bool // other machines can connect
 
@@ -73,9 +78,6 @@ type Proxy struct {
 
 // New checks a configuration, and returns its proxy.
 func New(cfg Config) (*Proxy, error) {
-	if len(cfg.Nodes) == 0 {
-		return nil, errors.New("the proxy needs the API of at least one node")
-	}
 	server, err := serverConfig(cfg.Server, "localhost:5432")
 	if err != nil {
 		return nil, err
@@ -98,6 +100,9 @@ func New(cfg Config) (*Proxy, error) {
 	log := cmp.Or(cfg.Logger, hclog.NewNullLogger())
 	p := &Proxy{cfg: cfg, log: log, perUser: logonce.Logger(log, time.Now), feed: newFeed(log), liveness: liveness,
 		sessions: registry{byKey: map[string]*session{}}}
+	if p.members, err = newMembers(p.feed, cfg); err != nil {
+		return nil, err
+	}
 	p.metrics = newMetrics(p)
 	p.feed.park, p.feed.changed = p.park, p.rouse
 	return p, nil
@@ -115,7 +120,7 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
 	var feed, clients sync.WaitGroup
 	defer feed.Wait()
 	defer abort()
-	feed.Go(func() { p.feed.run(running, p.cfg.Nodes) })
+	feed.Go(func() { p.members.run(running) })
 	feed.Go(func() { p.spareBusyServers(running) })
 
 	defer context.AfterFunc(ctx, func() { l.Close() })()

@@ -14,6 +14,7 @@ const switchPatience = 5 * time.Second
 // belief is what the proxy concludes from the states of all nodes.
 type belief struct {
 	epoch           protocol.Epoch
+	primary         protocol.NodeID
 	address, engine string
 	phase           api.Phase
 	deadline        time.Time // of a drain
@@ -21,22 +22,25 @@ type belief struct {
 
 // tracker combines the states of the nodes. It has no clock and no I/O.
 type tracker struct {
-	open    map[int]api.PrimaryState // the last state of each stream that is open
+	open    map[*peer]api.PrimaryState // the last state of each stream that is open
 	current belief
 }
 
 func newTracker() *tracker {
-	return &tracker{open: map[int]api.PrimaryState{}, current: belief{phase: api.PhaseNone}}
+	return &tracker{open: map[*peer]api.PrimaryState{}, current: belief{phase: api.PhaseNone}}
 }
 
 // hear records a state from a stream.
-func (t *tracker) hear(stream int, state api.PrimaryState, now time.Time) {
+func (t *tracker) hear(stream *peer, state api.PrimaryState, now time.Time) {
 	t.open[stream] = state
 	if state.Epoch > t.current.epoch {
 		t.current = belief{epoch: state.Epoch, engine: t.current.engine, phase: api.PhaseNone}
 	}
 	if state.Epoch != t.current.epoch {
 		return
+	}
+	if state.Primary != protocol.NoNode {
+		t.current.primary = state.Primary
 	}
 	if state.Address != "" {
 		t.current.address = state.Address
@@ -50,16 +54,28 @@ func (t *tracker) hear(stream int, state api.PrimaryState, now time.Time) {
 }
 
 // lose records that a stream has ended.
-func (t *tracker) lose(stream int) { delete(t.open, stream) }
+func (t *tracker) lose(stream *peer) { delete(t.open, stream) }
 
-// lacksPrimary reports whether all streams of the proxy are open, and none of them leads to the primary.
-func (t *tracker) lacksPrimary(streams int) bool {
-	for _, state := range t.open {
-		if state.Epoch != t.current.epoch || state.Primary == protocol.NoNode || state.Node == state.Primary {
-			return false
+// informant returns the open stream that knows the cluster best, or nil, and reports whether it is the primary's.
+func (t *tracker) informant() (best *peer, primary bool) {
+	for stream, state := range t.open {
+		switch current := state.Epoch == t.current.epoch; {
+		case current && state.Node == state.Primary && state.Epoch > 0:
+			return stream, true
+		case best == nil, current && state.Phase == api.PhaseServing:
+			best = stream
 		}
 	}
-	return len(t.open) == streams
+	return best, false
+}
+
+// nodes returns the number of nodes whose stream is open.
+func (t *tracker) nodes() int {
+	heard := map[protocol.NodeID]bool{}
+	for _, state := range t.open {
+		heard[state.Node] = true
+	}
+	return len(heard)
 }
 
 // believe returns what holds now.

@@ -1,0 +1,170 @@
+package proxy
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// apiNode is the API of a node of the last release, as far as a proxy uses it.
+type apiNode struct {
+	*httptest.Server
+	stream  *node
+	streams atomic.Int32
+
+	mu    sync.Mutex
+	knows []api.NodeInfo
+	asked int
+}
+
+func newAPINode(t *testing.T, id protocol.NodeID) *apiNode {
+	n := &apiNode{stream: &node{streams: map[chan api.PrimaryState]chan struct{}{},
+		state: api.PrimaryState{Node: id, Primary: 1, Epoch: 1, Address: "127.0.0.1:1", Phase: api.PhaseServing}}}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /v1/nodes", func(w http.ResponseWriter, _ *http.Request) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.asked++
+		_ = json.NewEncoder(w).Encode(api.Nodes{Nodes: n.knows})
+	})
+	mux.HandleFunc("GET /v1/primary/watch", func(w http.ResponseWriter, r *http.Request) {
+		n.streams.Add(1)
+		defer n.streams.Add(-1)
+		for state := range n.stream.WatchPrimary(r.Context(), true) {
+			event, _ := json.Marshal(state)
+			fmt.Fprintf(w, "data: %s\n\n", event)
+			_ = http.NewResponseController(w).Flush()
+		}
+	})
+	n.Server = httptest.NewServer(mux)
+	t.Cleanup(n.Close)
+	return n
+}
+
+func (n *apiNode) info() api.NodeInfo {
+	n.stream.mu.Lock()
+	defer n.stream.mu.Unlock()
+	return api.NodeInfo{NodeID: n.stream.state.Node, APIAddress: n.Listener.Addr().String(), Voter: true}
+}
+
+func (n *apiNode) know(nodes ...api.NodeInfo) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.knows = nodes
+}
+
+// followMembers runs a proxy that was given some addresses. The rig announces through a node.
+func followMembers(t *testing.T, through *apiNode, addresses ...string) *rig {
+	r := &rig{t: t, node: through.stream}
+	var err error
+	r.Proxy, err = New(Config{API: api.Config{Addresses: addresses},
+		Logger: hclog.New(&hclog.LoggerOptions{Output: &r.logged})})
+	check(t, err)
+	ctx, stop := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { r.members.run(ctx) })
+	t.Cleanup(func() { stop(); running.Wait() })
+	return r
+}
+
+func TestOneAddressFindsAllMembers(t *testing.T) {
+	t.Parallel()
+	first, second, added, stranger := newAPINode(t, 1), newAPINode(t, 2), newAPINode(t, 3), newAPINode(t, 9)
+	noMember := stranger.info()
+	noMember.Voter = false
+	first.know(first.info(), second.info(), noMember)
+	r := followMembers(t, added, first.URL)
+	eventually(t, "it follows the second node", func() bool { return second.streams.Load() == 1 })
+	if stranger.streams.Load() != 0 {
+		t.Error("it follows a node that only gossip knows")
+	}
+
+	first.know(first.info(), second.info(), added.info())
+	added.know(first.info(), added.info())
+	eventually(t, "it follows the new node", func() bool { return added.streams.Load() == 1 })
+	r.announce(func(s *api.PrimaryState) { s.Epoch, s.Primary = 2, 3 })
+	eventually(t, "it gives up the removed node", func() bool { return second.streams.Load() == 0 })
+	r.park() // the handover from the new node is announced
+	if n := first.streams.Load(); n != 1 {
+		t.Errorf("it has %d streams to the given node", n)
+	}
+}
+
+func TestOnlyThePrimaryTakesAMemberOffTheList(t *testing.T) {
+	t.Parallel()
+	given, other := newAPINode(t, 2), newAPINode(t, 3)
+	given.know(given.info(), other.info())
+	r := followMembers(t, given, given.URL)
+	eventually(t, "it follows the other node", func() bool { return other.streams.Load() == 1 })
+	given.know(given.info())
+	for epoch := protocol.Epoch(2); epoch <= 3; epoch++ { // the second request shows that the first has had its effect
+		asked := func() int { given.mu.Lock(); defer given.mu.Unlock(); return given.asked }
+		before := asked()
+		r.announce(func(s *api.PrimaryState) { s.Epoch = epoch })
+		eventually(t, "it has asked again", func() bool { return asked() > before })
+	}
+	if r.feed.mu.Lock(); r.feed.tracker.nodes() != 2 {
+		t.Error("it has given up a member on the word of a replica")
+	}
+	r.feed.mu.Unlock()
+}
+
+// The given node says that it listens at another port, so the proxy reaches it through a tunnel.
+func TestLoopbackOfAnotherMachineIsNotFollowed(t *testing.T) {
+	t.Parallel()
+	given, other := newAPINode(t, 1), newAPINode(t, 2)
+	self := given.info()
+	self.APIAddress = other.info().APIAddress
+	given.know(self, other.info())
+	followMembers(t, given, given.URL).expectLogged("loopback of another machine")
+	if other.streams.Load() != 0 {
+		t.Error("it follows that address")
+	}
+}
+
+func TestAnnouncedAddressIsAsSafeAsTheGivenOne(t *testing.T) {
+	for _, c := range []struct {
+		informant, announced, token string
+		local, want                 bool
+	}{
+		{"https://a:1", "https://b:1", "t", false, true},
+		{"https://a:1", "b:1", "", false, false},
+		{"https://a:1", "https://127.0.0.1:1", "t", false, false},
+		{"https://a:1", "https://0.0.0.0:1", "t", false, false},
+		{"http://127.0.0.1:1", "127.0.0.1:2", "t", true, true},
+		{"http://127.0.0.1:1", "https://b:1", "t", true, true},
+		{"http://127.0.0.1:1", "b:1", "", true, false},
+		{"http://a:1", "b:1", "", false, true},
+	} {
+		informant, err := url.Parse(c.informant)
+		check(t, err)
+		u, err := announcedURL(c.announced)
+		check(t, err)
+		m := &members{access: api.Config{Token: protocol.NewSecret([]byte(c.token))}}
+		if err := m.mayFollow(u, informant, c.local); (err == nil) != c.want {
+			t.Errorf("%+v: %v", c, err)
+		}
+	}
+}
+
+func TestAddressOfABalancerStandsForNoNode(t *testing.T) {
+	p := new(peer)
+	m := &members{given: []*peer{p}}
+	if p.answered(1); !m.reaches(1, "") || m.reaches(2, "") {
+		t.Error("the address does not stand for its node")
+	}
+	if p.answered(2); m.reaches(1, "") || m.reaches(2, "") {
+		t.Error("the address stands for a node although another has answered there")
+	}
+}
