@@ -91,7 +91,7 @@ func (b backend) WatchReads(ctx context.Context, parks bool) iter.Seq[api.ReadSt
 
 func (b backend) readState(s core.ReadState) api.ReadState {
 	state := api.ReadState{Node: b.config.NodeID, Address: b.config.DatabaseAddr, Primary: s.Primary, Epoch: s.Epoch,
-		Visible: s.Position, Leaving: s.Leaving, Awaited: s.Awaited}
+		Visible: s.Position, Delayed: s.Delayed, Leaving: s.Leaving, Awaited: s.Awaited}
 	if err := b.Err(); err != nil {
 		state.Fault = err.Error()
 	} else if c := b.core.Reports.Condition(); c == nil || !s.Readable {

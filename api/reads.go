@@ -22,6 +22,8 @@ type ReadState struct {
 	// Visible was read after the request had arrived. On a replica, queries see every commit up to there. On a primary,
 	// every commit that it has flushed is at or before it. It is zero if the database has not answered.
 	Visible protocol.Position `json:"visible"`
+	// Delayed reports that this replica replays late on purpose.
+	Delayed bool `json:"delayed,omitempty"`
 	// Fault is why the database should get no reads.
 	Fault string `json:"fault,omitempty"`
 	// Leaving reports that the database is about to be stopped on purpose.

@@ -22,6 +22,8 @@ type Visibility struct {
 	Primary bool
 	// Epoch is that of the primary that the database is or follows. It is 0 if there is none.
 	Epoch protocol.Epoch
+	// Delayed reports that this replica replays late on purpose.
+	Delayed bool
 	// Position is the end of a record. On a primary, no commit that it has acknowledged is after it. On a replica, every
 	// query that begins now sees all commits up to there.
 	Position protocol.Position

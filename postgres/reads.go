@@ -26,6 +26,8 @@ func (db *DB) Visible(ctx context.Context) (v failover.Visibility, err error) {
 		if now.Target.Named() {
 			v.Epoch = now.Target.Epoch()
 		}
+		p := db.server.Current()
+		v.Delayed = db.reviewer.Delayed.Load() && p != nil && !p.Launch.Undelayed
 		v.Position, err = db.replayed(ctx, v.Epoch)
 	}
 	if err == nil && (now.Cutting != 0 || db.role.Look().Cuts != now.Cuts) {

@@ -3,10 +3,13 @@ package main
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
+
+	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/aiondb/aiondb-ha/bench/pgbench"
 	"github.com/aiondb/aiondb-ha/bench/sidecar"
@@ -40,7 +43,8 @@ func measureProxy(ctx context.Context, o options, out, progress io.Writer) error
 	}
 	// The replicas replay the new tables before the first round.
 	if err := server.Execute(ctx, "CHECKPOINT", "SET synchronous_commit = remote_apply",
-		"CREATE ROLE reader LOGIN PASSWORD '"+password+"' IN ROLE pg_read_all_data"); err != nil {
+		"CREATE ROLE reader LOGIN PASSWORD '"+password+"' IN ROLE pg_read_all_data",
+		"GRANT INSERT ON pgbench_history TO reader"); err != nil {
 		return err
 	}
 	for _, sslmode := range []string{"disable", "require"} {
@@ -51,7 +55,7 @@ func measureProxy(ctx context.Context, o options, out, progress io.Writer) error
 	return measureMemory(ctx, o, c, password, out)
 }
 
-// compareSelects prints the rates of pgbench -S. Both programs run all the time, and their clients take turns.
+// compareSelects prints the rates of pgbench -S. All programs run all the time, and their clients take turns.
 // The server sees sslmode either way: from the proxy, whose clients use no TLS, or from the clients of HAProxy.
 func compareSelects(ctx context.Context, o options, c *localcluster.Cluster, password, sslmode string,
 	out, progress io.Writer) error {
@@ -64,21 +68,54 @@ func compareSelects(ctx context.Context, o options, c *localcluster.Cluster, pas
 		return err
 	}
 	defer balancer.Stop()
-	proxy, err := sidecar.Start(ctx, o.binary, sidecar.APIs(c), "--server", "sslmode="+sslmode)
-	if err != nil {
-		return err
+	var proxies [2]*sidecar.Proxy // the second has the option
+	for i, option := range []string{"--read-your-writes=false", "--read-your-writes"} {
+		if proxies[i], err = sidecar.StartWithReads(ctx, o.binary, c, "--server", "sslmode="+sslmode, option); err != nil {
+			return err
+		}
+		defer proxies[i].Stop()
 	}
-	defer proxy.Stop()
-	names, urls := [2]string{"proxy", "HAProxy"}, [2]string{
-		fmt.Sprintf(readerURL, password, proxy.Address, "disable"),
-		fmt.Sprintf(readerURL, password, balancer.Primary, sslmode),
+	plain, strict := proxies[0], proxies[1]
+	local := func(address string) string { return fmt.Sprintf(readerURL, password, address, "disable") }
+	balanced := func(address string) string { return fmt.Sprintf(readerURL, password, address, sslmode) }
+	against, option := [2]string{"proxy", "HAProxy"}, [2]string{"option", "without"}
+	reads := [2]string{local(strict.Reads), local(plain.Reads)}
+	writes := [2]string{local(strict.Address), local(plain.Address)}
+	fmt.Fprintf(out, "pgbench -S with sslmode=%s, 1/s (medians, and quartiles of the ratio)\n", sslmode)
+	for _, row := range []selects{
+		{"primary", against, selectClients, [2]string{local(plain.Address), balanced(balancer.Primary)}, [2]string{}},
+		{"replicas", against, selectClients, [2]string{local(plain.Reads), balanced(balancer.Replicas)}, [2]string{}},
+		{"--read-your-writes", option, selectClients, reads, [2]string{}},
+		{"the same beside writes", option, selectClients, reads, writes},
+		{"the same beside writes", option, 1, reads, writes},
+	} {
+		if err := row.compare(ctx, o, out, progress); err != nil {
+			return err
+		}
 	}
+	fmt.Fprintln(out)
+	return nil
+}
+
+// selects is a comparison of two ways to the servers.
+type selects struct {
+	what    string
+	names   [2]string
+	clients int
+	urls    [2]string
+	writers [2]string // where one more client commits without a pause meanwhile; "": none does
+}
+
+func (s selects) compare(ctx context.Context, o options, out, progress io.Writer) error {
 	var rates [2][]float64
-	// The first round is not counted: it fills the caches, and lets HAProxy find the primary.
-	if err := turns.Take(1+o.rounds, names, progress, func(who int) error {
-		rate, err := pgbench.Selects(ctx, o.bin, urls[who], selectClients, o.length)
+	// The first round is not counted: it fills the caches, and lets HAProxy find the servers.
+	if err := turns.Take(1+o.rounds, s.names, progress, func(who int) error {
+		done, written := make(chan struct{}), make(chan error, 1)
+		go func() { written <- commitUntil(ctx, s.writers[who], done) }()
+		rate, err := pgbench.Selects(ctx, o.bin, s.urls[who], s.clients, o.length)
 		rates[who] = append(rates[who], rate)
-		return err
+		close(done)
+		return errors.Join(err, <-written)
 	}); err != nil {
 		return err
 	}
@@ -88,9 +125,27 @@ func compareSelects(ctx context.Context, o options, c *localcluster.Cluster, pas
 		ratios[i] = ours[i] / theirs[i]
 	}
 	slices.Sort(ratios)
-	fmt.Fprintf(out, "%-22s %10s %10s %7s  (medians, and quartiles of the ratio)\n", "sslmode="+sslmode,
-		names[0], names[1], "ratio")
-	fmt.Fprintf(out, "%-22s %10.0f %10.0f %7.3f  (%.3f-%.3f)\n\n", fmt.Sprintf("pgbench -S -c %d, 1/s", selectClients),
-		turns.Median(ours), turns.Median(theirs), turns.Median(ratios), ratios[o.rounds/4], ratios[o.rounds*3/4])
+	fmt.Fprintf(out, "%-23s -c %-2d %7s %7.0f %7s %7.0f  %.3f (%.3f-%.3f)\n", s.what, s.clients, s.names[0],
+		turns.Median(ours), s.names[1], turns.Median(theirs), turns.Median(ratios), ratios[o.rounds/4], ratios[o.rounds*3/4])
 	return nil
+}
+
+// commitUntil inserts one row after the other, unless url is "".
+func commitUntil(ctx context.Context, url string, done <-chan struct{}) error {
+	if url == "" {
+		return nil
+	}
+	conn, err := pgconn.Connect(ctx, url)
+	if err != nil {
+		return err
+	}
+	for err == nil {
+		select {
+		case <-done:
+			return conn.Close(ctx)
+		default:
+			err = conn.Exec(ctx, "INSERT INTO pgbench_history (tid) VALUES (1)").Close()
+		}
+	}
+	return errors.Join(err, conn.Close(ctx))
 }

@@ -24,6 +24,7 @@ const (
 // Proxy is the process. The caller must call Stop.
 type Proxy struct {
 	Address string // for clients
+	Reads   string // see StartWithReads
 
 	metrics string
 	ports   *freeport.Set
@@ -64,6 +65,26 @@ func Start(ctx context.Context, binary string, apis []string, flags ...string) (
 		p.Stop()
 		return nil, err
 	}
+	return p, nil
+}
+
+// StartWithReads is Start with an address for reads. It also waits until that has all replicas of a cluster.
+func StartWithReads(ctx context.Context, binary string, c *localcluster.Cluster, flags ...string) (*Proxy, error) {
+	ports, err := freeport.Choose(1)
+	if err != nil {
+		return nil, err
+	}
+	defer ports.Close()
+	reads := fmt.Sprint("127.0.0.1:", ports.Ports[0])
+	p, err := Start(ctx, binary, APIs(c), append(flags, "--read-listen", reads)...)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.Await(ctx, "read_replicas", len(c.DataNodes())-1); err != nil {
+		p.Stop()
+		return nil, err
+	}
+	p.Reads = reads
 	return p, nil
 }
 

@@ -133,6 +133,9 @@ node
 node frob 1
 log
 status extra
+proxy --listen 127.0.0.1:0 --read-your-writes
+proxy --listen 127.0.0.1:0 --read-listen 127.0.0.1:0 --read-max-lag 100ms
+proxy --listen 127.0.0.1:0 --read-listen 127.0.0.1:0 --read-wait 1s
 kv get
 kv get a b
 kv put a

@@ -40,10 +40,10 @@ func (a *app) proxyCommand() *cobra.Command {
 	c := &cobra.Command{Use: "proxy", Short: "give an application one address that leads to the primary",
 		Long: "Run it on the machine of the application, with the API of one node or more and a token that can read. It\n" +
 			"finds the other nodes, holds connections while there is no primary, and moves idle sessions to a new one.\n" +
-			"It never repeats a request.\n" +
+			"It never repeats a request. With --read-listen, a second address leads to the replicas.\n" +
 			"SIGTERM or Ctrl-C lets open transactions end; a second signal ends the program at once.",
 		Example: "aiondb-ha proxy --listen 127.0.0.1:6432 --api 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700 \\\n" +
-			"    --api-token-file read-token --api-ca ca.pem"}
+			"    --api-token-file read-token --api-ca aiondb-ha-ca.pem"}
 	in := a.prepare(c, setupProxy)
 	in.nodeFlags(c.Flags())
 	a.complete(c, in)
@@ -53,12 +53,22 @@ func (a *app) proxyCommand() *cobra.Command {
 // proxyFlags are the flags of the proxy that its Config does not have.
 type proxyFlags struct {
 	listen, metrics, cert, key, variables, logFormat string
+
+	readListen string
+	reads      proxy.ReadConfig
 }
 
 func setupProxy(fs *pflag.FlagSet) runner {
 	var f proxyFlags
 	var cfg proxy.Config
 	fs.StringVar(&f.listen, "listen", "", "`ADDRESS` for clients: HOST:PORT, or the path of a Unix socket")
+	fs.StringVar(&f.readListen, "read-listen", "", "second `ADDRESS`, whose sessions read on the replicas")
+	fs.DurationVar(&f.reads.MaxLag, "read-max-lag", 0, "longest `DURATION` by which such a replica may lag; 0: any")
+	fs.BoolVar(&f.reads.Fallback, "read-fallback", false, "read on the primary while no replica can be used")
+	fs.BoolVar(&f.reads.OwnWrites, "read-your-writes", false, "let each transaction at --read-listen see the commits "+
+		"that this proxy has acknowledged")
+	fs.DurationVar(&f.reads.Wait, "read-wait", proxy.DefaultReadWait,
+		"longest `DURATION` that it waits for a replica to replay them")
 	fs.Func("server", "`KEY=VALUE` for the connections to the servers, as in libpq; repeat it for several "+
 		"(default: sslmode=prefer)", func(setting string) error {
 		cfg.Server += " " + setting
@@ -95,6 +105,14 @@ func (f proxyFlags) check(cfg proxy.Config) error {
 	switch {
 	case f.listen == "":
 		return misused("want --listen ADDRESS, such as 127.0.0.1:6432")
+	case f.readListen == "" && f.reads != proxy.ReadConfig{Wait: proxy.DefaultReadWait}:
+		return misused("the flags for reads need --read-listen ADDRESS, such as 127.0.0.1:6433")
+	case f.reads.MaxLag != 0 && f.reads.MaxLag < proxy.MinReadLag:
+		return misused("--read-max-lag %v: want at least %v, or --read-your-writes", f.reads.MaxLag, proxy.MinReadLag)
+	case f.reads.Wait <= 0:
+		return misused("--read-wait: want a positive duration, such as 5s")
+	case f.reads.Wait != proxy.DefaultReadWait && !f.reads.OwnWrites:
+		return misused("--read-wait needs --read-your-writes")
 	case (f.cert == "") != (f.key == ""):
 		return misused("give both --tls-cert and --tls-key")
 	case cfg.MaxSessions < 1:
@@ -133,6 +151,13 @@ func (a *app) runProxy(in *input, f proxyFlags, cfg proxy.Config) error {
 		cfg.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetCertificate: cert.TLS().GetCertificate}
 		background.Go(func() { every(ctx, proxyPoll, func() bool { cert.Refresh(time.Now()); return true }) })
 	}
+	if f.readListen != "" {
+		if f.reads.Listener, err = proxy.Listen(a.path(f.readListen)); err != nil {
+			return fmt.Errorf("--read-listen: %w", err)
+		}
+		defer f.reads.Listener.Close()
+		cfg.Reads = &f.reads
+	}
 	p, err := proxy.New(cfg)
 	if err != nil {
 		return misused("%v", err)
@@ -144,6 +169,12 @@ func (a *app) runProxy(in *input, f proxyFlags, cfg proxy.Config) error {
 	defer l.Close()
 	if err := p.CheckAddress(l.Addr()); err != nil {
 		return err
+	}
+	if cfg.Reads != nil {
+		if err := p.CheckAddress(cfg.Reads.Listener.Addr()); err != nil {
+			return err
+		}
+		cfg.Logger.Info("leading reads to the replicas", "address", cfg.Reads.Listener.Addr().String())
 	}
 	if f.metrics != "" {
 		ml, err := net.Listen("tcp", f.metrics)

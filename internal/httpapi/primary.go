@@ -33,7 +33,8 @@ func (s *service) reads(ctx context.Context, r *request) (api.ReadState, error) 
 			return api.ReadState{}, badRequest("parameter %s=%q: want a decimal number", name, r.query.Get(name))
 		}
 	}
-	return s.backend.Reads(ctx, protocol.Position{Timeline: protocol.Epoch(numbers[0]), LSN: protocol.LSN(numbers[1])}), nil
+	until := protocol.Position{Timeline: protocol.Epoch(numbers[0]), LSN: protocol.LSN(numbers[1])}
+	return s.backend.Reads(ctx, until), nil
 }
 
 // streamStates sends the states of a watch for proxies as events.

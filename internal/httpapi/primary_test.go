@@ -41,7 +41,7 @@ func TestWatchPrimary(t *testing.T) {
 	}
 }
 
-func TestReads(t *testing.T) {
+func TestReadStates(t *testing.T) {
 	server := httptest.NewServer(open(newFake()))
 	defer server.Close()
 	client, err := api.NewClient(api.Config{Addresses: []string{server.URL}})

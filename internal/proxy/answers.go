@@ -61,6 +61,7 @@ func (s *session) passAnswer(l *link, kind byte, size int) error {
 		}
 		return s.endReply(l, r)
 	}
+	s.noteAnswer(kind, body)
 	if l.steps.note(kind); !followed(kind) {
 		return s.forward(l, size, r != nil)
 	}

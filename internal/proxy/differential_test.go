@@ -85,42 +85,49 @@ func nextPart(random *rand.Rand, user string) []string {
 var lastQuestions = []string{"run a", "run b", "run é", stateSQL, "reset role; reset all", stateSQL, "run a", "run b"}
 
 func TestDifferentialConversations(t *testing.T) {
-	withAndWithoutGuard(t, func(t *testing.T, r *rig) {
-		const parts = 20
-		var moves, closed int
-		for n := range uint64(*conversations) {
-			random, user := rand.New(rand.NewPCG(*firstSeed+n, 51)), r.newUser()
-			r.admin.must(strings.ReplaceAll(`create role USER1; create role USER2; grant USER1, USER2 to USER;
-				create table USER.t as select 1 n; grant all on USER.t to public; grant usage on schema USER to public;
-				create procedure USER.p(inout n int) language sql as 'select n + 1'`, "USER", user))
-			p := r.newTwins(r.server, user)
-			p.log = []string{fmt.Sprint("-differential.seed=", *firstSeed+n)}
+	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, r, *conversations) })
+}
+
+// The sessions are on a real replica. They move because it is stopped or killed, or to even out the load.
+func TestDifferentialConversationsOnReplicas(t *testing.T) {
+	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, standbyRig(t, r), (*conversations+1)/2) })
+}
+
+func converse(t *testing.T, r *rig, seeds int) {
+	const parts = 20
+	var moves, closed int
+	for n := range uint64(seeds) {
+		random, user := rand.New(rand.NewPCG(*firstSeed+n, 51)), r.newUser()
+		r.administer(strings.ReplaceAll(`create role USER1; create role USER2; grant USER1, USER2 to USER;
+			create table USER.t as select 1 n; grant all on USER.t to public; grant usage on schema USER to public;
+			create procedure USER.p(inout n int) language sql as 'select n + 1'`, "USER", user))
+		p := r.newTwins(r.server, user)
+		p.log = []string{fmt.Sprint("-differential.seed=", *firstSeed+n)}
+		p.play("rest")
+		for i := 0; i <= parts && p.closed == ""; i++ {
+			steps := nextPart(random, user)
+			if i == parts {
+				steps = lastQuestions
+			}
+			moved := i == parts || random.IntN(4) == 0
+			if moved {
+				p.play("move", "close unused")
+				moves++
+			}
+			p.play(steps...)
+			if p.direct.status != 'I' {
+				p.play("rollback")
+			}
 			p.play("rest")
-			for i := 0; i <= parts && p.closed == ""; i++ {
-				steps := nextPart(random, user)
-				if i == parts {
-					steps = lastQuestions
-				}
-				moved := i == parts || random.IntN(4) == 0
-				if moved {
-					p.play("move", "close unused")
-					moves++
-				}
-				p.play(steps...)
-				if p.direct.status != 'I' {
-					p.play("rollback")
-				}
-				p.play("rest")
-			}
-			if p.hangUp(); p.closed != "" {
-				closed++
-			}
 		}
-		t.Logf("%d conversations, %d moves, %d closed", *conversations, moves, closed)
-		if *conversations >= 20 && closed > moves/4 {
-			t.Error("too few sessions have moved")
+		if p.hangUp(); p.closed != "" {
+			closed++
 		}
-	})
+	}
+	t.Logf("%d conversations, %d moves, %d closed", seeds, moves, closed)
+	if seeds >= 10 && closed > moves/4 {
+		t.Error("too few sessions have moved")
+	}
 }
 
 // Each statement of PostgreSQL's regression suite is prepared and run, through the proxy on one server and directly

@@ -15,6 +15,10 @@
 //	members.go            finds the nodes of the cluster
 //	feed.go, tracker.go   learn from the nodes where the primary is
 //	drain.go              parks the sessions when a handover is announced
+//	reads.go              the second address: learns from the nodes which replicas serve
+//	readsources.go        decides which server a session for reads gets, without I/O
+//	readsession.go        leads such a session there, and moves it
+//	readwrites.go         makes it see the commits that the proxy has acknowledged
 //	greeting.go, login.go the start of a session, toward the client and toward the server
 //	password.go           prepares a password as PostgreSQL does
 //	session.go, gate.go   the life of a session, and the right to write to its server

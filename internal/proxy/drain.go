@@ -63,6 +63,7 @@ func (p *Proxy) park(ctx context.Context, deadline time.Time, admit func(admissi
 
 // census counts the sessions that are not parked, and reports whether one of them waits for its client.
 func (p *Proxy) census() (busy int, waitsForClient bool) {
+	busy = p.reads.vacatePrimary()
 	for _, s := range p.sessions.all() {
 		s.mu.Lock()
 		if !s.ended && !s.replication && (!s.flow.idle() || s.needsSnapshot() || s.lingers()) {

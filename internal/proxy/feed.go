@@ -45,6 +45,7 @@ const (
 type view struct {
 	belief
 	admission admission
+	replica   bool            // the address is that of a replica, for a login
 	reign     context.Context // ends when a later epoch begins
 	resumed   uint64          // how often the admission has returned to admitAll
 	replaced  chan struct{}

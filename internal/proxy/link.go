@@ -40,6 +40,7 @@ type link struct {
 	tls       *tls.Config
 	directTLS bool
 	notices   []byte // of the login
+	seat      *seat  // nil unless the session is one for reads
 	hasGuard  bool   // a snapshot has found aiondb_guard; under session.gate
 
 	gate   *gate     // that of the session once this is its link

@@ -54,6 +54,9 @@ var errNotPrimary = errors.New("the server is a replica")
 
 // connect logs in to the primary. It waits for one until ctx ends.
 func (s *session) connect(ctx context.Context) (*link, error) {
+	if s.reader != nil {
+		return s.connectReader(ctx)
+	}
 	last := errors.New("no node has reported one")
 	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
 		v := s.proxy.feed.view.Load()
@@ -121,7 +124,7 @@ func refusal(err error, address string) *sqlError {
 	case errors.As(err, &answer):
 		return &sqlError{code: answer.Code, message: answer.Message, detail: answer.Detail, hint: answer.Hint}
 	}
-	return failure(codeCannotConnect, "cannot log in to the primary at %s: %v; see the proxy's flag --server",
+	return failure(codeCannotConnect, "cannot log in to the server at %s: %v; see the proxy's flag --server",
 		address, err)
 }
 
@@ -160,7 +163,7 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 	if err != nil {
 		return nil, err
 	}
-	if conn.ParameterStatus("in_hot_standby") == "on" {
+	if conn.ParameterStatus("in_hot_standby") == "on" && !v.replica {
 		return nil, errors.Join(errNotPrimary, conn.Close(ctx))
 	}
 	if err := conn.SyncConn(ctx); err != nil {

@@ -31,6 +31,7 @@ type peer struct {
 	id      atomic.Uint64 // of the node that has answered last
 	shared  atomic.Bool   // several nodes have answered, as behind a load balancer
 	failing atomic.Bool
+	trip    atomic.Int64 // see reads.measure
 }
 
 // newPeer returns the peer for an address. It connects to nothing yet.

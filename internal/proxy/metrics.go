@@ -46,7 +46,7 @@ func newMetrics(p *Proxy) *metrics {
 	m.drains.WithLabelValues("late")
 	m.registry.MustRegister(m.moves, m.snapshots, m.errors, m.drains, m.waiting, m.waits,
 		collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
-		gauge("aiondb_ha_proxy_sessions", "Open sessions.", func() float64 { return float64(p.admitted.Load()) }),
+		gauge("aiondb_ha_proxy_sessions", "Open sessions.", func() float64 { return float64(p.openSessions()) }),
 		gauge("aiondb_ha_proxy_epoch", "The highest epoch that a node has reported.",
 			func() float64 { return float64(p.feed.view.Load().epoch) }),
 		gauge("aiondb_ha_proxy_streams", "Nodes whose stream is open.", func() float64 {

@@ -42,7 +42,9 @@ type Config struct {
 	Server string
 	// TLS is offered to clients. It is required of clients if the proxy listens beyond this machine.
 	TLS *tls.Config
-	// MaxSessions limits the sessions, with those that wait for their login.
+	// Reads, if not nil, configures a second address, for reads on replicas.
+	Reads *ReadConfig
+	// MaxSessions limits the sessions of each address, with those that wait for their login.
 	MaxSessions int
 	// Wait limits how long a login or a request waits for a primary.
 	Wait time.Duration
@@ -63,6 +65,7 @@ type Proxy struct {
 	perUser hclog.Logger // for lines that each session can cause
 	feed    *feed
 	members *members
+	reads   *reads // nil without an address for reads
 	metrics *metrics
 	exposed bool // other machines can connect
 
@@ -97,32 +100,65 @@ func New(cfg Config) (*Proxy, error) {
 	}
 	cfg.MaxSessions = cmp.Or(cfg.MaxSessions, DefaultMaxSessions)
 	cfg.Wait, cfg.StopWait = cmp.Or(cfg.Wait, DefaultWait), cmp.Or(cfg.StopWait, DefaultStopWait)
-	log := cmp.Or(cfg.Logger, hclog.NewNullLogger())
-	p := &Proxy{cfg: cfg, log: log, perUser: logonce.Logger(log, time.Now), feed: newFeed(log), liveness: liveness,
-		sessions: registry{byKey: map[string]*session{}}}
+	cfg.Logger = cmp.Or(cfg.Logger, hclog.NewNullLogger())
+	p := newProxy(cfg, liveness)
 	if p.members, err = newMembers(p.feed, cfg); err != nil {
 		return nil, err
 	}
 	p.metrics = newMetrics(p)
 	p.feed.park, p.feed.changed = p.park, p.rouse
+	if cfg.Reads != nil {
+		reads := *cfg.Reads
+		reads.Wait = cmp.Or(reads.Wait, DefaultReadWait)
+		p.reads = newReads(p, reads)
+	}
 	return p, nil
+}
+
+// newProxy returns what each address has of its own.
+func newProxy(cfg Config, liveness liveness) *Proxy {
+	return &Proxy{cfg: cfg, log: cfg.Logger, perUser: logonce.Logger(cfg.Logger, time.Now), feed: newFeed(cfg.Logger),
+		liveness: liveness, sessions: registry{byKey: map[string]*session{}}}
 }
 
 // Serve accepts clients until ctx ends. Then it closes l, lets open transactions end, and returns when all sessions
 // are closed. Call it once.
 func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
-	defer l.Close()
-	if err := p.CheckAddress(l.Addr()); err != nil {
-		return err
+	listeners := map[*Proxy]net.Listener{p: l}
+	if p.reads != nil {
+		listeners[p.reads.front] = p.reads.cfg.Listener
+		defer p.reads.workers.Wait()
+		defer p.reads.cfg.Listener.Close()
 	}
+	defer l.Close()
+	for _, l := range listeners {
+		if err := p.CheckAddress(l.Addr()); err != nil {
+			return err
+		}
+	}
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	var feed, addresses sync.WaitGroup
+	defer feed.Wait()
+	defer stop()
+	if p.reads != nil {
+		p.reads.running = running
+		feed.Go(func() { p.reads.run(running) })
+	}
+	feed.Go(func() { p.members.run(running) })
+	for address, l := range listeners {
+		feed.Go(func() { address.spareBusyServers(running) })
+		addresses.Go(func() { address.accept(ctx, l) })
+	}
+	addresses.Wait()
+	return nil
+}
+
+// accept serves the clients of one address.
+func (p *Proxy) accept(ctx context.Context, l net.Listener) {
 	p.exposed = !isLocal(l.Addr())
 	running, abort := context.WithCancel(context.WithoutCancel(ctx))
-	var feed, clients sync.WaitGroup
-	defer feed.Wait()
 	defer abort()
-	feed.Go(func() { p.members.run(running) })
-	feed.Go(func() { p.spareBusyServers(running) })
-
+	var clients sync.WaitGroup
 	defer context.AfterFunc(ctx, func() { l.Close() })()
 	for {
 		conn, err := l.Accept()
@@ -142,17 +178,28 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener) error {
 		}
 		clients.Go(func() {
 			defer p.connections.Add(-1)
-			newSession(p, quicken(conn)).serve(running, ctx)
+			s := newSession(p, quicken(conn))
+			if p.reads != nil && p == p.reads.front {
+				s.reader = new(demand)
+			}
+			s.serve(running, ctx)
 		})
 	}
 	p.stopping.Store(true)
-	p.log.Info("stopping", "sessions", p.admitted.Load())
+	p.log.Info("stopping", "address", l.Addr().String(), "sessions", p.admitted.Load())
 	for _, s := range p.sessions.all() {
 		s.stopIfIdle()
 	}
 	defer time.AfterFunc(p.cfg.StopWait, abort).Stop()
 	clients.Wait()
-	return nil
+}
+
+// openSessions returns the number of sessions at both addresses.
+func (p *Proxy) openSessions() int64 {
+	if p.reads != nil {
+		return p.admitted.Load() + p.reads.front.admitted.Load()
+	}
+	return p.admitted.Load()
 }
 
 // rouse shows a new view to the sessions.

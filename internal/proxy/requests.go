@@ -55,6 +55,7 @@ func (s *session) passRequest(kind byte, size int) error {
 		s.gate.Lock()
 	}
 	defer s.gate.Unlock()
+	s.noteRequest(&r, size)
 	l, mark, err := s.admit(&r, waited)
 	if err != nil {
 		return err
@@ -117,6 +118,7 @@ func (s *session) setHeld() {
 func (s *session) admit(r *request, waited bool) (l *link, mark bool, err error) {
 	var hold context.Context
 	for {
+		s.steer(r)
 		// A client that has given up must not have its statement run afterwards.
 		if waited && s.gaveUp() {
 			return nil, false, errEnded

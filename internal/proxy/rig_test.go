@@ -121,6 +121,8 @@ type rig struct {
 	stop    func()
 	logged  syncBuffer
 	admin   *client // see rigFor
+	// replayed and evict are set if the rig stands for an address for reads. See standbyRig.
+	replayed, evict func()
 }
 
 type syncBuffer struct {
@@ -150,7 +152,8 @@ func startRig(t *testing.T, server, listen string, cfg Config) *rig {
 	r := &rig{t: t, server: server, machine: newMachine(t, server)}
 	r.node = &node{streams: map[chan api.PrimaryState]chan struct{}{}, state: api.PrimaryState{Node: 1, Primary: 1,
 		Epoch: 1, Address: r.machine.Addr().String(), Engine: enginePostgres, Phase: api.PhaseServing}}
-	cfg.Nodes, cfg.Logger = []Node{r.node}, hclog.New(&hclog.LoggerOptions{Output: &r.logged, Level: hclog.Trace})
+	cfg.Nodes = append(cfg.Nodes, r.node)
+	cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: &r.logged, Level: hclog.Trace})
 	var err error
 	r.Proxy, err = New(cfg)
 	check(t, err)

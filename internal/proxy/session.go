@@ -36,6 +36,7 @@ type session struct {
 	cancel   context.CancelFunc
 	workers  sync.WaitGroup
 	progress chan struct{} // wakes a held request after an answer
+	reader   *demand       // nil unless the session is one for reads
 
 	// These are set during the login.
 	startup               startup

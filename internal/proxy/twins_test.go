@@ -61,7 +61,19 @@ func (r *rig) rest() (complete, obstacle bool) {
 func (r *rig) move() {
 	r.t.Helper()
 	eventually(r.t, "each session has its snapshot", func() bool { complete, _ := r.rest(); return complete })
-	r.replace()
+	if r.evict != nil {
+		r.evict()
+	} else {
+		r.replace()
+	}
+}
+
+// administer runs a query as the superuser, and waits until the server of the sessions has the result.
+func (r *rig) administer(sql string) {
+	r.t.Helper()
+	if r.admin.must(sql); r.replayed != nil {
+		r.replayed()
+	}
 }
 
 // talker is a session that records its answers.
@@ -142,7 +154,11 @@ type twins struct {
 // newTwins logs in through the proxy and to a server. options are those of a URL.
 func (r *rig) newTwins(server, user string, options ...string) *twins {
 	r.t.Helper()
-	direct, err := dial(r.t, server, user, password, strings.Join(append(options, "sslmode=disable"), "&"))
+	own := []string{"sslmode=disable"}
+	if r.evict != nil { // the manual names this difference
+		own = append(own, readOnlySetting+"=on")
+	}
+	direct, err := dial(r.t, server, user, password, strings.Join(append(own, options...), "&"))
 	check(r.t, err)
 	p := &twins{rig: r, proxied: &talker{client: r.connect(user, options...)}, direct: &talker{client: direct}}
 	for _, c := range []*talker{p.proxied, p.direct} {
@@ -210,7 +226,7 @@ func (p *twins) play(steps ...string) {
 	for _, step := range steps {
 		switch sql, isAdmin := strings.CutPrefix(step, "admin "); {
 		case isAdmin:
-			p.admin.must(sql)
+			p.administer(sql)
 		case step == "rest":
 			p.rest()
 		case step == "move":

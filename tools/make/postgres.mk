@@ -85,3 +85,8 @@ CRASHES     ?= 20
 postgres-proxy: ## run four pools and pgbench through the proxy, with SWITCHOVERS=50, and CRASHES=20 kills and freezes
 	$(GO) test -count=1 -timeout 1h -v -run '^TestProxy$$' ./internal/lab/e2e \
 		-proxy-switchovers $(SWITCHOVERS) -proxy-crashes $(CRASHES) $(TESTFLAGS)
+
+.PHONY: postgres-reads
+postgres-reads: ## read through the proxy in 20 switchovers and a rolling restart, and 100,000 times after a write
+	$(GO) test -count=1 -timeout 1h -v -run '^TestProxyReads' ./internal/lab/e2e \
+		-proxy-switchovers 20 -proxy-reads 100000 $(TESTFLAGS)

@@ -81,7 +81,8 @@ func TestProxy(t *testing.T) {
 	p.checkRows()
 }
 
-func startProxied(t *testing.T, timing []string) *proxied {
+// startGuarded returns the cluster alone.
+func startGuarded(t *testing.T, timing []string) *proxied {
 	home := postgresHome(t)
 	p := &proxied{postgresNodes: &postgresNodes{t: t}, bin: guardedBin(t, home)}
 	p.Cluster = newClusterWith(t, localcluster.Config{Engine: engines.Postgres, Dir: filepath.Join(home, "c"), Spares: 1,
@@ -89,6 +90,11 @@ func startProxied(t *testing.T, timing []string) *proxied {
 	p.must(p.StartAll())
 	p.sql(`create role app login password 'secret'`)
 	p.sql(`create database app owner app`)
+	return p
+}
+
+func startProxied(t *testing.T, timing []string) *proxied {
+	p := startGuarded(t, timing)
 	p.address = startProxy(t, p.Cluster)
 	for range idleSessions {
 		conn, err := pgx.Connect(within(t, time.Minute), p.connString("pgx", true)+"?application_name=idle")
@@ -125,7 +131,7 @@ func guardedBin(t *testing.T, home string) string {
 }
 
 // startProxy runs the proxy for the nodes of a cluster until the test ends, and returns its address.
-func startProxy(t *testing.T, c *localcluster.Cluster) string {
+func startProxy(t *testing.T, c *localcluster.Cluster, flags ...string) string {
 	var apis []string
 	for _, n := range c.Nodes() {
 		apis = append(apis, n.APIAddr)
@@ -137,7 +143,8 @@ func startProxy(t *testing.T, c *localcluster.Cluster) string {
 	}
 	defer log.Close()
 	logged := func() string { text, _ := os.ReadFile(log.Name()); return string(text) }
-	cmd := exec.Command(binary, "proxy", "--listen", address, "--api", strings.Join(apis, ","))
+	cmd := exec.Command(binary, append([]string{"proxy", "--listen", address, "--api", strings.Join(apis, ",")},
+		flags...)...)
 	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -165,7 +172,12 @@ func (p *proxied) must(err error) {
 // sql runs a statement as the superuser of the primary.
 func (p *proxied) sql(query string) [][]string {
 	p.t.Helper()
-	conn, err := p.Node(p.whole()).ConnectPostgres(within(p.t, time.Minute))
+	return p.sqlOn(p.whole(), query)
+}
+
+func (p *proxied) sqlOn(id protocol.NodeID, query string) [][]string {
+	p.t.Helper()
+	conn, err := p.Node(id).ConnectPostgres(within(p.t, time.Minute))
 	p.must(err)
 	defer conn.Close()
 	rows, err := conn.Query(within(p.t, time.Minute), query)
@@ -338,7 +350,12 @@ func TestProxyWithAionDB(t *testing.T) {
 	p := &proxied{postgresNodes: &postgresNodes{t: t, Cluster: cluster}}
 	p.must(p.StartAll())
 	primary := p.whole()
-	host, port, _ := net.SplitHostPort(startProxy(t, p.Cluster))
+	reads := freeport.Addr(t)
+	host, port, _ := net.SplitHostPort(startProxy(t, p.Cluster, "--read-listen", reads))
+	if _, err := pgconn.Connect(within(t, time.Minute), "postgres://app@"+reads); err == nil ||
+		!strings.Contains(err.Error(), "no replicas to read") {
+		t.Errorf("a login for reads has got %v", err)
+	}
 	var sessions [2]*pgconn.PgConn
 	for i := range sessions {
 		conn, err := pgconn.Connect(within(t, time.Minute),
