@@ -56,13 +56,17 @@ func (d *Driver) perform(action machine.Action) {
 				d.surveyor.plan(func(p *succession.Planner) { failed.Successor = p.Standby(t) })
 				return failed, nil
 			}
-			if err != nil {
+			// Foreign data may have no position. A new term would not mend that, and would only use up an epoch.
+			if err != nil && !isForeign(d.cfg.Database) {
 				return nil, err
 			}
 			if to, err := d.cfg.Inspector.Candidate(ctx, a.Epoch, position); err != nil {
 				t := d.surveyor.table()
 				d.surveyor.plan(func(p *succession.Planner) { to = p.Instead(t, to) })
 				return unfit(a.Attempt, err, to), nil
+			}
+			if err != nil {
+				return nil, err
 			}
 			previous := d.previous(a.Epoch)
 			in := machine.Prepared{Attempt: a.Attempt, Durable: durable, Position: position,

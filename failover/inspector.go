@@ -28,6 +28,12 @@ func unfit(attempt uint64, refusal error, successor protocol.NodeID) machine.Fai
 	return machine.Failed{Attempt: attempt, Reason: refusal.Error(), Unfit: true, Successor: successor}
 }
 
+// isForeign reports whether a database says that its data is not the cluster's.
+func isForeign(db Database) bool {
+	identifier, is := db.(Identifier)
+	return is && identifier.Contents().Foreign != ""
+}
+
 // trusting is the Inspector that refuses nothing.
 type trusting struct {
 	Database

@@ -266,7 +266,8 @@ func setupFailover(fs *pflag.FlagSet) runner {
 			}
 			if empty && !*yes {
 				return api.Rules{}, fmt.Errorf("node %d reports an empty database, so all data of the cluster would be "+
-					"lost: start a node that has the data, or repeat the command with --yes", *to)
+					"lost: start a node that has the data, or repeat the command with --yes. If the node keeps other data, "+
+					"`aiondb-ha status` says how to go on with that", *to)
 			}
 			return c.PermitFailover(a.ctx, protocol.NodeID(*to), *reason)
 		}, func(rules api.Rules) (loss string) {

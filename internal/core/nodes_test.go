@@ -48,6 +48,7 @@ type host struct {
 	running  atomic.Pointer[Node]
 	answer   atomic.Pointer[answerer]          // replaces the node's answers
 	position atomic.Pointer[protocol.Position] // nil: the database keeps up
+	unread   atomic.Bool                       // Position fails
 	contents atomic.Pointer[failover.Contents]
 	reports  shared[failover.Condition]
 	promoted shared[func(failover.Promotion)] // called with each promotion; nil: nothing
@@ -236,6 +237,9 @@ func (h *host) Demote(context.Context, failover.Demotion) error {
 func (h *host) Condition() failover.Condition { return h.reports.load() }
 
 func (h *host) Position(context.Context) (protocol.Position, error) {
+	if h.unread.Load() {
+		return protocol.Position{}, errors.New("this data has no position")
+	}
 	if own := h.position.Load(); own != nil {
 		return *own, nil
 	}

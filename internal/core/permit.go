@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -58,7 +59,11 @@ func (o *Orders) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) 
 		return refuse("node %d is in maintenance: end that first", id)
 	}
 	held, unknown := o.ask(ctx, id)
-	if err := f.Permissible(term, id, *held.Copy); err != nil {
+	kept := *cmp.Or(held.Unread, held.Copy) // data that was changed by hand has no position
+	if f.Excluded(id, kept) != nil {
+		f.Others = o.copies(ctx)
+	}
+	if err := f.Permissible(term, id, kept); err != nil {
 		return refuse("%s", err)
 	}
 	if unknown != nil {

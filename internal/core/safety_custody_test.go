@@ -289,3 +289,23 @@ func TestAnotherDatabaseIsKnownAtOnce(t *testing.T) {
 		}
 	})
 }
+
+// PostgreSQL reports no position for data that somebody has upgraded by hand.
+func TestForeignDataWithoutAPositionUsesUpNoEpochs(t *testing.T) {
+	inRig(t, func(r *rig) {
+		for _, h := range []*host{r.replica, r.third} {
+			h.unread.Store(true)
+			h.holds(foreignData, protocol.Position{})
+		}
+		r.primary.stop()
+		time.Sleep(5 * time.Second)
+		_, before := r.third.inspector.raft.Leader()
+		time.Sleep(time.Minute)
+		leader, term := r.third.inspector.raft.Leader()
+		if leader == protocol.NoNode || term != before {
+			t.Fatalf("in a minute, the term has gone from %d to %d, and node %d leads", before, term, leader)
+		}
+		r.third.Custodian.judge()
+		r.refused(errors.New(r.third.Custodian.Trouble(r.third.id)), "let a new cluster adopt")
+	})
+}

@@ -24,7 +24,7 @@ func (f Facts) Covered(candidate Copy) bool {
 
 // Candidate returns an error if a node must not be promoted.
 func (f Facts) Candidate(id protocol.NodeID, c Copy) error {
-	if err := f.Excluded(id, c); err != nil || f.Covered(c) {
+	if err := f.Kept(id, c); err != nil || f.Covered(c) {
 		return err
 	}
 	if err := f.Lacks(id, c); err != nil {
@@ -149,5 +149,5 @@ func (f Facts) Permissible(term uint64, id protocol.NodeID, c Copy) error {
 		return fmt.Errorf("node %s is primary, so nothing has to be lost: to move the primary, run "+
 			"`aiondb-ha switchover --to %s`", f.History[len(f.History)-1].NodeID, id)
 	}
-	return f.Excluded(id, c)
+	return f.Kept(id, c)
 }

@@ -118,14 +118,32 @@ func (f Facts) LastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy
 	return nil
 }
 
-// Kept is Excluded for the status of a node. It advises no discard that LastCopy would refuse.
+// Kept is Excluded for an operator. It advises no discard that LastCopy would refuse, and none while there is nothing
+// to copy instead: after an upgrade or a restore by hand, the excluded data is the only good copy.
 func (f Facts) Kept(id protocol.NodeID, c Copy) error {
 	err := f.Excluded(id, c)
-	if why := f.lastCopy(id, c, f.Others, ""); err != nil && why != "" {
-		return fmt.Errorf("node %s keeps data that is not the cluster's, and follows no primary: %s; %s", id,
-			f.foreign(c), why)
+	if err == nil {
+		return nil
 	}
-	return err
+	why := f.lastCopy(id, c, f.Others, "")
+	if why == "" && f.Permit == nil && !f.hasSource() {
+		why = fmt.Sprintf("no other node that answers has the cluster's data. Start one that has it. Or, to go on with "+
+			"the data of node %s, as after an upgrade or a restore by hand, stop all nodes and let a new cluster adopt it", id)
+	}
+	if why == "" {
+		return err
+	}
+	return fmt.Errorf("node %s keeps data that is not the cluster's, and follows no primary: %s; %s", id, f.foreign(c), why)
+}
+
+// hasSource reports whether another node has data that the cluster can use.
+func (f Facts) hasSource() bool {
+	for id, other := range f.Others {
+		if f.Excluded(id, other) == nil && (!other.Empty() || other.Database != "") {
+			return true
+		}
+	}
+	return false
 }
 
 // lastCopy returns the reason for LastCopy and the ways out, or "". then follows the advice of a permit.

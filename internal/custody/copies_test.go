@@ -1,6 +1,7 @@
 package custody
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -98,4 +99,19 @@ func TestLastCopy(t *testing.T) {
 	expect(t, "the status beside a complete node", f.Kept(1, reset), "node discard 1")
 	f.Permit = &Permit{Position: at(1006, 219)}
 	expect(t, "the loss is accepted", beside(Copy{Position: at(1006, 219)}), "")
+}
+
+// After an upgrade by hand, one node has another database, and the others are empty or have that one too.
+func TestOnlyDataGetsNoAdviceToDiscardIt(t *testing.T) {
+	f, upgraded := lived, Copy{Database: "b", Position: at(1, 900)}
+	for _, other := range []Copy{{}, upgraded} {
+		f.Others = map[protocol.NodeID]Copy{2: other}
+		for _, err := range []error{f.Kept(1, upgraded), f.Candidate(1, upgraded), f.Permissible(1007, 1, upgraded)} {
+			if expect(t, "beside no usable data", err, "let a new cluster adopt"); strings.Contains(err.Error(), "discard") {
+				t.Errorf("beside %+v: %v", other, err)
+			}
+		}
+	}
+	f.Others[3] = Copy{Database: "a", Position: at(1006, 220)}
+	expect(t, "beside the cluster's data", f.Kept(1, upgraded), "node discard 1")
 }

@@ -93,6 +93,8 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 	says := func(words string) bool { return strings.Contains(text, strings.ReplaceAll(words, "#", id.String())) }
 	_, foreign := o.kept[id]
 	stopped := o.running(id) == nil
+	// This operator never wants the other data, so it goes when no node turns out to have the cluster's.
+	discard := says("`aiondb-ha node discard #`") || desperate && says("to go on with the data of node #,")
 	switch {
 	case says(core.ErrRemoved.Error()):
 		o.kill(id)
@@ -109,11 +111,11 @@ func (o *operator) follow(id protocol.NodeID, desperate bool) {
 		delete(o.kept, id)
 	case says("`aiondb-ha node replace #`"):
 		o.run("node replace", id)
-	case says("`aiondb-ha node discard #`") && o.identified:
+	case discard && o.identified:
 		if foreign || !says("different databases") {
 			o.run("node discard", id)
 		}
-	case says("`aiondb-ha node discard #`"): // which answers that the files have to be moved
+	case discard: // which answers that the files have to be moved
 		o.alter(id, func(d *contents) { d.wal = wal{} })
 		delete(o.kept, id)
 	case says("failover is paused"):
