@@ -121,7 +121,8 @@ func (db *DB) Condition() failover.Condition {
 	if db.role.Look().Primacy == nil {
 		c.Warnings = slices.Concat(db.portWatch.Warnings.Look(), c.Warnings)
 	}
-	c.Warnings = slices.Concat(db.archive.Warnings.Look(), c.Warnings, db.reviewer.Warnings.Look(), settings.Warnings)
+	c.Warnings = slices.Concat(db.archive.Warnings.Look(), c.Warnings, db.reviewer.Warnings.Look(),
+		db.gate.Warnings.Look(), settings.Warnings)
 	obstacle, update := db.updates.Look()
 	c.RestartFault, c.Warnings = obstacle, append(c.Warnings, update...)
 	c.Stream, c.StreamReason = db.mover.Way()

@@ -171,6 +171,7 @@ func TestFormerPrimary(t *testing.T) {
 	c.must(next, "SELECT pg_create_physical_replication_slot('backup', true)")
 	check(t, c.nodes[next-1].StopWrites(c.within()))
 	last := c.elect(4, others(next)...)
+	c.must(last, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = 'backup'")
 	c.demote(next, 4, last)
 	c.switchWAL(last)
 	c.switchWAL(last)
@@ -214,7 +215,10 @@ func TestLogicalSlotSurvives(t *testing.T) {
 	c.demote(1, 3, next)
 	c.untilAnswer(1, copied, "1")
 	c.untilAnswer(1, "SELECT count(*) FROM pg_replication_slots WHERE temporary", "0")
-	c.promote(4, 1)
+	check(t, c.nodes[next-1].StopWrites(c.within()))
+	if last := c.elect(4, 1, 2, 3); last != 1 { // a consumer gets nothing without a quorum
+		t.Fatalf("node %d has more WAL than node 1", last)
+	}
 	c.untilAnswer(1, unread, "1")
 }
 

@@ -63,6 +63,7 @@ type DB struct {
 	mover      *replica.Mover
 	owner      *primary.Owner
 	handover   *primary.Handover
+	gate       *primary.Gate
 	forwarder  *process.Forwarder // nil without Config.ForwardLog
 
 	running sync.WaitGroup
@@ -105,6 +106,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.running.Go(db.serveOrders)
 	db.running.Go(db.follower.Run)
 	db.running.Go(db.applier.Run)
+	db.running.Go(db.gate.Run)
 	db.running.Go(db.databases.Run)
 	db.every(pace.Poll, db.monitor.Sample)
 	db.every(pace.Poll, db.mover.Tend)
@@ -166,7 +168,8 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 
 	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores}
 	db.reviewer = &health.Reviewer{Role: r, Server: s, WAL: store.WAL, RepairRelay: db.repairRelay,
-		Peers: peers, Quick: quick, Chores: chores, TendSlots: slots.Tend, TendCopies: slots.TendCopies}
+		Peers: peers, Quick: quick, Chores: chores, TendSlots: slots.Tend}
+	db.gate = &primary.Gate{Role: r, Server: s, Quick: quick}
 	db.monitor = &health.Monitor{Role: r, Server: s, Store: store, Tenure: tenure, Relay: relay, Quick: quick,
 		Delayed: &db.reviewer.Delayed}
 	db.portWatch = &health.PortWatch{Role: r, Monitor: db.monitor}
@@ -184,7 +187,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Archive: db.archive, Relay: relay, Quick: quick, Chores: chores, Vitals: &db.monitor.Vitals, Slots: slots,
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
-		Slots: slots}
+		Slots: slots, OrderCopies: db.orderCopies}
 
 	host := stream.Host{Ready: s.Ready, Login: db.login, Observe: streams.Observe, EndSenders: streams.EndSenders,
 		Remind: streams.Remind, Distances: &s.Distances,

@@ -15,6 +15,7 @@
 // order; furnish connects them. Each owner in a room observes, lets a pure function decide, and takes one step:
 //
 //	primary.Owner     decide.Promotion  how the server becomes primary; planSlots keeps its slots in order
+//	primary.Gate      planGate          how far logical consumers may read
 //	replica.Follower  decide.Replica    how a replica comes to follow; only Follower.replace destroys data
 //	replica.Mover     decide.Way        whether its WAL goes directly or through the relay
 //	stream.Usher      decide.Turn       which replica may be without a stream

@@ -31,6 +31,8 @@ const (
 	nodeParameter             = "aiondb_ha.node"
 	reloadOrder, restartOrder = "reload", "restart"
 	recopyOrder               = "recopy"
+	// slotsOrder comes from a primary before it hands over.
+	slotsOrder = "slots"
 )
 
 // Reload makes the server of a node read its configuration, unless that has an error. dir is the
@@ -52,7 +54,7 @@ func Recopy(ctx context.Context, dir string) error {
 
 func (db *DB) orderRecopy() (err error) {
 	if reason := db.Contents().Foreign; reason != "" {
-		return errors.New(db.server.Keeps(reason))
+		return errors.New(db.server.Keeps(reason, db.role.Look().Target.Named()))
 	}
 	defer db.role.Wake.Ring()
 	db.role.Update(func(cur *role.Standing) {
@@ -118,17 +120,26 @@ func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 		return errors.New(reported.Message)
 	}
 	if pgwire.Unauthorized(err) || err == nil && !bytes.Equal(answer, stream.Obeyed) {
-		return errors.New("that node takes no orders: upgrade it")
+		return errors.New("that node takes no orders" + stream.UnknownOrder)
 	}
 	return err
+}
+
+// orderCopies has another node copy the slots of this primary now.
+func (db *DB) orderCopies(ctx context.Context, node protocol.NodeID) error {
+	return db.routeOrder(ctx, pgwire.NewStartup("user", process.ReplicationRole, "database", "postgres",
+		stream.OrderParameter, slotsOrder, nodeParameter, node.String()))
 }
 
 // obey carries out an order for this node.
 func (db *DB) obey(order string) error {
 	ctx, cancel := context.WithTimeout(db.role.Life, orderTimeout)
 	defer cancel()
+	if order == slotsOrder {
+		return db.owner.Slots.CopyNow(ctx)
+	}
 	if order != reloadOrder && order != restartOrder {
-		return fmt.Errorf("this node does not know the order %q: upgrade it", order)
+		return fmt.Errorf("this node does not know the order %q%s", order, stream.UnknownOrder)
 	}
 	if _, err := db.configurer.Configured(ctx); err != nil {
 		return err

@@ -189,3 +189,25 @@ func TestDamagedReplica(t *testing.T) {
 		c.position(3)
 	}
 }
+
+// The cluster does not go back because one node was restored to a point in time, and that node says so.
+func TestRecoveryTargetIsNotIgnoredSilently(t *testing.T) {
+	c := workingCluster(t, "")
+	backup := c.backUp(1, "backup")
+	c.must(1, "SELECT pg_create_restore_point('before'); DELETE FROM t")
+	owner := c.nodes[2].server.Account()
+	check(t, errors.Join(owner.WriteFile(backup+"/recovery.signal", nil),
+		owner.WriteFile(backup+"/postgresql.auto.conf", []byte("recovery_target_name = 'before'\n"))))
+	c.restore(3, func(data string) error { return os.Rename(backup, data) })
+	c.untilWarning(3, "ignores recovery_target_name")
+	c.untilWarning(3, "finish the restore without the nodes") // there is no primary yet
+
+	store := c.nodes[2].store
+	if err := store.NoteRestore(protocol.NewWriteQuorum([]protocol.NodeID{3}, nil)); err == nil ||
+		!strings.Contains(err.Error(), "is not finished") {
+		t.Errorf("the only node of a cluster would start on this data: %v", err)
+	}
+	c.demote(3, 2, 1)
+	c.untilRows(3, "0")
+	c.untilWarning(3, "ignores recovery_target_name")
+}

@@ -1,9 +1,16 @@
 package postgres
 
 import (
+	"context"
+	"errors"
+	"strings"
 	"testing"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // A replica lacks the last WAL files of the old primary. The new one has written a checkpoint after them, and restarts
@@ -35,4 +42,117 @@ func TestNewPrimaryHasTheWALOfALateReplica(t *testing.T) {
 	if !files.Exists(witness) {
 		t.Error("the replica has needed a copy of all data")
 	}
+}
+
+// A consumer that is behind finds its slot and its WAL on the next primary, and on the one after that.
+func TestPhysicalSlotSurvives(t *testing.T) {
+	c := workingCluster(t, "")
+	const restart = "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = 'site'"
+	const names = "SELECT string_agg(slot_name, ' ' ORDER BY slot_name) FROM pg_replication_slots " +
+		"WHERE slot_name NOT LIKE 'aiondb%'"
+	copyNow := func(id protocol.NodeID) {
+		t.Helper()
+		c.until("the copies", func() error { return c.nodes[id-1].owner.Slots.CopyNow(c.within()) })
+	}
+	c.must(3, "SELECT pg_create_physical_replication_slot('own')")
+	c.must(1, "SELECT pg_create_physical_replication_slot('site', true), pg_create_physical_replication_slot('1_idle')")
+	at := c.must(1, restart)[0][0]
+	c.switchWAL(1)
+	c.must(1, "CHECKPOINT; INSERT INTO t VALUES (2)")
+	c.untilRows(3, "2")
+	c.must(3, "CHECKPOINT") // a new slot there starts later than the original
+	c.untilAnswer(3, restart, at)
+	c.untilAnswer(3, names, "1_idle own site")
+
+	// The handover does not wait for the next comparison.
+	c.must(1, "SELECT pg_create_physical_replication_slot('new', true)")
+	check(t, c.nodes[0].PrepareHandover(c.within(), failover.Handover{To: 2, Progress: func(string) {}}))
+	if got := c.must(2, names)[0][0]; got != "1_idle new site" {
+		t.Fatalf("the successor has the slots %q", got)
+	}
+	copyNow(3)
+	check(t, c.nodes[0].StopWrites(c.within()))
+	c.reopen(3) // its copies are still known as such
+	if next := c.elect(3, 2, 3); next != 2 || c.must(2, restart)[0][0] != at {
+		t.Fatalf("node %d is primary, and its slot is at %s instead of %s", next, c.must(next, restart), at)
+	}
+	for _, id := range others(2) {
+		c.demote(id, 3, 2)
+	}
+	copyNow(1)
+	at = c.must(2, "SELECT end_lsn FROM pg_replication_slot_advance('site', pg_current_wal_flush_lsn())")[0][0]
+	c.must(2, "SELECT pg_drop_replication_slot('new'), pg_drop_replication_slot('1_idle'); INSERT INTO t VALUES (3)")
+	for id, want := range map[protocol.NodeID]string{1: "site", 3: "own site"} {
+		c.untilRows(id, "3")
+		copyNow(id)
+		if got := c.must(id, names+"; "+restart); got[0][0] != want || got[1][0] != at {
+			t.Errorf("node %d has %q, want %q at %s", id, got, want, at)
+		}
+	}
+}
+
+// syncingCluster returns a workingCluster whose primary has the failover slot changes.
+func syncingCluster(t *testing.T, settings string) *cluster {
+	if in, _ := process.Find(emptyCluster(t).bin); in.Major < 17 {
+		t.Skip("needs PostgreSQL 17 or later: make postgres-short")
+	}
+	c := workingCluster(t, "wal_level = logical\nsync_replication_slots = on\nautovacuum = off\n"+settings)
+	c.must(1, "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)")
+	return c
+}
+
+// The consumer goes on while one replica is down, and waits while both are. The operator's list of replicas, which is
+// wrong for every other primary, changes nothing.
+func TestLogicalSlotFollowsTheQuorum(t *testing.T) {
+	c := syncingCluster(t, "hot_standby_feedback = on\nsynchronized_standby_slots = 'aiondb_ha_node2, aiondb_ha_node3'")
+	const peek = "SELECT count(*) FROM pg_logical_slot_peek_changes('changes', NULL, NULL) WHERE data LIKE '%INSERT%'"
+	waits := func(id protocol.NodeID, why string) {
+		t.Helper()
+		const canceled = "57014"
+		if rows, err := c.query(id, "SET statement_timeout = 700; "+peek); !isCode(err, canceled) {
+			t.Fatalf("%s, the consumer gets %q, %v", why, rows, err)
+		}
+	}
+	check(t, c.nodes[2].Close())
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.untilAnswer(1, peek, "1")
+	check(t, c.nodes[0].PrepareHandover(c.within(), failover.Handover{To: 2, Progress: func(string) {}}))
+
+	check(t, c.nodes[1].Fence(c.within(), 3))
+	c.must(1, "SET synchronous_commit = local; INSERT INTO t VALUES (0)")
+	waits(1, "without a quorum")
+	c.must(1, "CHECKPOINT")
+	_, _ = c.nodes[0].quick.Query(c.within(), stepTimeout, "SELECT 1/0") // that drops the node's slot
+	waits(1, "after a checkpoint without a quorum")
+
+	c.kill(1)
+	c.reopen(3)
+	c.elect(3, 2, 3)
+	c.must(2, "INSERT INTO t VALUES (3)")
+	c.untilAnswer(2, peek, "2")
+
+	c.configure(2, "synchronized_standby_slots = 'aiondb_ha_node2, site'")
+	c.until("the operator's slot to count", func() error {
+		c.must(2, "INSERT INTO t VALUES (4)")
+		if _, err := c.query(2, "SET statement_timeout = 500; "+peek); err == nil {
+			return errors.New("the consumer does not wait")
+		}
+		return nil
+	})
+	c.must(2, "SELECT pg_create_physical_replication_slot('site', true); "+
+		"SELECT pg_replication_slot_advance('site', 'FFFFFFFF/0')")
+	c.must(2, peek)
+}
+
+// Without hot_standby_feedback, PostgreSQL copies no slot.
+func TestHandoverKeepsALogicalSlot(t *testing.T) {
+	c := syncingCluster(t, "")
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	defer cancel()
+	err := c.nodes[0].PrepareHandover(ctx, failover.Handover{To: 2, Progress: func(string) {}})
+	if err == nil || !strings.Contains(err.Error(), "not ready for the logical slots") {
+		t.Fatalf("a handover to a node without the slot: %v", err)
+	}
+	c.must(1, "SELECT pg_drop_replication_slot('changes')")
+	check(t, c.nodes[0].PrepareHandover(c.within(), failover.Handover{To: 2, Progress: func(string) {}}))
 }

@@ -133,7 +133,8 @@ func (f Facts) Kept(id protocol.NodeID, c Copy) error {
 	if why == "" {
 		return err
 	}
-	return fmt.Errorf("node %s keeps data that is not the cluster's, and follows no primary: %s; %s", id, f.foreign(c), why)
+	return fmt.Errorf("node %s keeps data that is not the cluster's, and follows no primary: %s; %s", id,
+		f.foreign(c), why)
 }
 
 // hasSource reports whether another node has data that the cluster can use.

@@ -93,6 +93,9 @@ func (c *Configurer) Prepare(ctx context.Context, l *process.Launch) (args []str
 	if err := l.ChooseLimits(ctx, c.Home); err != nil {
 		return nil, err
 	}
+	if ignored := IgnoredTarget(c.Home.Data()); ignored != "" {
+		c.Home.Log.Warn(ignored)
+	}
 	if _, err := c.Access.mapUser(); err != nil {
 		c.Home.Log.Warn("cannot add the user of this node to pg_ident.conf", "error", err)
 	}
@@ -102,10 +105,13 @@ func (c *Configurer) Prepare(ctx context.Context, l *process.Launch) (args []str
 // UnconfirmedFile exists while a former primary may have commits that the cluster loses. The guard then refuses reads.
 const UnconfirmedFile = "unconfirmed"
 
+// AwaitedSlots is the setting with the slots that the consumers of failover slots wait for.
+const AwaitedSlots = "synchronized_standby_slots"
+
 // parameters returns the names and values that the node needs. docs/postgresql-settings.md explains them.
 func parameters(s *process.Server, l process.Launch) []string {
 	slot, restore, timeline := "", "", "latest"
-	if l.SyncsSlots() {
+	if l.SyncsSlots() || strings.Contains(l.Configured["shared_preload_libraries"], "pg_failover_slots") { // both need one
 		slot = stream.MemberName(s.Node)
 	}
 	if c := l.CatchUp; c != nil {
@@ -127,6 +133,9 @@ func parameters(s *process.Server, l process.Launch) []string {
 		"wal_receiver_status_interval", "1s",
 		"restart_after_crash", "off",
 		"recovery_init_sync_method", process.SyncMethod,
+	}
+	if l.Gated() {
+		all = append(all, AwaitedSlots, stream.GateSlot)
 	}
 	if l.Programs.Major < 16 {
 		all = append(all, "promote_trigger_file", "")
@@ -167,4 +176,27 @@ func Args(dir string, more ...string) []string {
 		args = append(args, "-c", pair[0]+"="+pair[1])
 	}
 	return args
+}
+
+// PointInTime is the page that tells how to go on with restored data.
+const PointInTime = "docs/postgresql-maintenance.md#restoring-to-a-point-in-time"
+
+// IgnoredTarget returns a warning if the configuration in a directory has a recovery target, or "". Args overrides it.
+func IgnoredTarget(dir string) string {
+	text, _ := ReadSettings(dir, func(string) {}) // the start reports an error
+	if text = strings.ToLower(WithoutComments(text)); !strings.Contains(text, "recovery_target") {
+		return ""
+	}
+	var names []string
+	for _, kind := range []string{"", "_lsn", "_name", "_time", "_timeline", "_xid"} {
+		if value := Setting(text, "recovery_target"+kind); value != "" && (kind != "_timeline" || value != "latest") {
+			names = append(names, "recovery_target"+kind)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the node ignores %s in the server's files, and replays all of the cluster's WAL. To go back to a "+
+		"point in time, stop all nodes, restore again into a new directory, and let a new cluster adopt that: see %s. "+
+		"Otherwise remove the setting", strings.Join(names, ", "), PointInTime)
 }

@@ -177,7 +177,7 @@ func (st *Store) noteContinuation(led wal.Mark, end wal.End) error {
 
 // markForeign records for good that the data belongs to no timeline of the cluster.
 func (st *Store) markForeign(reason string) error {
-	st.Server.Log.Error(st.Server.Keeps(reason))
+	st.Server.Log.Error(st.Server.Keeps(reason, false))
 	return st.EditOrigin(func(o *Origin) { o.Foreign = reason })
 }
 

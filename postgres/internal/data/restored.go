@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -22,10 +23,17 @@ import (
 const copyLabel = "aiondb-ha copy"
 
 // NoteRestore takes the vote from a node whose data somebody has replaced by a base backup. The backup lacks writes
-// that the node has confirmed. The only node of a cluster has nobody to catch up with.
+// that the node has confirmed. The only node of a cluster has nobody to catch up with, so it refuses a restore that
+// still needs the archive.
 func (st *Store) NoteRestore(q protocol.WriteQuorum) error {
+	alone := slices.Equal(q.Nodes, []protocol.NodeID{st.Server.Node})
+	if alone && files.Exists(st.Server.DataPath("recovery.signal")) {
+		return fmt.Errorf("the restore in %s is not finished, and a node would neither read the archive nor stop at a "+
+			"recovery target: finish it without the node, and let a new cluster adopt it, see %s. To go on with only the "+
+			"WAL in pg_wal, remove recovery.signal", st.Server.Data(), conf.PointInTime)
+	}
 	label, err := os.ReadFile(st.Server.DataPath(process.LabelFile))
-	if errors.Is(err, os.ErrNotExist) || slices.Equal(q.Nodes, []protocol.NodeID{st.Server.Node}) {
+	if errors.Is(err, os.ErrNotExist) || alone {
 		return nil
 	} else if err != nil {
 		return err

@@ -48,7 +48,7 @@ func (s *Starter) Start(ctx context.Context, l process.Launch) (err error) {
 		if err := s.Store.noteChangesByHand(ctx); err != nil {
 			return err
 		} else if reason := s.Store.Look().Origin.Foreign; reason != "" {
-			return errors.New(s.Server.Keeps(reason))
+			return errors.New(s.Server.Keeps(reason, false))
 		} else if err := s.Store.WAL.Tidy(l.Unwanted); err != nil {
 			return err
 		}
@@ -156,13 +156,18 @@ func (t *Tenure) allConfirmed(end wal.End) bool {
 	return all
 }
 
-// LeftSlotsFile lists the slots that this node had when it was last primary.
-const LeftSlotsFile = "left-slots"
+const (
+	// LeftSlotsFile lists the slots that no user has made on this replica: those that it had when it was last primary, and
+	// the copies.
+	LeftSlotsFile = "left-slots"
+	// CopiedSlotsFile lists those of them that follow a physical slot of the primary.
+	CopiedSlotsFile = "copied-slots"
+)
 
 // noteLeftSlots records the slots of a server that was primary.
 func noteLeftSlots(home *process.Home) error {
 	paths, err := files.List(home.DataPath("pg_replslot"), "", "")
-	if err != nil {
+	if err = cmp.Or(err, files.Remove(home.Path(CopiedSlotsFile))); err != nil {
 		return err
 	}
 	var names []string

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -135,14 +136,19 @@ func (m *Monitor) Condition() failover.Condition {
 		c.Disconnected, c.CannotCommit = false, now.Primacy != nil
 	}
 	if reason := cmp.Or(held.Origin.Foreign, now.Foreign); reason != "" {
-		c.Fault, c.Disconnected = m.Server.Keeps(reason), false
+		c.Fault, c.Disconnected = m.Server.Keeps(reason, now.Target.Named()), false
 	}
 	if c.Fault == "" && now.Primacy != nil && v.uncounted > decide.Flow(faultAfter, v.distance) {
 		c.Warnings = append(c.Warnings, warnCatchUp)
 	}
 	if held.Restored() {
+		advice := "If neither the primary nor restore_command has the WAL, run: " + m.Server.RecopyCommand()
+		if !now.Target.Named() {
+			advice = "That needs a primary. If no other node has the data, finish the restore without the nodes, and let a " +
+				"new cluster adopt it: see " + conf.PointInTime
+		}
 		c.Warnings = append(c.Warnings, "the data is a restored backup, and this node has no vote until it has caught up. "+
-			"If neither the primary nor restore_command has the WAL, run: "+m.Server.RecopyCommand())
+			advice)
 	}
 	return c
 }

@@ -75,7 +75,6 @@ type Reviewer struct {
 	Peers         *session.Peers
 	Quick, Chores *session.Session
 	TendSlots     func(context.Context, role.Standing, process.Launch) (warnings []string, _ error)
-	TendCopies    func(role.Target, process.Launch) (lacking []string)
 
 	Warnings role.Shared[[]string]
 	Delayed  atomic.Bool // recovery_min_apply_delay is set
@@ -124,6 +123,9 @@ func (r *Reviewer) Review(ctx context.Context) {
 		r.Delayed.Store(!p.Launch.Undelayed &&
 			strings.ContainsAny(conf.Setting(text, "recovery_min_apply_delay"), "123456789"))
 	}
+	if ignored := conf.IgnoredTarget(s.Data()); ignored != "" {
+		warnings = append(warnings, ignored)
+	}
 	r.Warnings.Set(warnings)
 }
 
@@ -143,10 +145,6 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 	for _, name := range l.Raised() {
 		warnings = append(warnings, fmt.Sprintf("%s is %d instead of %s, because a primary had that much: when all "+
 			"nodes have the same value, restart them once more", name, l.Limits[name], l.Configured[name]))
-	}
-	if lacking := r.TendCopies(now.Target, l); len(lacking) > 0 {
-		warnings = append(warnings, fmt.Sprintf("a failover would lose the logical slot %s: PostgreSQL has not copied it "+
-			"to this server yet; if that lasts, let its consumer read on", strings.Join(lacking, ", ")))
 	}
 	if r.reviews%compareEvery == 1 || r.rival != "" {
 		r.rival = conf.DebianRival("/", r.Server.Port, r.Server.Data())

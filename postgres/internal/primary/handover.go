@@ -1,6 +1,7 @@
 package primary
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,17 +35,21 @@ type Handover struct {
 	Owner         *Owner
 	Usher         *stream.Usher
 	Slots         *Slots
+	// OrderCopies returns the result of Slots.CopyNow on another node.
+	OrderCopies func(context.Context, protocol.NodeID) error
 }
 
 // Prepare makes the shutdown short. It fails if the server would not start again, because each handover would then
-// cost the cluster a server, until no write finds a quorum. That comes last, because a node that shuts down goes on.
+// cost the cluster a server, until no write finds a quorum. It also fails if the successor lacks a logical slot. Both
+// errors come last, because a node that shuts down goes on.
 func (h *Handover) Prepare(ctx context.Context, plan failover.Handover) error {
 	h.Role.Update(func(cur *role.Standing) { cur.Planned = role.Planned{To: plan.To, Stays: plan.To == protocol.NoNode} })
 	h.Slots.holdWAL(ctx)
+	lack := h.awaitCopies(ctx, plan)
 	if err := h.checkpoint(ctx, plan); err != nil {
 		return err
 	}
-	return process.FindUpdate(h.Server).Obstacle
+	return cmp.Or(process.FindUpdate(h.Server).Obstacle, lack)
 }
 
 // checkpoint writes checkpoints until they are quick or get no quicker, so that the one of the shutdown is short.

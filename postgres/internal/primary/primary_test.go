@@ -70,7 +70,7 @@ func TestPlanAnchor(t *testing.T) {
 		needed != (horizon{0x200, 1<<32 + 3}) {
 		t.Errorf("the replica lacks %q, and needs %+v", lacking, needed)
 	}
-	if lacking, needed := planAnchor(copies, nil, hasWAL); len(lacking) != 1 || needed != (horizon{}) {
-		t.Errorf("without an answer of the primary: %q, %+v", lacking, needed)
+	if lacking, needed := planAnchor(copies, nil, hasWAL); len(lacking) != 0 || needed != (horizon{}) {
+		t.Errorf("for a primary without slots: %q, %+v", lacking, needed)
 	}
 }

@@ -1,14 +1,16 @@
 package primary
 
 import (
+	"cmp"
 	"context"
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
@@ -30,22 +32,35 @@ const (
 	spareSlots = 2
 )
 
-// Slots keeps WAL for the members, and helps a replica to copy logical slots.
+// Slots keeps WAL for the members, and gives a replica the slots of the primary's users. It is safe for
+// concurrent use.
 type Slots struct {
 	Role   *role.State
 	Server *process.Server
 	Peers  *session.Peers
 	Chores *session.Session
 
-	anchor anchor // owned by TendCopies
+	tending  sync.Mutex // guards the rest, and the files with the names of slots
+	compared comparison
+	anchor   anchor
 }
 
 // slot is a row of pg_replication_slots. PostgreSQL allows only letters, digits and underscores in a name.
 type slot struct {
 	name                    string
 	logical, active         bool
+	temporary, invalid      bool
 	failover, synced, holds bool         // holds: it keeps VACUUM from removing rows
 	restart                 protocol.LSN // 0: it keeps no WAL
+}
+
+// ofUser reports whether a slot is neither a node's, nor one that ends with its session.
+func (s slot) ofUser() bool { return !s.temporary && !strings.HasPrefix(s.name, stream.MemberPrefix) }
+
+func dropSlot(name string) string { return "SELECT pg_drop_replication_slot('" + name + "')" }
+
+func advanceSlot(name string, to protocol.LSN) string {
+	return fmt.Sprintf("SELECT pg_replication_slot_advance('%s', '%s')", name, wal.FormatLSN(to))
 }
 
 // slotView is what decides about the slots of a server.
@@ -56,21 +71,26 @@ type slotView struct {
 	limit   protocol.LSN
 	members map[string]protocol.LSN // the slots that should exist, with how far their nodes are; 0: unknown
 	left    []string                // see LeftSlotsFile; empty unless another node is primary
+	copied  []string                // see CopiedSlotsFile; likewise
 	primary bool
 	syncs   bool // sync_replication_slots is on
+	gated   bool // see Gate
+	trusted bool // replicas can ask for the slots
 }
+
+// floor returns the oldest WAL within the limit.
+func (v slotView) floor() protocol.LSN { return v.end - min(v.end, v.limit) }
 
 // planSlots returns the statements that bring the slots in order, and the warnings about them.
 //
 // The node advances the slots of members itself. So a failover waits for no slot, and the bound applies to
 // these slots only, unlike max_slot_wal_keep_size.
 func planSlots(v slotView) (statements, warnings []string) {
-	floor := v.end - min(v.end, v.limit)
-	drop := func(s slot) { statements = append(statements, "SELECT pg_drop_replication_slot('"+s.name+"')") }
+	floor := v.floor()
+	drop := func(s slot) { statements = append(statements, dropSlot(s.name)) }
 	advance := func(s slot, to protocol.LSN) {
 		if s.restart != 0 && to > s.restart {
-			statements = append(statements, fmt.Sprintf("SELECT pg_replication_slot_advance('%s', '%s')", s.name,
-				wal.FormatLSN(to)))
+			statements = append(statements, advanceSlot(s.name, to))
 		}
 	}
 	missing := maps.Clone(v.members)
@@ -78,11 +98,11 @@ func planSlots(v slotView) (statements, warnings []string) {
 		reached, wanted := v.members[s.name]
 		delete(missing, s.name)
 		member, left := strings.HasPrefix(s.name, stream.MemberPrefix+"node"), slices.Contains(v.left, s.name) && !s.synced
+		if risk := v.risk(s); risk != "" {
+			warnings = append(warnings, risk)
+		}
 		switch {
-		case v.primary && s.logical && (!s.failover || !v.syncs):
-			warnings = append(warnings, fmt.Sprintf("the logical slot %s is lost in a failover: to keep it takes "+
-				"PostgreSQL 17 or later, a slot with the option failover, and sync_replication_slots = on", s.name))
-		case s.active:
+		case s.active || s.temporary || slices.Contains(v.copied, s.name):
 		case member && (!wanted || s.restart == 0 || s.holds && s.restart < floor):
 			drop(s)
 		case member:
@@ -106,18 +126,34 @@ func planSlots(v slotView) (statements, warnings []string) {
 	return statements, warnings
 }
 
+// risk returns what a failover would do to the consumer of a primary's slot, or "".
+func (v slotView) risk(s slot) string {
+	switch {
+	case !v.primary || !s.ofUser():
+	case s.logical && (!s.failover || !v.syncs):
+		return "the logical slot " + s.name + " is lost in a failover: to keep it takes PostgreSQL 17 or later, a slot " +
+			"with the option failover, and sync_replication_slots = on"
+	case s.logical && !v.gated:
+		return "the consumer of the slot " + s.name + " can get a commit that a failover removes, or wait for ever if " +
+			"synchronized_standby_slots names a node: the node keeps that setting right from PostgreSQL 17.7 and 18.1 on"
+	case !s.logical && !v.trusted:
+		return "the physical slot " + s.name + " is lost in a failover: replicas copy slots only with TrustListener"
+	}
+	return ""
+}
+
 // askSlots fills in what the server knows of a view.
 func askSlots(ctx context.Context, chores *session.Session, v *slotView) error {
-	synchronized := "failover, synced"
+	synchronized := "failover, synced, invalidation_reason IS NOT NULL"
 	if chores.Server.Programs().Major < 17 {
-		synchronized = "false, false"
+		synchronized = "false, false, wal_status = 'lost' AND restart_lsn IS NULL"
 	}
 	rows, err := chores.Query(ctx, pace.Patience, `SELECT
 		CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
 		current_setting('max_replication_slots'),
 		pg_size_bytes(nullif(current_setting('aiondb_ha.slot_limit', true), ''));
-		SELECT slot_name, slot_type = 'logical', active, `+synchronized+`, coalesce(xmin, catalog_xmin), restart_lsn
-		FROM pg_replication_slots WHERE NOT temporary ORDER BY 1`)
+		SELECT slot_name, slot_type = 'logical', active, `+synchronized+`, coalesce(xmin, catalog_xmin), restart_lsn,
+		temporary FROM pg_replication_slots ORDER BY 1`)
 	if err != nil {
 		return err
 	}
@@ -127,28 +163,52 @@ func askSlots(ctx context.Context, chores *session.Session, v *slotView) error {
 	}
 	for _, r := range rows[1:] {
 		v.slots = append(v.slots, slot{name: r[0], logical: r[1] == "t", active: r[2] == "t", failover: r[3] == "t",
-			synced: r[4] == "t", holds: r[5] != "", restart: wal.LSNOrZero(r[6])})
+			synced: r[4] == "t", invalid: r[5] == "t", holds: r[6] != "", restart: wal.LSNOrZero(r[7]), temporary: r[8] == "t"})
 	}
 	return nil
 }
 
-// Tend observes the slots, and carries out planSlots.
+// Tend observes the slots, and carries out planSlots and planCopies. It returns the warnings about them.
 func (sl *Slots) Tend(ctx context.Context, now role.Standing, l process.Launch) ([]string, error) {
-	s, chores := sl.Server, sl.Chores
-	v := slotView{primary: now.Primacy != nil, syncs: l.SyncsSlots(), members: map[string]protocol.LSN{}}
+	sl.tending.Lock()
+	defer sl.tending.Unlock()
+	return sl.tend(ctx, now, l)
+}
+
+func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) ([]string, error) {
+	s, chores, t := sl.Server, sl.Chores, now.Target
+	v := slotView{primary: now.Primacy != nil, syncs: l.SyncsSlots(), gated: l.Gated(), trusted: sl.Peers.Trusted,
+		members: map[string]protocol.LSN{}}
+	follows := !v.primary && t.Named() && t.Established
+	if sl.compared.target != t.Current || sl.compared.server != s.Current() || !follows {
+		sl.compared = comparison{}
+	}
+	var originals map[string]slot
+	var logical [][]string
+	if follows && v.trusted && !time.Now().Before(sl.compared.due) {
+		var err error
+		if originals, logical, err = sl.askOriginals(t, l); err != nil { // a primary that does not answer is another fault
+			sl.compared = comparison{target: t.Current, server: s.Current(), due: time.Now().Add(retryAfter(err)),
+				warnings: sl.compared.warnings}
+		}
+	}
 	if err := askSlots(ctx, chores, &v); err != nil {
 		return nil, err
 	}
 	reached := func(protocol.NodeID) protocol.LSN { return v.end - min(v.end, replicaMargin) }
+	var copies copyPlan
+	var unsaved error // a full disk must not keep the node from releasing WAL
 	if v.primary {
 		all, err := chores.Senders(ctx, now.Quorum)
 		if err != nil {
 			return nil, err
 		}
 		reached = all.Flushed
-	} else if now.Target.Named() && now.Target.Established {
-		if err := sl.loadLeftSlots(&v); err != nil {
-			return nil, err
+	} else if follows {
+		unsaved = sl.loadNames(&v)
+		copies = planCopies(v, originals, sl.hasWAL)
+		if unsaved = cmp.Or(unsaved, sl.saveNames(&v, v.left, copies.names)); unsaved != nil {
+			originals, copies = nil, planCopies(v, nil, sl.hasWAL)
 		}
 	}
 	for _, id := range now.Quorum.Nodes {
@@ -157,18 +217,52 @@ func (sl *Slots) Tend(ctx context.Context, now role.Standing, l process.Launch) 
 		}
 	}
 	statements, warnings := planSlots(v)
+	err := sl.carryOut(ctx, now, append(statements, copies.statements...), copies.placed)
+	if err == nil && originals != nil {
+		err = sl.noteComparison(t, l, logical, copies.warnings)
+	}
+	if unsaved != nil {
+		warnings = append(warnings, "this replica copies no slots, because it cannot record their names: "+unsaved.Error())
+	}
+	return append(warnings, sl.compared.warnings...), err
+}
+
+// carryOut runs statements and places slots, until the role of the server changes.
+func (sl *Slots) carryOut(ctx context.Context, now role.Standing, statements []string, placed []slot) error {
 	for _, statement := range statements {
 		if sl.Role.Look().Primacy != now.Primacy {
-			break
+			return nil
 		}
-		if _, err := chores.Query(ctx, pace.Patience, statement); err != nil {
-			return warnings, err
+		if _, err := sl.Chores.Query(ctx, pace.Patience, statement); err != nil {
+			return err
 		}
 		if strings.Contains(statement, "pg_drop") {
 			sl.Server.Log.Info("dropped a replication slot", "statement", statement)
 		}
 	}
-	return warnings, nil
+	for _, s := range placed {
+		if err := sl.place(now.Target.Current, s); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// noteComparison completes a look at the primary's slots with the logical ones.
+func (sl *Slots) noteComparison(t role.Target, l process.Launch, logical [][]string, warnings []string) (err error) {
+	var lacking []string
+	if l.SyncsSlots() {
+		if lacking, err = sl.tendLogical(t, logical); err != nil {
+			return err
+		}
+	}
+	due := time.Now().Add(compareAfter)
+	if len(lacking) > 0 {
+		due, warnings = time.Now(), append(warnings, describeLack(lacking))
+	}
+	sl.compared = comparison{target: t.Current, server: sl.Server.Current(), due: due, answered: true, warnings: warnings,
+		lacking: lacking}
+	return nil
 }
 
 // holdWAL makes the slots of the members before a checkpoint of the primary. A server that has just started lacks them,
@@ -179,127 +273,34 @@ func (sl *Slots) holdWAL(ctx context.Context) {
 	}
 }
 
-// loadLeftSlots reads the names of left slots, and forgets those that are gone, because they may be used again.
-func (sl *Slots) loadLeftSlots(v *slotView) error {
-	if err := sl.Server.Load(data.LeftSlotsFile, &v.left); err != nil || len(v.left) == 0 {
+// loadNames reads which slots are not the replica's own, and forgets those that are gone, because their names may be
+// used again.
+func (sl *Slots) loadNames(v *slotView) error {
+	if err := errors.Join(sl.Server.Load(data.LeftSlotsFile, &v.left),
+		sl.Server.Load(data.CopiedSlotsFile, &v.copied)); err != nil {
 		return err
 	}
-	v.left = slices.DeleteFunc(v.left, func(name string) bool {
+	left := slices.DeleteFunc(slices.Clone(v.left), func(name string) bool {
 		return !slices.ContainsFunc(v.slots, func(s slot) bool { return s.name == name })
 	})
-	return sl.Server.Save(data.LeftSlotsFile, v.left)
+	return sl.saveNames(v, left,
+		slices.DeleteFunc(slices.Clone(v.copied), func(name string) bool { return !slices.Contains(left, name) }))
 }
 
-// PostgreSQL starts its copy of a logical slot at the replica's present transaction and checkpoint, and keeps it
-// temporary until the original has got that far. So the slot of a consumer that is away would never be copied.
-// But a copy starts no later than the replica's other slots. The node therefore holds a temporary slot, the anchor,
-// at the position of the original. The catalog rows are still there, because the original has kept them on the primary.
-const (
-	anchorSlot = stream.MemberPrefix + "anchor"
-	// anchorFor limits the life of an anchor. PostgreSQL starts the worker that copies slots at most every 10 s.
-	anchorFor = 4 * pace.Patience
-
-	// originals lists the slots that replicas should have, with catalog_xmin as a transaction ID of 64 bits. For
-	// that, next only has to be later by less than 2^32.
-	originals = `SELECT slot_name, restart_lsn, next - ((next - catalog_xmin::text::int8) & 4294967295)
-		FROM pg_replication_slots, (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8 + 1073741824) n(next)
-		WHERE failover AND NOT temporary AND invalidation_reason IS NULL AND confirmed_flush_lsn IS NOT NULL ORDER BY 1`
-)
-
-// anchor is the life of that slot. The zero value has ended.
-type anchor struct {
-	held    context.Context
-	release context.CancelFunc
-}
-
-// horizon is the oldest WAL and the oldest catalog rows that slots need.
-type horizon struct {
-	restart protocol.LSN
-	xmin    uint64
-}
-
-// TendCopies returns the primary's failover slots that this replica lacks, and helps PostgreSQL to copy them.
-func (sl *Slots) TendCopies(t role.Target, l process.Launch) (lacking []string) {
-	if !t.Named() || !l.SyncsSlots() {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(t.Current, sl.Server.Distances.To(t.Primary).Work())
-	defer cancel()
-	own, err := sl.Chores.Query(ctx, pace.Patience,
-		"SELECT slot_name, temporary OR invalidation_reason IS NOT NULL FROM pg_replication_slots WHERE synced")
-	if err != nil {
-		return nil
-	}
-	var theirs [][]string
-	if sl.Peers.Trusted {
-		theirs, _ = sl.Peers.Ask(ctx, t.Peer(), originals) // a primary that does not answer is another fault
-	}
-	lacking, needed := planAnchor(own, theirs, func(at protocol.LSN) bool { return wal.Has(sl.Server.Data(), at) })
-	switch held := sl.anchor.held != nil && sl.anchor.held.Err() == nil; {
-	case held && needed == horizon{}:
-		sl.anchor.release()
-	case !held && needed != horizon{}:
-		sl.anchor.held, sl.anchor.release = context.WithTimeout(t.Current, anchorFor)
-		if err := sl.setAnchor(ctx, needed); err != nil {
-			sl.anchor.release()
-			sl.Server.Log.Debug("cannot help PostgreSQL to copy logical slots", "slots", lacking, "error", err)
+// saveNames changes those names in a view and in the files. Each copy is among the left slots too, so that an earlier
+// release drops it at the limit.
+func (sl *Slots) saveNames(v *slotView, left, copied []string) error {
+	left = slices.Compact(slices.Sorted(slices.Values(slices.Concat(left, copied))))
+	if !slices.Equal(left, v.left) {
+		if err := sl.Server.Save(data.LeftSlotsFile, left); err != nil {
+			return err
 		}
 	}
-	return lacking
-}
-
-// planAnchor compares the copies of a replica with the rows of originals. It returns those that are missing or
-// unusable, and what they need as far as the replica has their WAL.
-func planAnchor(copies, theirs [][]string, hasWAL func(protocol.LSN) bool) (lacking []string, needed horizon) {
-	usable := map[string]bool{}
-	for _, row := range copies {
-		if usable[row[0]] = row[1] == "f"; !usable[row[0]] {
-			lacking = append(lacking, row[0])
+	if !slices.Equal(copied, v.copied) {
+		if err := sl.Server.Save(data.CopiedSlotsFile, copied); err != nil {
+			return err
 		}
 	}
-	for _, row := range theirs {
-		if len(row) != 3 || usable[row[0]] {
-			continue
-		}
-		lacking = append(lacking, row[0])
-		xmin, err := strconv.ParseUint(row[2], 10, 64)
-		if restart := wal.LSNOrZero(row[1]); err == nil && hasWAL(restart) {
-			if needed == (horizon{}) {
-				needed = horizon{protocol.MaxLSN, math.MaxUint64}
-			}
-			needed = horizon{min(needed.restart, restart), min(needed.xmin, xmin)}
-		}
-	}
-	slices.Sort(lacking)
-	return slices.Compact(lacking), needed
-}
-
-// setAnchor creates the anchor, and makes PostgreSQL begin its copies again. Only the reports of a standby can
-// move a slot back, so the node sends those.
-func (sl *Slots) setAnchor(ctx context.Context, h horizon) error {
-	conn, err := sl.Chores.Connect(ctx, "replication", "true")
-	if err != nil {
-		return err
-	}
-	defer context.AfterFunc(sl.anchor.held, func() { _ = conn.Close() })
-	rows, err := conn.Query(ctx, "IDENTIFY_SYSTEM")
-	if err != nil {
-		return err
-	}
-	if _, err := conn.Query(ctx, "CREATE_REPLICATION_SLOT "+anchorSlot+" TEMPORARY PHYSICAL"); err != nil {
-		return err
-	}
-	// Neither call can fail, because the sizes are fixed.
-	reply, _ := binary.Append([]byte{'r'}, binary.BigEndian, struct {
-		written, flushed, replayed, time protocol.LSN
-		asks                             bool
-	}{written: h.restart, flushed: h.restart})
-	feedback, _ := binary.Append([]byte{'h'}, binary.BigEndian, struct{ time, xmin, catalogXmin uint64 }{
-		catalogXmin: h.xmin<<32 | h.xmin>>32}) // the epoch comes last
-	if err := conn.Copy(ctx, "START_REPLICATION SLOT "+anchorSlot+" "+rows[0][2], reply, feedback); err != nil {
-		return err
-	}
-	_, err = sl.Chores.Query(ctx, pace.Patience,
-		"SELECT pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'slotsync worker'")
-	return err
+	v.left, v.copied = left, copied
+	return nil
 }

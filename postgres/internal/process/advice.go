@@ -20,10 +20,16 @@ var (
 		`\b(base|global|pg_(wal|xact|multixact|subtrans|twophase|logical|replslot|commit_ts|notify|serial|snapshots))[/"]`)
 )
 
-// Keeps returns the message for data that this node does not give up.
-func (h *Home) Keeps(reason string) string {
-	return fmt.Sprintf("this node keeps the data in %s and stops PostgreSQL: %s. If another node has the right data, "+
-		"set this aside and copy that with: aiondb-ha node discard %d", h.Data(), reason, h.Node)
+// Keeps returns the message for data that this node does not give up. Without a primary, it may be the only good copy.
+func (h *Home) Keeps(reason string, hasPrimary bool) string {
+	text := fmt.Sprintf("this node keeps the data in %s and stops PostgreSQL: %s. To go on with this data, as after "+
+		"pg_upgrade or a restore, stop all nodes and let a new cluster adopt it: see "+
+		"docs/postgresql-maintenance.md#going-on-with-that-data", h.Data(), reason)
+	if hasPrimary {
+		text += fmt.Sprintf(". If the primary has the right data, set this aside and copy that with: aiondb-ha node "+
+			"discard %d", h.Node)
+	}
+	return text
 }
 
 // RecopyCommand returns how an operator orders a new copy of the data.

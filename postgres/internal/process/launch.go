@@ -95,6 +95,13 @@ func (l Launch) Raised() []string {
 // SyncsSlots reports whether PostgreSQL copies the logical slots of the primary, which needs a physical one.
 func (l Launch) SyncsSlots() bool { return l.Configured["sync_replication_slots"] == "on" }
 
+// Gated reports whether synchronized_standby_slots names stream.GateSlot. Before 17.7 and 18.1, parallel queries fail
+// while a slot in that setting is missing.
+func (l Launch) Gated() bool {
+	in := l.Programs
+	return in.Major > 18 || in.Major == 18 && in.Minor >= 1 || in.Major == 17 && in.Minor >= 7
+}
+
 // CatchUp is how a server with a restored backup starts. It holds for one primary.
 type CatchUp struct {
 	Epoch protocol.Epoch

@@ -270,7 +270,7 @@ func (f *Follower) observeServer(r *Round) {
 func (f *Follower) object(reason string) bool {
 	if reason != "" && f.Role.Look().Foreign == "" {
 		f.Role.Update(func(cur *role.Standing) { cur.Foreign = reason })
-		f.Server.Log.Error(f.Server.Keeps(reason))
+		f.Server.Log.Error(f.Server.Keeps(reason, true))
 	}
 	return reason != ""
 }

@@ -13,6 +13,9 @@ import (
 // MemberPrefix begins the names of the nodes' WAL senders and slots. Many other standbys are called node1.
 const MemberPrefix = "aiondb_ha_"
 
+// GateSlot is the slot in synchronized_standby_slots. A primary's node moves it to where the write quorum is.
+const GateSlot = MemberPrefix + "quorum"
+
 // uncountedSuffix is appended to the name of a receiver that the primary must not count.
 const uncountedSuffix = "_joins"
 

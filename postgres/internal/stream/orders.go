@@ -9,6 +9,9 @@ import (
 // OrderParameter has the order in what looks like the start of a session.
 const OrderParameter = "aiondb_ha.order"
 
+// UnknownOrder ends the error about a node of an earlier release, which does not know an order.
+const UnknownOrder = ": upgrade it"
+
 // Obeyed is the answer to an order that was carried out. A server sends more before it is ready.
 var Obeyed = pgwire.Message('Z', []byte{'I'})
 
