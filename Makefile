@@ -302,7 +302,7 @@ flap-test: build ## run ten minutes with six busy processes per core (PROFILE=ca
 		--busy $$((6 * $(CORES)))
 
 PERCENT ?= 100
-DISTANCE ?= Layouts|RoundTripsOfFailovers|WritesFollowTheDelay
+DISTANCE ?= Layouts|RoundTripsOfFailovers|WritesFollowTheDelay|SecondSite
 
 .PHONY: distance-test
 distance-test: ## run SQL servers in each layout without set timeouts, for an hour (PERCENT=10, DISTANCE=Layouts/far)

@@ -16,8 +16,8 @@ import (
 
 // MemberOptions are the options of a change of the cluster's members.
 type MemberOptions struct {
-	// Replica adds a node that never gets a vote. Its database follows the primary, and it never
-	// becomes primary. A later AddMember without Replica gives it a vote.
+	// Replica adds a node without a vote. Its database follows the primary, and it does not become primary. A later
+	// AddMember without Replica gives it a vote, and one with Replica takes the vote from a voter. So does Move.
 	Replica bool
 	// AcceptRisk permits a change after which the loss of one more voter stops all writes.
 	AcceptRisk bool
@@ -89,6 +89,18 @@ func (n *Node) ReplaceMember(ctx context.Context, id protocol.NodeID, o MemberOp
 // ReplaceMember implements httpapi.Backend.
 func (b backend) ReplaceMember(ctx context.Context, m api.Replace) error {
 	return b.Node.ReplaceMember(ctx, m.Node, MemberOptions{AcceptRisk: m.AcceptRisk, Reason: m.Reason})
+}
+
+// Move orders that exactly some members vote, and that one of them is primary. The others go on as replicas without a
+// vote, and no write is lost. Move returns when a quorum has stored the order, which replaces an earlier one.
+// Status.Move is set until the order is carried out. The errors are those of AddMember, and o.Replica has no effect.
+func (n *Node) Move(ctx context.Context, to []protocol.NodeID, o MemberOptions) error {
+	return n.core.Members.Move(ctx, to, n.memberOptions(ctx, o))
+}
+
+// Move implements httpapi.Backend.
+func (b backend) Move(ctx context.Context, m api.Move) error {
+	return b.Node.Move(ctx, m.To, MemberOptions{AcceptRisk: m.AcceptRisk, Reason: m.Reason})
 }
 
 // others returns the IDs of all other nodes that this one can look up.

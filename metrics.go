@@ -51,6 +51,7 @@ func (b backend) Metrics() []metrics.Sample {
 	gauge("uptime_seconds", "Seconds since the node was started.", float64(s.UptimeMS)/1000)
 
 	flag("paused", "An operator has paused failover", s.Rules.Pause != nil)
+	flag("moving", "A move of the cluster is ordered, and not done", s.Move != nil)
 	flag("maintenance", "An operator keeps this node from becoming primary",
 		slices.ContainsFunc(s.Rules.Maintenance, func(m api.NodeMark) bool { return m.NodeID == s.NodeID }))
 	flag("witness", "This node is a voter without data", b.config.Witness)
@@ -87,7 +88,28 @@ func (b backend) Metrics() []metrics.Sample {
 			float64(cert.ExpiresS))
 		flag("api_certificate_fault", "A newer certificate of the API cannot be used", cert.Fault != "")
 	}
-	return slices.Concat(samples, conditionMetrics(s.Condition), b.failoverMetrics())
+	return slices.Concat(samples, conditionMetrics(s.Condition), replicaMetrics(s.Replicas), b.failoverMetrics())
+}
+
+// replicaMetrics returns the metrics of the members without a vote. An unknown loss is infinite, so that it raises the
+// same alert as a large one.
+func replicaMetrics(all []api.Replica) (samples []metrics.Sample) {
+	for _, r := range all {
+		connected, loss := 0.0, math.Inf(1)
+		if r.Connected {
+			connected = 1
+		}
+		if r.LossMS != nil {
+			loss = float64(*r.LossMS) / 1e3
+		}
+		node := map[string]string{"node": r.NodeID.String()}
+		samples = append(samples,
+			metrics.Sample{Name: "aiondb_ha_replica_connected", Type: "gauge", Labels: node, Value: connected,
+				Help: "The replica without a vote is not cut off (1 or 0)."},
+			metrics.Sample{Name: "aiondb_ha_replica_loss_seconds", Type: "gauge", Labels: node, Value: loss,
+				Help: "Seconds of commits that the replica without a vote lacks at most, +Inf if unknown."})
+	}
+	return samples
 }
 
 // failoverMetrics returns the metrics with labels: those by node, by cause and by step.

@@ -34,6 +34,7 @@ type modelDatabase struct {
 	follows  Demotion
 	reports  Condition
 	writing  time.Time // start of the failure; zero: none
+	confirm  func()    // Promotion.Acknowledging, which the model does not call
 }
 
 func (d *modelDatabase) Position(context.Context) (protocol.Position, error) {
@@ -55,7 +56,7 @@ func (d *modelDatabase) Promote(_ context.Context, p Promotion) error {
 	if p.Epoch < d.floor {
 		return fmt.Errorf("epoch %d is fenced off by %d", p.Epoch, d.floor)
 	}
-	d.primary = p.Epoch
+	d.primary, d.confirm = p.Epoch, p.Acknowledging
 	return nil
 }
 

@@ -21,6 +21,9 @@ func restartRisk(s survey) (risk string, of protocol.NodeID) {
 		return fmt.Sprintf("node %s cannot use its new secrets or certificates, and would not start", s.NodeID),
 			protocol.NoNode // the others have probably got the same files
 	}
+	if s.Move != nil {
+		return "the voters change, until the move is done", protocol.NoNode
+	}
 	t := succession.Table{Local: s.NodeID, Primary: s.Primary, Paused: s.Rules.Pause != nil,
 		Nodes: map[protocol.NodeID]succession.Node{}, Pinned: !s.Timing.Automatic,
 		CheckTimeout: time.Duration(s.Timing.HealthCheckTimeoutMS) * time.Millisecond}

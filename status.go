@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -85,6 +86,10 @@ func (n *Node) Status() Status {
 			s.Quorum.Reachable++
 		}
 	}
+	s.Replicas = replicas(n.core.Replicas.All())
+	if move, step, pending := n.core.Members.Moving(); pending {
+		s.Move = &api.PendingMove{To: move.Voters, Step: step, Mark: api.Mark(move.Mark)}
+	}
 	s.Warnings = []string{} // in JSON an empty list, not null
 	nodes, readiness := n.Nodes(), n.readiness()
 	for _, w := range warnings {
@@ -106,6 +111,17 @@ func (n *Node) Status() Status {
 		s.Blocked += fmt.Sprintf("; %s has a different cluster secret: set the same one on all nodes", peer)
 	}
 	return s
+}
+
+func replicas(known []core.Replica) (all []api.Replica) {
+	for _, r := range known {
+		one := api.Replica{NodeID: r.Node, Connected: !r.Cut}
+		if r.Loss != nil {
+			one.LossMS = new(r.Loss.Milliseconds())
+		}
+		all = append(all, one)
+	}
+	return all
 }
 
 // Rules returns the rules for failover that this node knows.

@@ -72,6 +72,9 @@ var warnings = []struct {
 		}},
 	{[]string{"node … has no vote yet", "node … is being removed"},
 		func(n *Node, _ survey) []string { return n.core.Members.Pending() }},
+	{[]string{"the cluster moves to the nodes …", "node …, a replica without a vote, is cut off",
+		"node …, a replica without a vote, is far behind"},
+		func(_ *Node, s survey) []string { return siteWarnings(s.Status) }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
 		"node … cannot become primary"}, func(n *Node, _ survey) []string { return n.core.Custodian.Troubles() }},
 	{[]string{"node … runs a version that is too old"},
@@ -203,6 +206,25 @@ func gossipWarnings(now time.Time, voters []protocol.NodeID, members []gossip.Me
 	return warnings
 }
 
+// siteWarnings describes a pending move, and the replicas without a vote that would not save the latest commits. The
+// texts have no figure that changes, so that the dashboard lists each once for all nodes.
+func siteWarnings(s Status) (warnings []string) {
+	if m := s.Move; m != nil {
+		warnings = append(warnings, fmt.Sprintf("the cluster moves to the nodes %s: %s", protocol.ListNodes(m.To), m.Step))
+	}
+	for _, r := range s.Replicas {
+		begin := fmt.Sprintf("node %s, a replica without a vote, is ", r.NodeID)
+		if !r.Connected {
+			warnings = append(warnings, begin+"cut off, so a disaster would lose the commits since then: start it, or "+
+				"repair the link between the sites")
+		} else if r.LossMS != nil && *r.LossMS > pace.PatienceLong.Milliseconds() && s.Primary != protocol.NoNode {
+			warnings = append(warnings, begin+fmt.Sprintf("far behind, so a disaster would lose over %v of commits: check "+
+				"its database, and the bandwidth of its link", pace.PatienceLong))
+		}
+	}
+	return warnings
+}
+
 // logFault returns why the Raft log takes no entries after its files were changed, or "".
 func (n *Node) logFault() string {
 	if err := n.files.Log.Fault(); err != nil {
@@ -286,5 +308,11 @@ func listDiffers(listed int, voters []protocol.NodeID, changes []fsm.MemberChang
 func (n *Node) listWarning() string {
 	var changes []fsm.MemberChange
 	n.core.FSM.Read(func(s *fsm.State) { changes = s.MemberChanges() })
-	return listDiffers(len(n.config.Nodes), n.core.Consensus.Voters(), changes)
+	voters := n.core.Consensus.Voters()
+	for id := range n.core.Consensus.Addresses() {
+		if !slices.Contains(voters, id) { // a founder may have given up its vote
+			changes = append(changes, fsm.MemberChange{NodeID: id})
+		}
+	}
+	return listDiffers(len(n.config.Nodes), voters, changes)
 }

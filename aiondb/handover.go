@@ -7,6 +7,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
@@ -52,6 +53,11 @@ func (db *DB) Drain(ctx context.Context) {
 
 // UseRoundTrips implements failover.DistanceAware.
 func (db *DB) UseRoundTrips(trips failover.RoundTrips) { db.log.UseRoundTrips(trips) }
+
+// KeepLogFor implements failover.LogKeeper.
+func (db *DB) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LSN) {
+	db.log.KeepLogFor(replicas)
+}
 
 // StopWrites implements failover.WriteStopper. Transactions that are still open are rolled back.
 func (db *DB) StopWrites(ctx context.Context) error {

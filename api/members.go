@@ -9,7 +9,7 @@ import (
 // AddMember asks to add the node at an HA address to the cluster.
 type AddMember struct {
 	Address string `json:"address"`           // host:port
-	Replica bool   `json:"replica,omitempty"` // the node never gets a vote
+	Replica bool   `json:"replica,omitempty"` // the node has no vote; a voter gives its vote up
 	// AcceptRisk permits a change after which the loss of one more voter stops all writes.
 	AcceptRisk bool   `json:"accept_risk,omitempty"`
 	Reason     string `json:"reason"`

@@ -32,6 +32,11 @@ type Status struct {
 	// Streams has the way by which each replica gets its log, if the database has several.
 	Streams []Stream `json:"streams,omitempty"`
 
+	// Replicas has the members with data and without a vote, by ID.
+	Replicas []Replica `json:"replicas,omitempty"`
+	// Move is absent unless the voters are being changed by a move.
+	Move *PendingMove `json:"move,omitempty"`
+
 	// ClusterID and DatabaseID are the identities of the cluster and its database; absent until they are known.
 	ClusterID  string `json:"cluster_id,omitempty"`
 	DatabaseID string `json:"database_id,omitempty"`

@@ -5,12 +5,13 @@ import (
 	"sync"
 )
 
-// decoded has the rules, the timing and the changes of members, which a node reads many times a second. The first
+// decoded has the rules, the timing and the orders about members, which a node reads many times a second. The first
 // reader decodes them. Clones share them until one of their keys is written.
 type decoded struct {
 	once    sync.Once
 	rules   Rules
 	changes []MemberChange
+	move    Move
 	timing  *Timing // nil: there is none
 }
 
@@ -20,13 +21,17 @@ func (s *State) decoded() *decoded {
 	if d == nil { // the zero State
 		d = new(decoded)
 	}
-	d.once.Do(func() { d.rules, d.changes, d.timing = s.decodeRules(), s.decodeMemberChanges(), s.decodeTiming() })
+	d.once.Do(func() {
+		d.rules, d.changes, d.timing = s.decodeRules(), s.decodeMemberChanges(), s.decodeTiming()
+		d.move = s.decodeMove()
+	})
 	return d
 }
 
 // forgetDecoded must be called for each key that is written or deleted.
 func (s *State) forgetDecoded(key string) {
-	if strings.HasPrefix(key, rulesPrefix) || strings.HasPrefix(key, memberPrefix) || key == timingKey {
+	if strings.HasPrefix(key, rulesPrefix) || strings.HasPrefix(key, memberPrefix) || key == timingKey ||
+		key == moveKey {
 		s.cache = new(decoded)
 	}
 }

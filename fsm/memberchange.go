@@ -21,7 +21,7 @@ type MemberChange struct {
 	// Removed means that no earlier directory of this node has a vote. Only then may the new
 	// one take part in Raft, and it gets a vote when it has caught up.
 	Removed bool `json:"removed"`
-	// Replica means that the node follows the cluster and never gets a vote.
+	// Replica means that the node follows the cluster without a vote. A later Move overrules that.
 	Replica bool `json:"replica,omitempty"`
 	Mark
 

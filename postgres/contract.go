@@ -30,6 +30,11 @@ func (db *DB) UseRoundTrips(trips failover.RoundTrips) {
 	db.server.Distances.UsePaths(trips.Shortest)
 }
 
+// KeepLogFor implements failover.LogKeeper. Each of the replicas gets a slot.
+func (db *DB) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LSN) {
+	db.role.Update(func(cur *role.Standing) { cur.KeptFor = replicas })
+}
+
 // Fence implements failover.Database.
 func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
 	var cutting protocol.Epoch

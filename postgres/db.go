@@ -35,6 +35,7 @@ var (
 	_ failover.Discarder         = (*DB)(nil)
 	_ failover.ConditionReporter = (*DB)(nil)
 	_ failover.DistanceAware     = (*DB)(nil)
+	_ failover.LogKeeper         = (*DB)(nil)
 	_ failover.Readable          = (*DB)(nil)
 )
 

@@ -107,6 +107,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 			}, setupTimingReset),
 		),
 		a.memberCommand(),
+		a.moveCommand(),
 	}
 }
 

@@ -18,7 +18,8 @@ func (a *app) memberCommand() *cobra.Command {
 			Use: "add [ID] ADDRESS", Short: "add a node to the cluster",
 			Long: "Start the new node with --join and an empty directory first. ADDRESS is that of its HA port. The\n" +
 				"node gets its vote when its log and its database have caught up. Until then, `aiondb-ha status`\n" +
-				"shows what it waits for. With --replica it never gets a vote and never becomes primary." +
+				"shows what it waits for. With --replica it gets no vote, and does not become primary.\n\n" +
+				"For a node that is a member already, the command gives it a vote, or with --replica takes its vote." +
 				endsSessions + "\n\n" +
 				"With ID (deprecated), it only registers the ADDRESS of a database that can be given shards.",
 			Example: "aiondb-ha serve --node-id 4 --join 10.0.0.1:7600,10.0.0.2:7600 --advertise-addr 10.0.0.4:7600 \\\n" +
@@ -58,7 +59,7 @@ func (a *app) memberCommand() *cobra.Command {
 }
 
 func setupNodeAdd(fs *pflag.FlagSet) runner {
-	replica := fs.Bool("replica", false, "the node never gets a vote")
+	replica := fs.Bool("replica", false, "the node follows without a vote; a voter gives its vote up")
 	yes := riskFlag(fs)
 	return func(a *app, in *input) error {
 		if len(in.args) == 2 && (*replica || *yes) {
@@ -69,7 +70,7 @@ func setupNodeAdd(fs *pflag.FlagSet) runner {
 		}
 		next := "gets its vote when it has caught up: `aiondb-ha status` shows what it waits for"
 		if *replica {
-			next = "follows the primary, and gets no vote"
+			next = "follows the primary, and gets no vote; if it has one, `aiondb-ha status` shows how it gives that up"
 		}
 		add := api.AddMember{Address: in.args[0], Replica: *replica, AcceptRisk: *yes, Reason: "`aiondb-ha node add`"}
 		return requestLine(a, in, func(c *api.Client) (api.MemberChanged, error) {

@@ -111,7 +111,7 @@ func setupInit(fs *pflag.FlagSet) runner {
 
 func setupJoin(fs *pflag.FlagSet) runner {
 	own := ownFlags(fs)
-	fs.BoolVar(&own.Replica, "replica", false, "a node that is added to a running cluster never gets a vote")
+	fs.BoolVar(&own.Replica, "replica", false, "a node that is added to a running cluster gets no vote")
 	yes, machine := riskFlag(fs), machineFlags(fs, true)
 	return withInvitation(machine, func(a *app, m *install.Machine, inv install.Invitation) error {
 		own.AcceptRisk = *yes

@@ -60,6 +60,9 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 		}
 		row("stream", "node %s, %s", stream.NodeID, term.Safe(way))
 	}
+	for _, r := range s.Replicas {
+		row("no vote", "%s", describeReplica(r, style))
+	}
 	row("state", "%s, floor %d, applied to index %d", term.Safe(s.State), s.Floor, s.AppliedIndex)
 	row("disk", "%s MB in the state directory, limit %s MB", megabytes(s.Disk.UsedBytes), megabytes(s.Disk.LimitBytes))
 	row("timing", "%s", describeTiming(s.Timing))

@@ -45,9 +45,12 @@ func (k *Timekeeper) measurements() plan.Measurements {
 			m.Strains[id] = r.Strain
 		}
 	}
-	for _, c := range k.state().MemberChanges() {
-		if _, runs := m.Strains[c.NodeID]; runs && c.Identity != "" && !c.Replica && !slices.Contains(m.Voters, c.NodeID) {
-			m.Voters = append(m.Voters, c.NodeID)
+	s := k.state()
+	orders := plan.Members{Changes: s.MemberChanges(), Move: s.Move(),
+		View: plan.View{Voters: m.Voters, Listed: k.listed()}}
+	for _, id := range orders.Goal() {
+		if _, runs := m.Strains[id]; runs && !slices.Contains(m.Voters, id) {
+			m.Voters = append(m.Voters, id)
 		}
 	}
 	return m

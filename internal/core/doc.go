@@ -26,6 +26,7 @@
 //	proposer    whether a command may enter Raft's log
 //	router      whether a request to the leader is repeated
 //	Members     who is listed, and who votes                     plan.Members
+//	Replicas    what the members without a vote lack             plan.Losses
 //	writeSets   which nodes a write needs                        plan.Copies
 //	Timekeeper  which timeouts a node uses                       plan.Chooser, plan.TimingChange, plan.Rollout
 //	Handovers   which handovers the node asks of its driver

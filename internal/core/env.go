@@ -33,6 +33,8 @@ type env struct {
 
 	strain  shared[plan.Strain] // of this node; only Timekeeper changes it
 	ordered shared[order]       // see Readiness.Ordered
+
+	moveStep shared[string] // see Readiness.MoveStep
 }
 
 // state returns the replicated state as far as this node has it. Later commands do not change the result.
@@ -49,7 +51,10 @@ func (e *env) closed() error {
 	return failover.ErrClosed
 }
 
-func (e *env) rules() machine.Rules { return consensus.Rules(e.state()) }
+func (e *env) rules() machine.Rules {
+	s := e.state()
+	return e.retire(s, consensus.Rules(s))
+}
 
 // listed returns the nodes of Raft's configuration, with or without a vote, ascending.
 func (e *env) listed() []protocol.NodeID { return slices.Sorted(maps.Keys(e.raft.Addresses())) }

@@ -26,7 +26,7 @@ const targetTrips = 4
 
 // MemberOptions are the options of a change of members.
 type MemberOptions struct {
-	// Replica adds a node that never gets a vote.
+	// Replica adds a node without a vote, or takes the vote from a member.
 	Replica bool
 	// AcceptRisk permits a change after which the loss of one more voter stops all writes.
 	AcceptRisk bool
@@ -45,12 +45,15 @@ type Members struct {
 	timing   *Timekeeper
 	target   plan.Evidence // where this primary was a moment ago; owned by advance
 	aimed    time.Time     // that moment
+	aim      aim           // the same for a move; owned by advanceMove
 	delays   sync.Map      // why changes have to wait, by node; of this primary
 }
 
 func (m *Members) planner() plan.Members {
 	s := m.state() // before Raft's configuration, which is then at least as new as the changes
-	p := plan.Members{Changes: s.MemberChanges(), View: m.view(), LastFounder: protocol.NodeID(len(m.cfg.Nodes))}
+	p := plan.Members{Changes: s.MemberChanges(), Move: s.Move(), View: m.view(),
+		LastFounder: protocol.NodeID(len(m.cfg.Nodes))}
+	p.Rules = consensus.Rules(s) // without the nodes that a move retires, because the planner decides those
 	for _, member := range s.Members() {
 		p.Registered = append(p.Registered, member.NodeID)
 	}
@@ -62,13 +65,23 @@ func (m *Members) planner() plan.Members {
 }
 
 // Add makes node id a member of the cluster. The node runs with an empty state directory, and
-// no node has had its ID before.
+// no node has had its ID before. For a member, Add gives or takes its vote.
 func (m *Members) Add(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
 	newcomer, err := m.roster.introduceTo(ctx, id)
 	if err != nil {
 		return refuse("node %s does not answer: %s", id, err)
 	}
-	return m.order(ctx, o.order(id, newcomer, false))
+	order := o.order(id, newcomer, false)
+	if m.dir.own().fellow(newcomer.Identity) {
+		if _, err := m.leader.latest(ctx); err != nil {
+			return err
+		}
+		p := m.planner()
+		if voters, moves := p.Revote(order.Change); moves {
+			return m.orderMove(ctx, p, voters, o)
+		}
+	}
+	return m.order(ctx, order)
 }
 
 // Replace makes node id, which runs with an empty state directory, take the place of the
@@ -149,8 +162,9 @@ func (m *Members) commitChange(ctx context.Context, c fsm.MemberChange) error {
 	return err
 }
 
-// advance takes one step of each unfinished change, if this node is primary.
+// advance takes one step of a pending move and of each unfinished change, if this node is primary.
 func (m *Members) advance() (all error) {
+	all = m.advanceMove()
 	status := m.driver.Status()
 	if status.Role != protocol.RolePrimary {
 		return nil
@@ -194,16 +208,28 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 		case plan.List:
 			return m.raft.Raft().AddNonvoter(id, address, 0, DefaultRequestTimeout).Error()
 		case plan.GiveVote:
-			if err := m.timing.admits(c.NodeID); err != nil {
-				return err
-			}
-			return m.ChangeVoters(ctx, func(all *raft.Raft, at uint64, timeout time.Duration) raft.IndexFuture {
-				return all.AddVoter(id, address, at, timeout)
-			})
+			return m.giveVote(ctx, c.NodeID, c.Address)
 		default:
 			return wait
 		}
 	}
+}
+
+// giveVote makes a node a voter, when the timeout suits it.
+func (m *Members) giveVote(ctx context.Context, id protocol.NodeID, address string) error {
+	if err := m.timing.admits(id); err != nil {
+		return err
+	}
+	return m.ChangeVoters(ctx, func(all *raft.Raft, at uint64, timeout time.Duration) raft.IndexFuture {
+		return all.AddVoter(consensus.ServerID(id), raft.ServerAddress(address), at, timeout)
+	})
+}
+
+// takeVote makes a voter a member without a vote.
+func (m *Members) takeVote(ctx context.Context, id protocol.NodeID) error {
+	return m.ChangeVoters(ctx, func(all *raft.Raft, at uint64, timeout time.Duration) raft.IndexFuture {
+		return all.DemoteVoter(consensus.ServerID(id), at, timeout)
+	})
 }
 
 // freeSeat commits that a node has left Raft's configuration. That change may not be committed yet, and another

@@ -39,6 +39,7 @@ type Node struct {
 	Orders    *Orders
 	Reports   *Reports
 	Members   *Members
+	Replicas  *Replicas
 	Timing    *Timekeeper
 	Handovers *Handovers
 	Settings  DatabaseSettings
@@ -94,6 +95,10 @@ func Construct(cfg Config) *Parts {
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, reports: n.Reports, disk: n.Disk,
 		changes: make(chan func(context.Context))}
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer, timing: n.Timing}
+	n.Replicas = &Replicas{env: e, roster: n.Roster, ledger: n.ledger}
+	if db, keeps := cfg.Database.(failover.LogKeeper); keeps {
+		db.KeepLogFor(n.Replicas.needs)
+	}
 	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger, timing: n.Timing}
 
 	now := cfg.timesFor(cfg.Identity.Timing)
@@ -206,6 +211,7 @@ func (n *Node) startUpkeep(context.Context) error {
 		e.every(pace.PollSlow, "the commit of the primary's position", registry.commitProgress),
 		e.every(pace.PollSlow, "the choice of the timeout", n.Timing.choose),
 		e.every(pace.Poll, "the change of a member", n.Members.advance),
+		e.every(pace.Poll, "the watch of the replicas", n.Replicas.watch),
 		sets.keep,
 	} {
 		n.tasks.Go(task)

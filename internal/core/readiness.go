@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
@@ -63,6 +64,8 @@ type Readiness struct {
 	Detour string `json:"detour,omitempty"`
 	// Ordered is the last switchover that an operator has asked of it as primary.
 	Ordered order `json:"ordered,omitzero"`
+	// MoveStep is what a move waits for, if this node is primary.
+	MoveStep string `json:"move_step,omitempty"`
 	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.
 	CheckTimeout time.Duration `json:"check_timeout,omitempty"`
 	Strain       plan.Strain   `json:"strain,omitzero"`
@@ -147,7 +150,7 @@ func (r *Reports) own() Readiness {
 	now := time.Now()
 	own := Readiness{Heartbeat: r.driver.Heartbeat(), Database: r.Condition(), Applied: r.fsm.Applied(),
 		CheckTimeout: r.times.Load().settings.CheckTimeout, Strain: r.strain.load(),
-		Ordered: r.ordered.load(), RoundTrips: r.cfg.Meter.Paths(), At: now}
+		Ordered: r.ordered.load(), MoveStep: r.moveStep.load(), RoundTrips: r.cfg.Meter.Paths(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}
@@ -162,7 +165,7 @@ func (r *Reports) own() Readiness {
 	if own.Database != nil && !own.Database.Disconnected {
 		fault = own.Database.Fault
 	}
-	if slices.Contains(r.rules().Leaving, r.cfg.Local) {
+	if slices.Contains(consensus.Rules(r.state()).Leaving, r.cfg.Local) { // without the nodes that a move retires
 		leaving = "it is being removed"
 	}
 	backlog, shutOut, status := r.backlog(own.Database), r.shutOut(r.cfg.Local), r.driver.Status()

@@ -38,6 +38,8 @@ type introduction struct {
 	// Commands has the later commands that this node knows; see command.Later.
 	Commands []string `json:"commands,omitempty"`
 	Priority int      `json:"priority,omitempty"` // see Config.Priority
+	// Moves means that this node carries out an fsm.Move.
+	Moves bool `json:"moves,omitempty"`
 	// Custody is nil in older versions.
 	Custody *report `json:"custody,omitempty"`
 	// Readiness is nil in older versions.
@@ -72,7 +74,7 @@ func seats(s *fsm.State) map[protocol.NodeID]seat {
 
 func (r *Roster) introduction() introduction {
 	own := introduction{Nodes: r.cfg.Nodes, Address: r.cfg.Address, Seats: seats(r.state()),
-		Traces: r.traces(), Commands: command.Later(), Priority: r.cfg.Priority}
+		Traces: r.traces(), Commands: command.Later(), Priority: r.cfg.Priority, Moves: true}
 	own.Custody = r.ledger.report(r.dir.own())
 	_, own.Witness = r.cfg.Database.(failover.Witness)
 	r.mu.Lock()

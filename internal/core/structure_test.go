@@ -53,10 +53,10 @@ func TestNodeIsWiring(t *testing.T) {
 func TestEachActionHasOneOwner(t *testing.T) {
 	files := sources(t, ".")
 	for pattern, want := range map[string]string{
-		`[dD]river\.(Switchover|Resign|GiveUp|Interrupt)\b`:        "handovers.go",
-		`(raft|Consensus)\.(Propose|ProposeIf|Submit)\b|\)\.Apply`: "propose.go",
-		`\.(AddVoter|AddNonvoter|RemoveServer|ChangeVoters)\b`:     "members.go",
-		`(raft|Consensus)\.Restart\b`:                              "timing.go",
+		`[dD]river\.(Switchover|Resign|GiveUp|Interrupt)\b`:             "handovers.go",
+		`(raft|Consensus)\.(Propose|ProposeIf|Submit)\b|\)\.Apply`:      "propose.go",
+		`\.((Add|Demote)Voter|AddNonvoter|RemoveServer|ChangeVoters)\b`: "members.go",
+		`(raft|Consensus)\.Restart\b`:                                   "timing.go",
 
 		// No owner knows the node.
 		`\*Node\b`: "backup.go clients.go failovers.go node.go serve.go",

@@ -23,6 +23,8 @@ type Operator interface {
 	RemoveMember(ctx context.Context, m api.RemoveMember) error
 	// ReplaceMember makes a node that has lost its state directory a voter again.
 	ReplaceMember(ctx context.Context, m api.Replace) error
+	// Move orders that exactly some members vote.
+	Move(ctx context.Context, m api.Move) error
 	// Timing returns the timing of the cluster, and SetTiming changes it.
 	Timing() api.ClusterTiming
 	SetTiming(ctx context.Context, timing api.Timing, reason string) error
@@ -69,6 +71,8 @@ func (s *service) operatorRoutes() []route {
 			example: `{"address": "10.0.0.4:7600"}`, handler: accepts(s.memberAdd)},
 		{pattern: "POST /v1/members/remove", id: "removeMember", need: ScopeAdmin, local: owners,
 			summary: "Remove a node for good", example: `{"node": 4}`, handler: accepts(s.memberRemove)},
+		{pattern: "POST /v1/move", id: "move", need: ScopeAdmin, local: owners,
+			summary: "Move the cluster to some of its members", example: `{"to": [1, 2, 3]}`, handler: accepts(s.move)},
 		{pattern: "POST /v1/replace", id: "replaceMember", need: ScopeAdmin, local: owners,
 			summary: "Accept the new state directory of a node", example: `{"node": 2}`, handler: accepts(s.replace)},
 		{pattern: "POST /v1/discard", id: "discardData", need: ScopeAdmin, local: owners,
@@ -144,6 +148,15 @@ func (s *service) memberRemove(ctx context.Context, body api.RemoveMember) (api.
 		return api.MemberChanged{}, badRequest(`want {"node": 3, "reason": "..."}`)
 	}
 	return api.MemberChanged{NodeID: body.Node}, s.backend.RemoveMember(ctx, body)
+}
+
+// move answers when the order is stored.
+func (s *service) move(ctx context.Context, body api.Move) (api.Status, error) {
+	if len(body.To) == 0 {
+		return api.Status{}, badRequest(`want {"to": [4, 5, 6], "reason": "..."}: name all nodes that are to vote`)
+	}
+	err := s.backend.Move(ctx, body)
+	return s.backend.Status(), err
 }
 
 func (s *service) replace(ctx context.Context, body api.Replace) (api.Rules, error) {

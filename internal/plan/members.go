@@ -18,6 +18,7 @@ import (
 type Members struct {
 	View
 	Changes     []fsm.MemberChange // the latest of each node, ascending
+	Move        fsm.Move           // the latest; see move.go
 	Registered  []protocol.NodeID  // the nodes whose database has an address in the replicated state
 	Marked      []protocol.NodeID  // those that a rule there names
 	LastFounder protocol.NodeID    // the highest ID in this node's settings
@@ -36,7 +37,8 @@ func (m Members) Finished(c fsm.MemberChange) bool {
 	if c.Identity == "" {
 		return c.Removed && !slices.Contains(slices.Concat(m.Listed, m.Registered, m.Marked), c.NodeID)
 	}
-	return c.Removed && (slices.Contains(m.Voters, c.NodeID) || c.Replica && slices.Contains(m.Listed, c.NodeID))
+	enough := c.Replica || m.overruled(c.NodeID) // to be listed
+	return c.Removed && (slices.Contains(m.Voters, c.NodeID) || enough && slices.Contains(m.Listed, c.NodeID))
 }
 
 // Unfinished returns the changes that are not carried out yet.

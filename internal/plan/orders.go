@@ -40,7 +40,7 @@ func (m Members) Accept(o Order) (c fsm.MemberChange, due bool, err error) {
 	case o.Replaces && !listed && last.Identity == "":
 		err = fmt.Errorf("node %s is not a member of the cluster: use `aiondb-ha node add` for a new node", id)
 	case o.Replaces:
-		c.Replica = last.Replica
+		c.Replica = m.voteless(id)
 	case repeated && last.Replica && !c.Replica: // it may vote from now on
 		c.Removed, repeated = last.Removed, false
 	case repeated:
@@ -65,13 +65,14 @@ func (m Members) freeID() protocol.NodeID {
 // After returns the voters after all changes, of which c is new. Apart from the node of c, they either have their
 // votes (seated) or wait for them (newcomers).
 func (m Members) After(c fsm.MemberChange) (voters, seated, newcomers []protocol.NodeID) {
-	voters = m.Voters
-	for _, c := range append(slices.Clone(m.Changes), c) {
+	arriving, leaving := m.moving()
+	voters = append(without(m.Voters, leaving...), arriving...)
+	for _, c := range append(only(m.Changes, func(c fsm.MemberChange) bool { return !m.overruled(c.NodeID) }), c) {
 		if voters = without(voters, c.NodeID); c.Identity != "" && !c.Replica {
 			voters = append(voters, c.NodeID)
 		}
 	}
-	others := without(voters, c.NodeID)
+	others, newcomers := without(voters, c.NodeID), without(arriving, c.NodeID)
 	for _, c := range m.Unfinished() {
 		if slices.Contains(others, c.NodeID) {
 			newcomers = append(newcomers, c.NodeID)

@@ -2,6 +2,8 @@
 // owner in internal/core observes, asks it, and carries out the answer.
 //
 //	Members       which changes of members are accepted, and the next step of each
+//	              (a move to another site is such a change)
+//	Losses        how many seconds of commits a replica without a vote lacks
 //	Copies        which nodes a write needs while too few with data keep up
 //	Chooser       which timeout the cluster needs
 //	TimingChange  which timeouts of an operator are accepted

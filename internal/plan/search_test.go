@@ -17,7 +17,7 @@ type set uint8
 func (s set) has(node int) bool { return s>>node&1 == 1 }
 
 func (s set) ids() (ids []protocol.NodeID) {
-	for n := range votersNodes {
+	for n := range bits.Len8(uint8(s)) {
 		if s.has(n) {
 			ids = append(ids, protocol.NodeID(n+1))
 		}

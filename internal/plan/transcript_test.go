@@ -56,6 +56,7 @@ type player struct {
 	out   string
 
 	changes []fsm.MemberChange
+	move    fsm.Move
 	set     machine.WriteSet
 	copies  Copies
 	rollout Rollout
@@ -140,12 +141,16 @@ func (p *player) play(words []string) {
 		Voters:    p.nodes("voters"), Listed: append(p.nodes("voters"), p.nodes("nonvoters")...),
 		Rules: machine.Rules{Paused: p.is("paused"), Maintenance: p.nodes("maintenance"),
 			Witnesses: p.nodes("witnesses"), WriteSet: p.set}}
-	switch m := (Members{View: v, Changes: p.changes, Registered: p.nodes("registered")}); verb {
+	switch m := (Members{View: v, Changes: p.changes, Move: p.move, Registered: p.nodes("registered")}); verb {
 	case "":
 	case "add", "replace", "remove":
 		p.order(m, verb)
 	case "members":
 		p.members(m)
+	case "move":
+		p.orderMove(m, p.nodes("to"))
+	case "moving":
+		p.moving(m)
 	case "timing":
 		p.timing(v)
 	case "choose":
@@ -353,6 +358,10 @@ func (p *player) order(m Members, verb string) {
 	if o.Change.NodeID = protocol.NodeID(p.number("node")); !o.Removes {
 		o.Change.Identity, o.Change.Replica = p.facts["directory"], p.is("replica")
 	}
+	if voters, moves := m.Revote(o.Change); moves && verb == "add" && o.Used {
+		p.orderMove(m, voters)
+		return
+	}
 	c, due, err := m.Accept(o)
 	if due {
 		err = m.CheckQuorum(o, c, p.nodes("silent"))
@@ -366,6 +375,7 @@ func (p *player) order(m Members, verb string) {
 
 func (p *player) store(c fsm.MemberChange) {
 	p.say("commit {Node:%d Identity:%s Removed:%v Replica:%v}", c.NodeID, c.Identity, c.Removed, c.Replica)
+	c.Revision = p.move.Since + 1
 	p.changes = append(only(p.changes, func(other fsm.MemberChange) bool { return other.NodeID != c.NodeID }), c)
 }
 

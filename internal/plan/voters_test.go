@@ -90,6 +90,7 @@ type votersRules struct {
 	twice           bool // a primary may change the voters again, although it counts by the earlier ones
 	withoutFork     bool // a leader may change the voters before it is primary
 	several         bool // one change may replace two voters
+	moves           bool // no broken rule: the changes are those of a move
 	positionIgnored bool // a ballot ignores the positions of the other voters
 
 	held    map[ballot]bool    // the results so far
@@ -191,6 +192,14 @@ func (r votersRules) plan(by proposer) []set {
 	m := Members{View: View{Local: protocol.NodeID(by.leader + 1), Primary: by.primary, Voters: by.voters.ids(),
 		Listed: (by.voters | 0b11000).ids()}, Changes: []fsm.MemberChange{
 		{NodeID: 3}, {NodeID: 4, Identity: "4", Removed: true}, {NodeID: 5, Identity: "5", Removed: true}}}
+	if r.moves { // node 3 stays a member, and node 5 never votes
+		m.Changes, m.Listed, m.Move = nil, set(0b11111).ids(), fsm.Move{Voters: ids{1, 2, 4}, Since: 1}
+		step, id, _ := m.NextOfMove(Evidence{Index: 1, Answers: Positions{1: {}, 2: {}, 3: {}, 4: {}}},
+			map[protocol.NodeID]uint64{1: 1, 2: 1, 3: 1, 4: 1})
+		if step == GiveVote || step == TakeVote {
+			all = append(all, by.voters^setOf(ids{id}))
+		}
+	}
 	for _, c := range m.Unfinished() {
 		switch step, _ := m.Next(c, Evidence{Index: 1, Reached: 1, Answers: Positions{1: {}, 2: {}, 4: {}, 5: {}}}); step {
 		case Unlist:
@@ -283,6 +292,15 @@ func TestVoterChangesLoseNoWrite(t *testing.T) {
 		t.Errorf("a write is lost:\n%s", strings.Join(trace, "\n"))
 	}
 	t.Logf("%d states", states)
+}
+
+func TestMoveLosesNoWrite(t *testing.T) {
+	if trace, _ := (votersRules{moves: true}).search(); trace != nil {
+		t.Errorf("a write is lost:\n%s", strings.Join(trace, "\n"))
+	}
+	if trace, _ := (votersRules{moves: true, byTheFirst: true}).search(); trace == nil {
+		t.Error("no write is lost if databases ignore the move, so the model does not move")
+	}
 }
 
 // Each rule is needed: without it, a write is lost.

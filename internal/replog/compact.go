@@ -5,11 +5,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// maxRetainedBytes is the size of the log beyond which a primary no longer keeps records for a slow
+// maxRetainedBytes is the size of the log beyond which a node no longer keeps records for a slow or absent
 // replica. That replica gets a copy.
 const maxRetainedBytes = 1 << 30
 
@@ -18,6 +19,7 @@ type compaction struct {
 	unsaved atomic.Int64 // bytes applied since the last save
 	limit   atomic.Int64 // of unsaved
 	due     chan struct{}
+	keptFor atomic.Pointer[func() map[protocol.NodeID]protocol.LSN]
 
 	mu    sync.Mutex // held while the saved state changes; locked before DB.append
 	saves []save     // oldest first
@@ -92,11 +94,23 @@ func (db *DB) compact() error {
 	return nil
 }
 
-// replicated returns the last record that no connected replica needs, now or after its copy.
+var _ failover.LogKeeper = (*DB)(nil)
+
+// KeepLogFor implements failover.LogKeeper. The limit is maxRetainedBytes.
+func (db *DB) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LSN) {
+	db.compaction.keptFor.Store(&replicas)
+}
+
+// replicated returns the last record that no connected replica needs, now or after its copy, and none without a vote.
 func (db *DB) replicated() protocol.LSN {
+	upTo := protocol.MaxLSN
+	if replicas := db.compaction.keptFor.Load(); replicas != nil {
+		for _, has := range (*replicas)() {
+			upTo = min(upTo, has)
+		}
+	}
 	db.mu.Lock()
 	defer db.mu.Unlock()
-	upTo := protocol.MaxLSN
 	if p := db.primacy; p != nil {
 		if time.Now().Before(p.copyingUntil) {
 			return 0

@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -176,4 +177,38 @@ func TestAnotherDatabaseWithoutAnIdentity(t *testing.T) {
 	g.start(2)
 	g.follow(1, 1, 2)
 	g.awaitFault(2, "differ")
+}
+
+// A primary and a replica both keep what an absent member without a vote lacks, and give it up when that has it.
+func TestLogIsKeptForAReplicaWithoutAVote(t *testing.T) {
+	g := newGroup(t, 3)
+	g.tune = func(c *Config) { c.CompactBytes = 200 }
+	g.start(1, 2)
+	var has atomic.Uint64
+	has.Store(2)
+	for _, db := range g.dbs {
+		db.KeepLogFor(func() map[protocol.NodeID]protocol.LSN {
+			return map[protocol.NodeID]protocol.LSN{4: protocol.LSN(has.Load())}
+		})
+	}
+	g.promote(1, 1)
+	g.follow(1, 1, 2)
+	writeUntil := func(what string, is func(*DB) bool) {
+		eventually(t, func() string {
+			if g.put(1, "key", "v"); !is(g.dbs[1]) || !is(g.dbs[2]) {
+				return what
+			}
+			return ""
+		})
+	}
+	writeUntil("four saves", func(db *DB) bool {
+		db.compaction.mu.Lock()
+		defer db.compaction.mu.Unlock()
+		if first := db.wal.firstLSN(); first > 3 {
+			t.Fatalf("the log of node %d begins at %d", db.cfg.NodeID, first)
+		}
+		return len(db.compaction.saves) > 4
+	})
+	has.Store(uint64(g.position(1).LSN))
+	writeUntil("a compaction", func(db *DB) bool { return db.wal.firstLSN() > 3 })
 }

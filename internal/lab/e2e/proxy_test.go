@@ -95,6 +95,13 @@ func startGuarded(t *testing.T, timing []string) *proxied {
 
 func startProxied(t *testing.T, timing []string) *proxied {
 	p := startGuarded(t, timing)
+	p.useProxy()
+	return p
+}
+
+// useProxy starts the proxy, and the idle sessions through it.
+func (p *proxied) useProxy() {
+	t := p.t
 	p.address = startProxy(t, p.Cluster)
 	for range idleSessions {
 		conn, err := pgx.Connect(within(t, time.Minute), p.connString("pgx", true)+"?application_name=idle")
@@ -104,7 +111,6 @@ func startProxied(t *testing.T, timing []string) *proxied {
 		p.must(err)
 		p.idle = append(p.idle, conn)
 	}
-	return p
 }
 
 // guardedBin returns a directory with links to PostgreSQL's programs, beside which the binary has installed the guard.

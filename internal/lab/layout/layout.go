@@ -106,3 +106,14 @@ func Named(name string) (Layout, error) {
 	}
 	return Layout{}, fmt.Errorf("unknown layout %q: use one of %s", name, strings.Join(Names(), ", "))
 }
+
+// TwoSites returns the link between two nodes of a cluster whose first nodes are at one site, and all others at
+// a second. Within a site it is the zero Link.
+func TwoSites(first int, between Link) func(from, to int) Link {
+	return func(from, to int) Link {
+		if (from <= first) == (to <= first) {
+			return Link{}
+		}
+		return between
+	}
+}

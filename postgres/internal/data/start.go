@@ -78,7 +78,7 @@ func (s *Starter) prepareReplica(l process.Launch) error {
 			return err
 		}
 	}
-	if !l.KeepsSlots {
+	if !l.KeepsSlots && (!l.KeepsWAL || l.SyncsSlots()) { // a slot that a stream has used would hold up VACUUM
 		if err := RemoveMemberSlots(s.Server.Home); err != nil {
 			return err
 		}

@@ -216,6 +216,9 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 			v.members[stream.MemberName(id)] = reached(id)
 		}
 	}
+	for id, has := range now.Kept() {
+		v.members[stream.MemberName(id)] = has
+	}
 	statements, warnings := planSlots(v)
 	err := sl.carryOut(ctx, now, append(statements, copies.statements...), copies.placed)
 	if err == nil && originals != nil {

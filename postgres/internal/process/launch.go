@@ -27,6 +27,7 @@ type Launch struct {
 	Primary    bool             // it continues its own timeline
 	Lowering   bool             // it is about to be promoted, and uses limits that were lowered
 	KeepsSlots bool             // it is about to be promoted, and has just run as a replica
+	KeepsWAL   bool             // its slots keep WAL for replicas without a vote
 	Undelayed  bool             // it ignores recovery_min_apply_delay
 	Unwanted   []protocol.Epoch // timelines without records, whose files a replica removes first
 	CatchUp    *CatchUp         // not nil: the data is a restored backup

@@ -93,7 +93,8 @@ func (f *Follower) start(r Round, undelayed bool) (err error) {
 		return crash
 	}
 	f.worked, f.LimitedSince = time.Now(), time.Time{}
-	l := process.Launch{Quorum: r.standing.Quorum, Undelayed: undelayed, Unwanted: r.unwanted}
+	l := process.Launch{Quorum: r.standing.Quorum, Undelayed: undelayed, Unwanted: r.unwanted,
+		KeepsWAL: len(r.standing.Kept()) > 0}
 	if t := r.standing.Target; r.Restored {
 		if !t.Named() {
 			return nil

@@ -62,6 +62,8 @@ type Standing struct {
 	Quorum   protocol.WriteQuorum // by which the server will count after its next start
 	Outdated time.Time            // when quorum changed
 
+	KeptFor func() map[protocol.NodeID]protocol.LSN // see Kept
+
 	Primacy *Primacy       // nil: this node is a replica
 	Phase   Phase          // of primacy
 	Planned Planned        // for the next StopWrites
@@ -121,6 +123,14 @@ func (t Target) Replace(life context.Context, d failover.Demotion) Target {
 	t = Target{Demotion: d, Since: time.Now()}
 	t.Current, t.End = context.WithCancel(life)
 	return t
+}
+
+// Kept returns the other members without a vote, each with the WAL that it has; see failover.LogKeeper.
+func (now Standing) Kept() map[protocol.NodeID]protocol.LSN {
+	if now.KeptFor == nil {
+		return nil
+	}
+	return now.KeptFor()
 }
 
 // LeaseIsOver reports whether the server runs as the primary of an epoch that will never have a lease again. That lasts

@@ -1,0 +1,62 @@
+package plan
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func atLSN(lsn int) protocol.Position { return protocol.Position{Timeline: 1, LSN: protocol.LSN(lsn)} }
+
+func TestLosses(t *testing.T) {
+	const unknown = -1
+	var l Losses
+	for _, c := range []struct {
+		why                             string
+		second, primary, replica, wants int // primary 0: it is silent
+	}{
+		{"the replica is behind all that is known", 1, 10, 5, unknown},
+		{"it has all", 2, 10, 10, 0},
+		{"an idle primary leaves nothing to lose", 60, 10, 10, 0},
+		{"commits begin after the last look", 61, 20, 10, 1},
+		{"the link is cut", 70, 30, 10, 10},
+		{"the replica catches up", 71, 40, 20, 10},
+		{"it has all again", 72, 40, 40, 0},
+		{"a silent primary may go on committing", 90, 0, 40, 18},
+		{"the replica has lost its data", 91, 40, 0, unknown},
+	} {
+		now := time.Unix(int64(c.second), 0)
+		if c.primary != 0 {
+			l.Primary(now, atLSN(c.primary))
+		}
+		l.Replicas(Positions{4: atLSN(c.replica)})
+		got, known := l.Of(4, now, time.Second)
+		if known != (c.wants != unknown) || known && got != time.Duration(c.wants)*time.Second {
+			t.Errorf("%s: %v, known: %v; want %d s", c.why, got, known, c.wants)
+		}
+	}
+	if _, known := l.Of(5, time.Unix(91, 0), time.Second); known {
+		t.Error("the loss of a node that was never seen is known")
+	}
+}
+
+// With few marks, the loss is never too short, and too long by a tenth at most.
+func TestLossesOfALongLag(t *testing.T) {
+	const seconds = 5000
+	var l Losses
+	for second := 1; second <= seconds; second++ {
+		l.Primary(time.Unix(int64(second), 0), atLSN(second))
+	}
+	rng := rand.New(rand.NewPCG(1, 1))
+	for range 200 {
+		has := 1 + rng.IntN(seconds)
+		l.Replicas(nil)
+		l.Replicas(Positions{4: atLSN(has)})
+		got, _ := l.Of(4, time.Unix(seconds, 0), 0)
+		if want := time.Duration(seconds-has) * time.Second; got < want || got > want*11/10 || len(l.marks) > maxLossMarks {
+			t.Fatalf("a lag of %v is taken for %v, with %d marks", want, got, len(l.marks))
+		}
+	}
+}
