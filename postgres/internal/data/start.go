@@ -78,7 +78,8 @@ func (s *Starter) prepareReplica(l process.Launch) error {
 			return err
 		}
 	}
-	if !l.KeepsSlots && (!l.KeepsWAL || l.SyncsSlots()) { // a slot that a stream has used would hold up VACUUM
+	used := l.SyncsSlots() || strings.Contains(l.Configured["shared_preload_libraries"], "pg_failover_slots")
+	if !l.KeepsSlots && (!l.KeepsWAL || used) { // a slot that a stream has used would hold up VACUUM
 		if err := RemoveMemberSlots(s.Server.Home); err != nil {
 			return err
 		}
