@@ -423,6 +423,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		SaveIdentity:   p.files.SaveIdentity,
 		Memo:           p.files.Memo,
 		SaveMemo:       p.files.SaveMemo,
+		KeepState:      p.files.KeepState,
 		Port:           p.mux,
 		Log:            p.files.Log,
 		Snapshots:      p.files.Snapshots,

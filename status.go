@@ -103,6 +103,8 @@ func (n *Node) Status() Status {
 		s.Blocked, s.Primary, s.PrimaryAddress = s.Halted, protocol.NoNode, ""
 	case why != "":
 		s.Blocked = "this node does not take part in the cluster yet: " + why
+	case n.core.Recoverer.Awaits() != "":
+		s.Blocked = n.core.Recoverer.Awaits()
 	case s.Blocked != "" && q.Reachable < q.Needed:
 		s.Blocked = fmt.Sprintf("no quorum: %d of %d voters reachable, %d needed; %s",
 			q.Reachable, q.Voters, q.Needed, s.Blocked)

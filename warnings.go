@@ -77,6 +77,8 @@ var warnings = []struct {
 		func(_ *Node, s survey) []string { return siteWarnings(s.Status) }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
 		"node … cannot become primary"}, func(n *Node, _ survey) []string { return n.core.Custodian.Troubles() }},
+	{[]string{"node … was lost in the recovery of …", "this node has left its cluster for a recovery"},
+		func(n *Node, _ survey) []string { return n.core.Recoverer.Warnings() }},
 	{[]string{"node … runs a version that is too old"},
 		func(n *Node, _ survey) []string { return n.core.Roster.Downgraded() }},
 	{[]string{"this node was built with …"}, func(*Node, survey) []string { return some(raftversion.Warning()) }},

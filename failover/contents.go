@@ -40,3 +40,12 @@ type Discarder interface {
 	// run at the same time. It has no deadline, and is called again after an error.
 	Discard(ctx context.Context) error
 }
+
+// Rewinder is implemented by a Discarder whose Demote can also cut off writes that were acknowledged. If a recovery has
+// left out such writes, `aiondb-ha node discard` calls KeepCopy in place of Discard, and the node then follows the
+// primary. That saves a copy of the whole database over the network.
+type Rewinder interface {
+	// KeepCopy stores a copy of the data, durably, and should log where. The data itself stays as it is. It is called
+	// like Discard. After an error, Discard is called.
+	KeepCopy(ctx context.Context) error
+}

@@ -154,6 +154,19 @@ func (d *Driver) voter() election.Voter {
 	return election.Voter{ID: d.cfg.Local, Floor: floor.Epoch, PromisedTo: floor.NodeID}
 }
 
+// Promise ends every epoch below epoch on this node, as a ballot does, but for no candidate. A recovery begins with it.
+// After nil, the floor is durable, the database is fenced, and the Inspector has read its position.
+func (d *Driver) Promise(ctx context.Context, epoch protocol.Epoch) error {
+	d.post(machine.EpochSeen{Epoch: epoch})
+	d.cfg.Guard.CloseBelow(epoch, fmt.Errorf("a recovery has begun epoch %d", epoch))
+	node := d.cfg.Local
+	if floor := d.cfg.Floor.Current(); floor.Epoch >= epoch {
+		epoch, node = floor.Epoch, floor.NodeID
+	}
+	_, _, err := d.promise(ctx, epoch, node)
+	return err
+}
+
 // promise calls promiseNow while no other promise is in progress.
 func (d *Driver) promise(ctx context.Context, epoch protocol.Epoch,
 	node protocol.NodeID) (protocol.Position, time.Time, error) {

@@ -23,6 +23,8 @@ type MemberChange struct {
 	Removed bool `json:"removed"`
 	// Replica means that the node follows the cluster without a vote. A later Move overrules that.
 	Replica bool `json:"replica,omitempty"`
+	// Lost is the epoch of the recovery that has removed the node. Such a node may return under its ID. 0: there is none.
+	Lost protocol.Epoch `json:"lost,omitempty"`
 	Mark
 
 	// Revision is that of the key in which the change is stored. MemberChanges sets it.

@@ -96,6 +96,19 @@ func (db *DB) Discard(ctx context.Context) error {
 	return db.store.SetAside(time.Now())
 }
 
+// KeepCopy implements failover.Rewinder. The server is stopped meanwhile.
+func (db *DB) KeepCopy(ctx context.Context) error {
+	if err := db.role.Lock(ctx); err != nil {
+		return err
+	}
+	defer db.role.Unlock()
+	if db.role.Look().Primacy != nil {
+		return errors.New("this node is primary: hand over to another one first")
+	}
+	db.server.Stop(process.FastShutdown, process.ShutdownLimit)
+	return db.store.KeepCopy(ctx, time.Now())
+}
+
 // Position implements failover.Database. It returns the end of the last whole record on disk.
 func (db *DB) Position(ctx context.Context) (protocol.Position, error) {
 	return db.locator.Position(ctx)

@@ -33,6 +33,7 @@ var (
 	_ failover.QuorumPreparer    = (*DB)(nil)
 	_ failover.Identifier        = (*DB)(nil)
 	_ failover.Discarder         = (*DB)(nil)
+	_ failover.Rewinder          = (*DB)(nil)
 	_ failover.ConditionReporter = (*DB)(nil)
 	_ failover.DistanceAware     = (*DB)(nil)
 	_ failover.LogKeeper         = (*DB)(nil)

@@ -1,14 +1,17 @@
 package postgres
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // A primary is replaced, and its successor dies before the first one has followed. The third node needs the first one
@@ -42,4 +45,58 @@ func TestRewindAfterTwoFailovers(t *testing.T) {
 	if files.Exists(s.Path(data.CommonDir)) {
 		t.Error("the links to the common WAL are left")
 	}
+}
+
+// A recovery goes on with node 1, after the others have begun a timeline of their own. They have no checkpoint of that
+// yet. Each keeps a copy on which a server shows its rows, and is rewound.
+func TestRewindAfterARecovery(t *testing.T) {
+	c := workingCluster(t, "autovacuum = off")
+	c.must(1, "CREATE TABLE ballast AS SELECT generate_series(1, 100000); INSERT INTO t VALUES (2)") // slows a checkpoint
+	for _, id := range others(1) {
+		c.untilRows(id, "2")
+	}
+	c.must(c.elect(3, 2, 3), "INSERT INTO t VALUES (100)")
+	before := map[protocol.NodeID]os.FileInfo{}
+	for _, id := range others(1) {
+		c.untilRows(id, "3")
+		c.untilAnswer(id, "SELECT timeline_id FROM pg_control_checkpoint()", "2")
+	}
+	for _, id := range others(1) {
+		db := c.nodes[id-1]
+		check(t, errors.Join(db.Fence(c.within(), 1003), db.KeepCopy(c.within())))
+		before[id], _ = os.Stat(db.server.Data())
+	}
+	c.promote(1003, 1)
+	c.established = 1003
+	for _, id := range others(1) {
+		c.demote(id, 1003, 1)
+	}
+	for _, id := range others(1) {
+		c.untilAnswer(id, "SELECT sum(id) FROM t", "3")
+		if now, err := os.Stat(c.nodes[id-1].server.Data()); err != nil || !os.SameFile(before[id], now) {
+			t.Errorf("node %d has copied the data: %v", id, err)
+		}
+	}
+
+	s := c.nodes[2].server
+	kept, err := files.List(s.Dir, "data.discarded-", "")
+	if err != nil || len(kept) != 1 {
+		t.Fatalf("the copies are %q: %v", kept, err)
+	}
+	run := func(program string, args ...string) (string, error) {
+		out, err := s.Programs().Command(c.within(), program, args...).CombinedOutput()
+		return strings.TrimSpace(string(out)), err
+	}
+	out, err := run("pg_ctl", "-D", kept[0], "-l", s.Path("kept.log"), "-o", "-p 1 -h '' -k "+s.Dir, "start")
+	if err != nil {
+		t.Fatalf("start a server on the copy: %v: %s%s", err, out, contentOf(s.Path("kept.log")))
+	}
+	defer func() { _, _ = run("pg_ctl", "-D", kept[0], "-m", "immediate", "stop") }()
+	c.until("the rows that only the copy has", func() error {
+		sum, _ := run("psql", "-XAt", "-h", s.Dir, "-p", "1", "-U", AdminRole, "-c", "SELECT sum(id) FROM t")
+		if sum != "103" {
+			return errors.New(sum)
+		}
+		return nil
+	})
 }

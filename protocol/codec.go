@@ -313,7 +313,7 @@ func checkForward(m ForwardRequest) error {
 		return checkLen("introduction request", m.Payload, 0)
 	case ForwardSurveyTiming:
 		return checkLen("request for the round trips", m.Payload, 0)
-	case ForwardResetTiming, ForwardWrites:
+	case ForwardResetTiming, ForwardWrites, ForwardRecover:
 		return checkLen("forward request", m.Payload, MaxForwardPayload)
 	case ForwardFailovers:
 		return checkLen("request for the failovers", m.Payload, 0)

@@ -158,6 +158,8 @@ const (
 	ForwardResetTiming ForwardKind = 10
 	// payload: a canonical KvBatch, whose writes the leader commits one by one
 	ForwardWrites ForwardKind = 11
+	// payload: a step of a recovery, as JSON; to any member; the reply's payload: its outcome, as JSON
+	ForwardRecover ForwardKind = 12
 )
 
 // ForwardRequest asks the Raft leader to do something for a client of the sender.

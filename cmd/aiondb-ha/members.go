@@ -43,8 +43,9 @@ func (a *app) memberCommand() *cobra.Command {
 		a.remote(&cobra.Command{
 			Use: "discard ID", Short: "let a node give up data that is not the cluster's",
 			Long: "A node keeps another database, a fork, or writes that a recovery has left out, and follows no primary.\n" +
-				"aiondb-ha status says so. Save what you need of that data first. After this command the node copies\n" +
-				"the data of the primary. The command is refused for any other node, and for the last copy of a write.",
+				"aiondb-ha status says so. After this command the node sets that data aside, and copies the primary's.\n" +
+				"After a recovery, PostgreSQL keeps a copy and is rewound instead.\n" +
+				"The command is refused for any other node, and for the last copy of a write.",
 			Example: "aiondb-ha node discard 2",
 		}, setupNodeDiscard),
 		a.remote(&cobra.Command{
@@ -160,7 +161,7 @@ func setupNodeReplace(fs *pflag.FlagSet) runner {
 }
 
 func setupNodeDiscard(*pflag.FlagSet) runner {
-	return nodeOrder("discarded", "gives its data up, and copies that of the primary: see aiondb-ha status",
+	return nodeOrder("discarded", "sets its data aside, and follows the primary: see aiondb-ha status",
 		func(a *app, c *api.Client, id protocol.NodeID) error {
 			return c.DiscardData(a.ctx, id, "`aiondb-ha node discard`")
 		})

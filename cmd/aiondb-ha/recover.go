@@ -1,15 +1,18 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/daemon"
 	"github.com/aiondb/aiondb-ha/internal/engines"
@@ -20,33 +23,33 @@ import (
 )
 
 func (a *app) recoverCommand() *cobra.Command {
-	return a.data(&cobra.Command{
-		Use: "recover DIR", Short: "go on with one node after the majority is lost for good",
-		Long: "Stop the node first. DIR is ha/node-N in its data directory. Without --yes, the command shows what the\n" +
-			"node has and changes nothing. Run it on every node that is left, and recover the one with the highest\n" +
-			"position.\n" +
+	return a.remote(&cobra.Command{
+		Use: "recover [DIR]", Short: "go on with the remaining nodes after the majority is lost",
+		Long: "Leave the remaining nodes running, and ask any of them. Without --yes, the command shows what each has and\n" +
+			"which writes would be lost, and changes nothing.\n" +
 			"\n" +
-			"Nodes that run with empty state directories have no vote, and do not count as a majority.\n" +
-			"\n" +
-			"If nodes have moved, set " + settings.EnvPrefix + "CLUSTER_NODES to the present addresses of all nodes.\n" +
-			"Otherwise the command may not find those that run.\n" +
-			"\n" +
-			"With --yes, the node becomes a cluster of its own. The command keeps a copy of the directory, and a\n" +
-			"receipt, recovery.json, with the places after which acknowledged writes may be missing. All other nodes\n" +
-			"are removed: empty their directories, and add them with new IDs.\n" +
+			"With --yes and --lost, they go on from the best position among them. All that have data get a vote, so every\n" +
+			"write has a second copy. A single node needs --alone. The lost nodes return under their IDs when they are\n" +
+			"started, without a vote, and keep what only they have: aiondb-ha status then names the next step.\n" +
 			"\n" +
 			"Nodes that were given up can still be a majority of the old cluster. They stop as soon as one of them\n" +
-			"reaches this node. Until then keep clients away from them.",
-		Example: "aiondb-ha recover /var/lib/aiondb/ha/node-3\naiondb-ha recover /var/lib/aiondb/ha/node-3 --yes",
+			"reaches a node that has gone on. Until then keep clients away from them.\n" +
+			"\n" +
+			"With DIR, one stopped node goes on alone, without a second copy, and all others are removed for good. DIR is\n" +
+			"ha/node-N in its data directory. Run the command without --yes on every node that is left, and recover the\n" +
+			"one with the highest position. It keeps a copy of the directory, and a receipt, recovery.json, with the places\n" +
+			"after which acknowledged writes may be missing. To ask running nodes whether they have their state, it needs\n" +
+			"the cluster secret from --config. Nodes with empty state directories do not count as a majority. If nodes\n" +
+			"have moved, set " + settings.EnvPrefix + "CLUSTER_NODES to the present addresses of all nodes.",
+		Example: "aiondb-ha recover\naiondb-ha recover --lost 1,2,3 --yes\naiondb-ha recover /var/lib/aiondb/ha/node-3 --yes",
 	}, setupRecover)
 }
 
 func setupRecover(fs *pflag.FlagSet) runner {
 	yes := fs.Bool("yes", false, "do it")
 	names := fs.StringSlice("lost", nil,
-		"`IDS` of nodes that are lost for good, such as 1,2: needed if their machines do not answer")
-	config := fs.String("config", "",
-		"config `FILE` of this node: its cluster secret is needed to ask running nodes whether they have their state")
+		"`IDS` of the lost nodes, such as 1,2; with DIR only needed if their machines do not answer")
+	alone := fs.Bool("alone", false, "if only one node with data remains, acknowledge writes without a second copy")
 	return func(a *app, in *input) (err error) {
 		var lost []protocol.NodeID
 		for _, name := range *names {
@@ -56,6 +59,12 @@ func setupRecover(fs *pflag.FlagSet) runner {
 			}
 			lost = append(lost, id)
 		}
+		if len(in.args) == 0 {
+			return recoverRunning(a, in, api.Recover{Confirm: *yes, Lost: lost, Alone: *alone, Reason: "`aiondb-ha recover`"})
+		}
+		if in.node.api != "" {
+			return misused("--api asks a running node, and DIR is that of a stopped one: omit one of them")
+		}
 		dir, err := filepath.Abs(in.args[0])
 		if err != nil {
 			return err
@@ -64,8 +73,8 @@ func setupRecover(fs *pflag.FlagSet) runner {
 			return err
 		}
 		environ := a.environ
-		if *config != "" {
-			environ = append(slices.Clone(environ), settings.EnvPrefix+"CONFIG="+*config)
+		if in.node.config != "" {
+			environ = append(slices.Clone(environ), settings.EnvPrefix+"CONFIG="+in.node.config)
 		}
 		nodes, secrets, err := settings.Peers(environ)
 		if err != nil {
@@ -102,6 +111,80 @@ func setupRecover(fs *pflag.FlagSet) runner {
 			receipt.Node, receipt.Raft.Term, receipt.Raft.Index, describePosition(receipt.Position), removed,
 			term.Safe(receipt.Backup))
 	}
+}
+
+// recoverRunning gives an order to the nodes that run.
+func recoverRunning(a *app, in *input, order api.Recover) error {
+	c, err := a.clientWith(in, cmp.Or(time.Duration(in.timeout), api.MaxTimeout))
+	if err != nil {
+		return err
+	}
+	r, err := c.Recover(a.ctx, order)
+	if err != nil {
+		return err
+	}
+	if in.json {
+		return a.object(r)
+	}
+	return showRecovery(a, r)
+}
+
+func showRecovery(a *app, r api.Recovery) error {
+	tab := term.NewTable()
+	row := func(name, format string, args ...any) { tab.Row(a.style().Dim(name), fmt.Sprintf(format, args...)) }
+	voters := 0
+	for _, n := range r.Remaining {
+		has := describePosition(&n.Position)
+		switch {
+		case n.Witness:
+			has = "a witness"
+		case n.Foreign:
+			has = fmt.Sprintf("data that is not the cluster's: it is no copy until `aiondb-ha node discard %s`", n.NodeID)
+		case n.NodeID == r.Best:
+			has += ", the best position"
+		}
+		if n.Voter {
+			voters++
+		} else {
+			has += ", without a vote"
+		}
+		row("node "+n.NodeID.String(), "%s", has)
+	}
+	lost := protocol.ListNodes(r.Lost)
+	if len(r.Lost) > 0 {
+		row("lost", "nodes %s", lost)
+	}
+	if !r.LastContact.IsZero() {
+		row("last contact", "%s", r.LastContact.Format(time.RFC3339))
+	}
+	missing := "all writes after " + describePosition(&r.Position)
+	if r.Seen.Compare(r.Position) > 0 {
+		missing += "; the lost nodes had reached at least " + describePosition(&r.Seen)
+	}
+	row("missing", "%s", missing)
+	row("", "changes of keys, settings and members after term %d, index %d", r.RaftTerm, r.RaftIndex)
+	if r.Shards > 0 {
+		row("shards", "%d of the lost nodes lose their assignment", r.Shards)
+	}
+	command, needs := "aiondb-ha recover", fmt.Sprintf("a write needs %d of the %d voters", voters/2+1, voters)
+	if len(r.Lost) > 0 {
+		command += " --lost " + strings.ReplaceAll(lost, " ", "")
+	}
+	if voters == 1 {
+		command, needs = command+" --alone", "a write has no second copy"
+	}
+	row("afterwards", "%s", needs)
+	if err := tab.Write(a.stdout, a.style()); err != nil {
+		return err
+	}
+	next := "Nothing was changed. The lost nodes may only be cut off, and still write: keep clients away from them.\n" +
+		"Then accept the loss with: " + command + " --yes"
+	if r.Done {
+		next = "The remaining nodes go on, and elect a primary now: see aiondb-ha status. Keep clients away from the lost\n" +
+			"nodes until they have returned."
+	}
+	_, err := fmt.Fprintln(a.stdout, "\n"+next)
+	return err
 }
 
 func showSurvivor(a *app, s *statedir.Survivor) error {
@@ -150,7 +233,8 @@ func showSurvivor(a *app, s *statedir.Survivor) error {
 	}
 	_, err := fmt.Fprintln(a.stdout, "\n"+
 		"Nothing was changed. With --yes this node goes on alone, and all others are removed. Acknowledged\n"+
-		"writes that it does not have are lost. Choose the node with the highest position of the database.")
+		"writes that it does not have are lost. Choose the node with the highest position of the database.\n"+
+		"To go on with all remaining nodes instead, start them, and run the command without a directory.")
 	return err
 }
 

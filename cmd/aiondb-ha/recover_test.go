@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -70,5 +71,24 @@ func TestRecoverNeedsTheOwner(t *testing.T) {
 	a := &app{ctx: t.Context(), stdout: &stdout, stderr: &stderr}
 	if code := a.run([]string{"recover", dir}); code != 1 || !strings.Contains(stderr.String(), "sudo -u '#1'") {
 		t.Errorf("exit %d: %s%s", code, &stdout, &stderr)
+	}
+}
+
+// The plan says what is lost, and ends with the command that accepts exactly that.
+func TestRecoverShowsThePlan(t *testing.T) {
+	at := protocol.Position{Timeline: 3, LSN: 900}
+	plan := api.Recovery{Position: at, Best: 4, Seen: protocol.Position{Timeline: 3, LSN: 950},
+		Lost:      []protocol.NodeID{1, 2},
+		Remaining: []api.RemainingNode{{NodeID: 3, Witness: true}, {NodeID: 4, Position: at, Voter: true}}}
+	var stdout bytes.Buffer
+	if err := showRecovery(&app{stdout: &stdout}, plan); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"all writes after timeline 3, LSN 900", "at least timeline 3, LSN 950",
+		"a witness, without a vote", "no second copy", "Nothing was changed",
+		"aiondb-ha recover --lost 1,2 --alone --yes\n"} {
+		if !strings.Contains(stdout.String(), want) {
+			t.Errorf("want %q: %s", want, &stdout)
+		}
 	}
 }

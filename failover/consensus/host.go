@@ -30,6 +30,7 @@ type host struct {
 	tuning  sync.Mutex             // see retune
 	running chan struct{}          // closed by Transport.serve
 	apart   atomic.Bool            // this node takes no part in Raft; see Consensus.Start and Consensus.Leave
+	silent  func() bool            // see Options.Silent
 
 	log           earlyLog    // what Raft uses; its LogStore is set before running is closed
 	replaced      replacedLog // between log and the store
@@ -46,7 +47,7 @@ type host struct {
 
 func newHost(inner *Inner, o Options) *host {
 	h := &host{local: o.Local, clock: o.Clock, trips: o.RoundTrip, inner: inner, running: make(chan struct{}),
-		log: earlyLog{stored: make(chan struct{})}, writeInFlight: o.WriteInFlight,
+		log: earlyLog{stored: make(chan struct{})}, writeInFlight: o.WriteInFlight, silent: o.Silent,
 		consumer: make(chan raft.RPC), done: make(chan struct{}), hurried: make(chan struct{}, 1)}
 	h.failure = failstop.NewLatch(o.Failed)
 	if h.clock == nil {
@@ -101,7 +102,7 @@ var errNotJoined = errors.New("this node does not take part in the cluster")
 // maySend returns an error if this node must send nothing that another one could follow. A leader with a
 // hung disk would otherwise send heartbeats forever, and the others would elect nobody.
 func (h *host) maySend() error {
-	if h.apart.Load() {
+	if h.apart.Load() || h.silent != nil && h.silent() {
 		return errNotJoined
 	}
 	return cmp.Or(h.log.fails(), h.Stalled())

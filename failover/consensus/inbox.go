@@ -18,6 +18,7 @@ type inbox struct {
 	removed     func(protocol.NodeID) bool // see Options.Removed
 	postponed   []raft.RPC                 // received while Raft was busy, in order
 	holds       chan chan struct{}         // stop pump until the received channel is closed; see hold
+	own         chan raft.RPC              // snapshots of Consensus.Replace
 }
 
 // maxPostponed bounds how many messages are received while Raft is busy. More wait in their
@@ -46,6 +47,8 @@ func (in *inbox) pump() {
 			if !in.pass(rpc) {
 				return
 			}
+		case rpc := <-in.own:
+			in.snapshots.receive(rpc, rpc.Command.(*raft.InstallSnapshotRequest))
 		case r := <-in.snapshots.received:
 			if !in.snapshots.install(r, in.handAndWait) {
 				return

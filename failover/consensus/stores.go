@@ -1,9 +1,13 @@
 package consensus
 
 import (
+	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"io"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -89,6 +93,35 @@ func (s Stores) Replace(index, term uint64, voters raft.Configuration, write fun
 		return err
 	}
 	return dropCoveredLog(s.Log, index)
+}
+
+// Replace is Stores.Replace for a Raft that runs. Raft installs the snapshot like that of a leader, and follows nobody
+// afterwards. The index must be above that of its log.
+func (c *Consensus) Replace(ctx context.Context, index, term uint64, members raft.Configuration,
+	write func(io.Writer) error) error {
+	var data bytes.Buffer
+	if err := write(&data); err != nil {
+		return err
+	}
+	answer := make(chan raft.RPCResponse, 1)
+	rpc := raft.RPC{Reader: &data, RespChan: answer, Command: &raft.InstallSnapshotRequest{RPCHeader: header,
+		SnapshotVersion: raft.SnapshotVersionMax, Term: max(term, c.Raft().CurrentTerm()), LastLogIndex: index,
+		LastLogTerm: term, Configuration: raft.EncodeConfiguration(members), ConfigurationIndex: index,
+		Size: int64(data.Len())}}
+	for own := c.transport.inbox.own; ; own = nil {
+		select {
+		case own <- rpc:
+		case reply := <-answer:
+			if done, is := reply.Response.(*raft.InstallSnapshotResponse); reply.Error == nil && (!is || !done.Success) {
+				return errors.New("Raft has gone on to a later term")
+			}
+			return reply.Error
+		case <-c.done:
+			return failover.ErrClosed
+		case <-ctx.Done():
+			return fmt.Errorf("%w: Raft does not answer: %w", failover.ErrOutcomeUnknown, context.Cause(ctx))
+		}
+	}
 }
 
 func storedTerm(stable raft.StableStore) (uint64, error) {

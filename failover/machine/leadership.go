@@ -111,6 +111,9 @@ func (o *Orchestrator) epochSeen(in EpochSeen) {
 	// follow until the history contains the new epoch.
 	if o.followed.Epoch < in.Epoch {
 		o.blocked = fmt.Sprintf("node %d asks for ballots of epoch %d", in.Node, in.Epoch)
+		if in.Node == protocol.NoNode {
+			o.blocked = fmt.Sprintf("a recovery has begun epoch %d; %s", in.Epoch, whyNoLeader)
+		}
 		if o.followed.Node != protocol.NoNode || o.demotionHeld {
 			o.demote(Primary{Epoch: in.Epoch})
 		}

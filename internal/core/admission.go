@@ -17,6 +17,12 @@ import (
 // replace what the third one has.
 func admission(local protocol.NodeID, own introduction, others map[protocol.NodeID]introduction) (
 	founders map[protocol.NodeID]string, why string) {
+	for _, other := range others {
+		if other.Seats[local].Lost.Epoch != 0 {
+			return nil, fmt.Sprintf("a recovery has gone on without node %s, and the state directory of this node is empty: "+
+				"run `aiondb-ha node replace %[1]s` on another node", local)
+		}
+	}
 	if len(own.Nodes) == 0 {
 		if len(others) == 0 {
 			return nil, "no node of the cluster answers"

@@ -52,7 +52,7 @@ func (c *Custodian) settleCluster() error {
 	case committed != "" && own.Cluster == "", recovery.Index > own.Recovery.Index:
 		return c.dir.amend(func(i *Identity) {
 			if i.Cluster = cmp.Or(i.Cluster, committed); recovery.Index > i.Recovery.Index {
-				i.Recovery = recovery
+				i.recovered(recovery)
 			}
 		})
 	case committed == "" && leader == c.cfg.Local && c.roster.lacksCommand(custodyGate) == protocol.NoNode:

@@ -2,6 +2,7 @@ package core
 
 import (
 	"context"
+	"io"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -15,8 +16,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, Locate,
-// Meter, Automatic, DrainTimeout and MaxFailoverLag.
+// Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, KeepState,
+// Locate, Meter, Automatic, DrainTimeout and MaxFailoverLag.
 // The caller has validated the settings. It closes what it passes here after the node; the
 // node closes only Wire.
 type Config struct {
@@ -35,6 +36,8 @@ type Config struct {
 	Memo         Memo // as last saved; zero if there is none
 	SaveMemo     func(Memo) error
 	Port         Port
+	// KeepState stores a backup of the replicated state outside of the state directory, durably, and returns where.
+	KeepState func(write func(io.Writer) error) (string, error)
 
 	Log       logstore.Store
 	Snapshots raft.SnapshotStore

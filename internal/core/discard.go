@@ -2,6 +2,7 @@ package core
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -92,10 +93,30 @@ func (o *Orders) discard() error {
 		own.Position == order.Position && time.Now().Before(order.Expires) && o.dispensable(o.life, f, o.cfg.Local, own) {
 		o.cfg.Logger.Warn("discarding the data of this node on an operator's order", "database", own.Database,
 			"position", own.Position, "by", order.By, "reason", order.Reason)
-		if err := db.Discard(o.life); err != nil {
+		if o.spare(f, own) {
+			o.ledger.noteSpared(f.Recovered)
+		} else if err := o.life.Err(); err != nil {
+			return err
+		} else if err := db.Discard(o.life); err != nil {
 			o.cfg.Logger.Error("cannot discard the data of this node; trying again", "error", err)
 			return err
 		}
 	}
 	return o.proposer.commitRule(o.life, command.KvWrite{Key: []byte(key), Delete: true}, nil)
+}
+
+// spare lets the database keep a copy of its data, if a rewind can then take the place of a discard. It reports whether
+// there is that copy.
+func (o *Orders) spare(f custody.Facts, own custody.Copy) bool {
+	db, can := o.cfg.Database.(failover.Rewinder)
+	if !can || !f.Rewindable(own) {
+		return false
+	}
+	o.ledger.noteTrouble(fmt.Sprintf("node %s keeps data that is not the cluster's, and copies it aside before a rewind",
+		o.cfg.Local))
+	err := db.KeepCopy(o.life)
+	if err != nil && o.life.Err() == nil {
+		o.cfg.Logger.Warn("cannot keep a copy of the data, so it is set aside and not rewound", "error", err)
+	}
+	return err == nil
 }

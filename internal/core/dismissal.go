@@ -39,6 +39,9 @@ func (t *membership) checkDirectory(stores consensus.Stores) error {
 // vote does not count, although its node ID may be that of a voter.
 func (t *membership) dismissed(others map[protocol.NodeID]introduction) error {
 	own, now := t.roster.hear(others)
+	if now.Lost.Epoch != 0 {
+		return t.recoverer.comeBack(now.Lost)
+	}
 	if now.Revision <= own.Since || now.Identity == own.ID {
 		return nil
 	}

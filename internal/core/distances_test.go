@@ -104,7 +104,7 @@ func TestFarNodeHearsOfItsDismissalAtTheStart(t *testing.T) {
 		r.third.config.Meter.Observe(r.replica.id, 300*time.Millisecond) // as the port does before the start
 		r.third.stop()
 		i := r.replica.Roster.introduction()
-		i.Seats[r.third.id] = seat{"successor", 99}
+		i.Seats[r.third.id] = seat{Identity: "successor", Revision: 99}
 		r.replica.says(i)
 		r.distant(r.third, 4*300*time.Millisecond) // with a dial
 		if err := r.third.start(); !errors.Is(err, ErrReplaced) {

@@ -33,6 +33,7 @@
 //	Custodian   which disks and databases count                  package custody
 //	inspector   whose answer counts in a ballot                  package custody
 //	Orders      whether a permit or a discard is safe            package custody
+//	Recoverer   how running nodes go on without a majority       package custody
 //	membership  when this node joins and leaves                  admission
 //	registrar   what the state says about this node's database
 //	Roster      which other nodes are removed, lost or too old

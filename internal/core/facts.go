@@ -46,7 +46,8 @@ func factCommand(key string, value any) (command.KvWrite, error) {
 // committedFacts returns what a state has about the epochs below a given one.
 func committedFacts(s *fsm.State, below protocol.Epoch, now time.Time) custody.Facts {
 	recovery, _ := readFact[custody.Recovery](s, recoveryKey)
-	f := custody.Facts{History: s.History(), Established: s.Established(), Recovered: recovery.Epoch}
+	f := custody.Facts{History: s.History(), Established: s.Established(), Recovered: recovery.Epoch,
+		RecoveredFrom: recovery.From, RecoveredEarlier: recovery.Earlier}
 	for len(f.History) > 0 && f.LastEpoch() >= below {
 		f.History = f.History[:len(f.History)-1]
 	}

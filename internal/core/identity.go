@@ -29,6 +29,15 @@ type Identity struct {
 	Cluster string `json:"cluster,omitempty"`
 	// Recovery is the last one that the cluster of this directory has come from.
 	Recovery custody.Recovery `json:"recovery,omitzero"`
+	// Pledged is the recovery that this directory has left its cluster for, until Recovery is that one.
+	Pledged custody.Pledge `json:"pledged,omitzero"`
+}
+
+// recovered records that the directory has the state of a recovery.
+func (i *Identity) recovered(r custody.Recovery) {
+	if i.Recovery = r; r.Epoch >= i.Pledged.Epoch {
+		i.Pledged = custody.Pledge{}
+	}
 }
 
 // NewIdentity returns the identity of a new state directory.
@@ -59,7 +68,8 @@ type directory struct {
 	identified func(Identity) // is told each identity before anybody can read it
 	saving     chan struct{}  // semaphore: one write at a time
 	identity   shared[Identity]
-	waiting    shared[string] // why the node takes no part; "": it does
+	waiting    shared[string]         // why the node takes no part; "": it does
+	pledging   shared[custody.Pledge] // holds already, and is not stored yet
 }
 
 func (d *directory) own() Identity { return d.identity.load() }

@@ -64,7 +64,9 @@ func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at prot
 	successor protocol.NodeID, err error) {
 	f, own, _ := i.ledger.facts(epoch)
 	own.Position = at
-	if f.Candidate(i.cfg.Local, own) != nil {
+	if i.pledged() { // a single voter still leads
+		err = errPledged
+	} else if f.Candidate(i.cfg.Local, own) != nil {
 		_, copies := i.roster.census(ctx)
 		f.Others = i.otherCopies()
 		successor, err = i.successor(epoch, copies), f.Candidate(i.cfg.Local, own)
@@ -212,7 +214,7 @@ func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
 	}
 	own.Refusal = "" // the engine may decide otherwise for another primary
 	switch err := f.Foreign(local, own); {
-	case err != nil:
+	case err != nil && !f.Rewinds(own):
 		return err
 	case errors.Is(unread, failover.ErrStarting) && !followed && f.Confirmed[local].LSN == 0 && own.Rewind == 0 &&
 		!own.Upgraded:
@@ -223,6 +225,9 @@ func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
 		}
 	case d.Established && own.Position.Timeline < d.Epoch && (unread == nil || followed):
 		i.ledger.noteRewind(d.Epoch)
+	}
+	if unread == nil && !f.Rewinds(own) {
+		i.ledger.noteFollowed(d.Epoch)
 	}
 	i.locked(func() { i.followed = true })
 	return nil

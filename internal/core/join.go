@@ -21,9 +21,10 @@ var ErrNotJoined = errors.New("this node does not take part in the cluster yet")
 // membership decides when this node begins to take part in the cluster, and when that ends.
 type membership struct {
 	*env
-	roster *Roster
-	ledger *ledger
-	timing *Timekeeper
+	roster    *Roster
+	ledger    *ledger
+	timing    *Timekeeper
+	recoverer *Recoverer
 }
 
 func (t *membership) startRaft(ctx context.Context, log *Disk) error {

@@ -22,6 +22,9 @@ type Memo struct {
 	custody.Mark
 	Committed uint64         `json:"committed,omitempty"` // an index of Raft's log that is committed
 	Rewind    protocol.Epoch `json:"rewind,omitempty"`    // see custody.Copy
+	Spared    protocol.Epoch `json:"spared,omitempty"`    // likewise
+	// Followed is the last epoch whose primary the database was given, after it had told its position.
+	Followed protocol.Epoch `json:"followed,omitempty"`
 	// Original is the address at which the node ran when this directory, its clone, was started.
 	Original string `json:"clone_of,omitempty"`
 }
@@ -104,6 +107,12 @@ func (l *ledger) readPosition(ctx context.Context) (protocol.Position, error) {
 		} else if position.Timeline >= l.memo.Rewind {
 			l.memo.Rewind = 0
 		}
+		if err != nil && l.memo.Position.LSN != 0 {
+			now.Unread = max(l.memo.Position.Timeline, l.memo.Followed)
+		} else if err == nil && position.Timeline >= l.memo.Spared {
+			l.memo.Spared = 0
+		}
+		now.Spared = l.memo.Spared
 		now.Fetched, now.Rewind = l.copy.Fetched || err == nil && now.Empty(), l.memo.Rewind
 		l.copy, l.unread, l.reads = now, err, l.reads+1
 		advanced = err == nil && kept.Compare(l.memo.Position) > 0
@@ -232,6 +241,14 @@ func (l *ledger) ownTrouble() (trouble string) {
 // noteRewind records that the data may be cut back to follow the primary of an epoch.
 func (l *ledger) noteRewind(epoch protocol.Epoch) {
 	l.locked(func() { l.memo.Rewind, l.copy.Rewind = epoch, epoch })
+}
+
+// noteFollowed records that the data was found fit to follow the primary of an epoch.
+func (l *ledger) noteFollowed(epoch protocol.Epoch) { l.locked(func() { l.memo.Followed = epoch }) }
+
+// noteSpared records that the database has kept a copy of the data that the recovery at an epoch has left out.
+func (l *ledger) noteSpared(epoch protocol.Epoch) {
+	l.locked(func() { l.memo.Spared, l.copy.Spared = epoch, epoch })
 }
 
 // starts returns what the other nodes remember of this node's starts, and what its directory does.

@@ -14,7 +14,11 @@ import (
 func (e *env) locateMembers() {
 	var told map[protocol.NodeID]string
 	for ok := e.cfg.Locate != nil; ok; ok = e.tick(pace.Poll) {
-		if members := e.raft.Addresses(); !maps.Equal(members, told) {
+		members := e.raft.Addresses()
+		for _, c := range lostMembers(e.state()) { // they must hear of the recovery
+			members[c.NodeID] = c.Address
+		}
+		if !maps.Equal(members, told) {
 			told = members
 			e.cfg.Locate(members)
 		}

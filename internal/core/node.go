@@ -37,6 +37,7 @@ type Node struct {
 	Roster    *Roster
 	Custodian *Custodian
 	Orders    *Orders
+	Recoverer *Recoverer
 	Reports   *Reports
 	Members   *Members
 	Replicas  *Replicas
@@ -99,7 +100,8 @@ func Construct(cfg Config) *Parts {
 	if db, keeps := cfg.Database.(failover.LogKeeper); keeps {
 		db.KeepLogFor(n.Replicas.needs)
 	}
-	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger, timing: n.Timing}
+	n.Recoverer = &Recoverer{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer}
+	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger, timing: n.Timing, recoverer: n.Recoverer}
 
 	now := cfg.timesFor(cfg.Identity.Timing)
 	e.times.Store(now)
@@ -110,9 +112,10 @@ func Construct(cfg Config) *Parts {
 		Local:         cfg.Local,
 		Clock:         cfg.Clock,
 		Guard:         n.Guard,
-		Removed:       n.Roster.removed,
+		Removed:       n.Roster.shuns,
 		Applied:       n.FSM.Applied,
 		Committed:     n.ledger.committed,
+		Silent:        e.pledged,
 		WriteInFlight: n.Disk.writeInFlight,
 		StallLimit:    now.Stall,
 		WriteTime:     n.Disk.writeTime,
@@ -212,6 +215,7 @@ func (n *Node) startUpkeep(context.Context) error {
 		e.every(pace.PollSlow, "the choice of the timeout", n.Timing.choose),
 		e.every(pace.Poll, "the change of a member", n.Members.advance),
 		e.every(pace.Poll, "the watch of the replicas", n.Replicas.watch),
+		e.every(pace.PollSlow, "the return of a lost node", n.Recoverer.readmit),
 		sets.keep,
 	} {
 		n.tasks.Go(task)

@@ -121,6 +121,9 @@ func (p *proposer) commitHere(ctx context.Context, write command.KvWrite, e entr
 
 // appendHere passes an entry to Raft, if this node leads. Every proposal of this package ends here.
 func (p *proposer) appendHere(ctx context.Context, e entry) outcome {
+	if p.pledged() { // a single voter still leads
+		return settled(fsm.Result{}, errPledged)
+	}
 	if name := command.Needs(e.data); name != "" {
 		if id := p.roster.lacksCommand(name); id != protocol.NoNode {
 			return settled(fsm.Result{Refused: fmt.Sprintf(

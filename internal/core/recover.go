@@ -3,8 +3,8 @@ package core
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 
@@ -18,14 +18,6 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
-)
-
-const (
-	// recoveryEpochs is how far a recovery raises the epoch. The nodes that are given up may still
-	// elect primaries, and their epochs must be lower.
-	recoveryEpochs = 1000
-	// recoveryEntries is the same for the indexes of Raft's log, and so for revisions.
-	recoveryEntries = 1 << 20
 )
 
 // Remains are the durable state of a stopped node whose cluster has lost its majority.
@@ -195,59 +187,74 @@ func (s Survey) Empty(ctx context.Context, peers failover.Peers, running []proto
 //
 // The order of the writes is such that the remains can be recovered again after a crash.
 func (r Remains) Recover(s Survey, mark fsm.Mark) error {
-	term := max(s.Term, uint64(r.Stores.Epoch)) + recoveryEpochs
-	state, index := s.state.Clone(), s.Index+recoveryEntries
-	address := raft.ServerAddress("")
-	removed := map[protocol.NodeID]bool{}
-	for _, server := range s.servers {
-		id := consensus.ParseServerID(server.ID)
-		if removed[id] = true; id == r.Local {
-			address = server.Address
-		}
+	term := max(s.Term, uint64(r.Stores.Epoch)) + custody.RecoveryEpochs
+	removed := s.members()
+	changes := []fsm.MemberChange{
+		{NodeID: r.Local, Identity: r.Identity.ID, Address: removed[r.Local], Removed: true, Mark: mark}}
+	for _, m := range s.state.Members() {
+		removed[m.NodeID] = ""
 	}
-	for _, m := range state.Members() {
-		removed[m.NodeID] = true
+	for _, c := range lostMembers(s.state) {
+		removed[c.NodeID] = ""
 	}
 	delete(removed, r.Local)
-	permit, err := fsm.PermitCommand(fsm.Permit{NodeID: r.Local, After: s.Epoch, Position: r.Position, Mark: mark})
-	if err != nil {
-		return err
-	}
-	recovery := custody.Recovery{Node: r.Local, At: mark.At, Epoch: protocol.Epoch(term), Index: index}.
-		After(s.side.Recovery)
-	recovered, err := factCommand(recoveryKey, recovery)
-	if err != nil {
-		return err
-	}
-	commands := []command.Command{permit, recovered, fsm.EndMaintenanceCommand(r.Local), fsm.NoWriteSetCommand()}
-	changes := []fsm.MemberChange{
-		{NodeID: r.Local, Identity: r.Identity.ID, Address: string(address), Removed: true, Mark: mark}}
-	for id := range removed {
+	for _, id := range slices.Sorted(maps.Keys(removed)) {
 		changes = append(changes, fsm.MemberChange{NodeID: id, Removed: true, Mark: mark})
 	}
-	for _, c := range changes {
-		write, err := fsm.MemberChangeCommand(c)
-		if err != nil {
-			return err
-		}
-		commands = append(commands, write)
-	}
-	for _, c := range commands {
-		index++
-		if result := state.Apply(index, term, c); result.Refused != "" {
-			return errors.New(result.Refused)
-		}
+	recovery := custody.Recovery{Node: r.Local, At: mark.At, Epoch: protocol.Epoch(term),
+		Index: max(s.Index, r.Identity.Pledged.Index) + custody.RecoveryEntries}.After(s.side.Recovery)
+	next, err := s.refound(recovery, fsm.Permit{NodeID: r.Local, Position: r.Position, Mark: mark}, changes)
+	if err != nil {
+		return err
 	}
 
 	identity := r.Identity
-	identity.Since, identity.Dismissed = index, nil
+	identity.Since, identity.Dismissed = next.index, nil
 	if err := r.SaveIdentity(identity); err != nil {
 		return err
 	}
-	voters := raft.Configuration{Servers: []raft.Server{{ID: consensus.ServerID(r.Local), Address: address}}}
-	if err := r.Stores.Replace(index, term, voters, state.WriteSnapshot); err != nil {
+	if err := r.Stores.Replace(next.index, term, next.members, next.state.WriteSnapshot); err != nil {
 		return err
 	}
-	identity.Recovery = recovery // last, because it makes other nodes stop. After a crash the node takes it from the state
+	identity.recovered(recovery) // last, because it makes other nodes stop. After a crash the node takes it from the state
 	return r.SaveIdentity(identity)
+}
+
+// refounded is the snapshot with which a recovered cluster begins.
+type refounded struct {
+	state   *fsm.State
+	index   uint64
+	members raft.Configuration
+}
+
+// refound returns the state after a recovery. changes has every member, and the permit names the next primary.
+func (s Survey) refound(recovery custody.Recovery, permit fsm.Permit, changes []fsm.MemberChange) (refounded, error) {
+	next := refounded{state: s.state.Clone(), index: recovery.Index}
+	var failed error
+	apply := func(c command.KvWrite, err error) {
+		if next.index++; err == nil {
+			err = next.state.Apply(next.index, uint64(recovery.Epoch), c).Err()
+		}
+		failed = cmp.Or(failed, err)
+	}
+	permit.After = s.Epoch
+	apply(fsm.PermitCommand(permit))
+	apply(factCommand(recoveryKey, recovery))
+	apply(fsm.EndMaintenanceCommand(permit.NodeID), nil)
+	apply(fsm.NoWriteSetCommand(), nil)
+	if timing, revision := s.state.Timing(); revision != 0 { // a node that returns may have adopted a later revision
+		timing.Gentle, timing.Ordered = true, ordered(timing, revision)
+		apply(fsm.TimingCommand(timing))
+	}
+	for _, c := range changes {
+		apply(fsm.MemberChangeCommand(c))
+		server := raft.Server{ID: consensus.ServerID(c.NodeID), Address: raft.ServerAddress(c.Address)}
+		if c.Replica {
+			server.Suffrage = raft.Nonvoter
+		}
+		if c.Identity != "" {
+			next.members.Servers = append(next.members.Servers, server)
+		}
+	}
+	return next, failed
 }

@@ -69,14 +69,16 @@ func TestEmpty(t *testing.T) {
 		seats map[protocol.NodeID]seat
 		want  bool // it is empty
 	}{
-		"empty":                           {one: empty, want: true},
-		"joined":                          {one: joined},
-		"founder":                         {one: founder},
-		"starting":                        {},
-		"accepted as this log has it":     {log: []command.Command{accepted}, one: empty},
-		"accepted as another node has it": {one: empty, seats: map[protocol.NodeID]seat{1: {"A", 9}}},
-		"another directory was accepted":  {one: empty, seats: map[protocol.NodeID]seat{1: {"B", 9}}, want: true},
-		"the node was removed":            {one: empty, seats: map[protocol.NodeID]seat{1: {"", 9}}, want: true},
+		"empty":                       {one: empty, want: true},
+		"joined":                      {one: joined},
+		"founder":                     {one: founder},
+		"starting":                    {},
+		"accepted as this log has it": {log: []command.Command{accepted}, one: empty},
+		"accepted as another node has it": {one: empty,
+			seats: map[protocol.NodeID]seat{1: {Identity: "A", Revision: 9}}},
+		"another directory was accepted": {one: empty,
+			seats: map[protocol.NodeID]seat{1: {Identity: "B", Revision: 9}}, want: true},
+		"the node was removed": {one: empty, seats: map[protocol.NodeID]seat{1: {Revision: 9}}, want: true},
 	} {
 		peers := introductions{1: tt.one, 2: {Identity: Identity{ID: "two", Joined: true}, Seats: tt.seats}}
 		got, silent := survey(t, tt.log...).Empty(t.Context(), peers, []protocol.NodeID{1, 2, 4})

@@ -123,16 +123,20 @@ func (r *Replicas) cut(id protocol.NodeID) bool {
 // needs implements the argument of failover.LogKeeper.KeepLogFor. It does not wait for watch to notice that a voter has
 // given up its vote, because the database would drop the log for that node meanwhile.
 func (r *Replicas) needs() map[protocol.NodeID]protocol.LSN {
-	needs := map[protocol.NodeID]protocol.LSN{}
+	s, needs := r.state(), map[protocol.NodeID]protocol.LSN{}
 	for _, id := range r.voteless() {
 		if id != r.cfg.Local {
 			needs[id] = 0
 		}
 	}
+	for _, c := range s.MemberChanges() { // a node that a recovery has given up needs the log until it is listed again
+		if c.Replica && c.NodeID != r.cfg.Local && r.raft.Raft() != nil && !slices.Contains(r.listed(), c.NodeID) {
+			needs[c.NodeID] = 0
+		}
+	}
 	if len(needs) == 0 {
 		return nil
 	}
-	s := r.state()
 	lineage, _ := s.History().Lineage(lastFork(s).Epoch) // without one, all of the log is needed
 	for _, replica := range r.All() {
 		for _, segment := range lineage {

@@ -23,6 +23,8 @@ const removedInterval = pace.PatienceLong
 type seat struct {
 	Identity string `json:"identity"` // "": the node was removed
 	Revision uint64 `json:"revision"` // of the change
+	// Lost is what a directory of the node pledges itself to, to return after a recovery. Zero: none may return.
+	Lost custody.Pledge `json:"lost,omitzero"`
 }
 
 // introduction is the information that nodes exchange before one of them joins a cluster.
@@ -57,6 +59,7 @@ type Roster struct {
 
 	mu       sync.Mutex
 	heard    map[protocol.NodeID]seat         // the latest of each node that others know
+	heardIn  protocol.Epoch                   // the recovery that this directory had come from then
 	met      map[protocol.NodeID]introduction // the last one of each other node
 	contacts map[protocol.NodeID]contact
 }
@@ -65,9 +68,15 @@ type Roster struct {
 func seats(s *fsm.State) map[protocol.NodeID]seat {
 	all := map[protocol.NodeID]seat{}
 	for _, c := range s.MemberChanges() {
-		if c.Removed {
-			all[c.NodeID] = seat{c.Identity, c.Revision}
+		if !c.Removed {
+			continue
 		}
+		is := seat{Identity: c.Identity, Revision: c.Revision}
+		if c.Lost != 0 {
+			last, _ := readFact[custody.Recovery](s, recoveryKey)
+			is.Lost = custody.Pledge{Epoch: c.Lost, Index: last.Index}
+		}
+		all[c.NodeID] = is
 	}
 	return all
 }
@@ -79,8 +88,19 @@ func (r *Roster) introduction() introduction {
 	_, own.Witness = r.cfg.Database.(failover.Witness)
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	own.Identity = r.ownAndHeard()
 	latest(own.Seats, r.heard)
-	own.Identity = r.dir.own()
+	return own
+}
+
+// ownAndHeard returns the identity of the directory, and forgets what it has heard on another side of a recovery. The
+// caller holds mu.
+func (r *Roster) ownAndHeard() Identity {
+	own := r.dir.own()
+	if own.Recovery.Epoch != r.heardIn {
+		r.heardIn = own.Recovery.Epoch
+		clear(r.heard)
+	}
 	return own
 }
 
@@ -98,16 +118,20 @@ func latest(all, more map[protocol.NodeID]seat) {
 func (r *Roster) hear(others map[protocol.NodeID]introduction) (own Identity, now seat) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	own = r.dir.own()
+	own = r.ownAndHeard()
 	if own.Dismissed != nil {
 		latest(r.heard, map[protocol.NodeID]seat{r.cfg.Local: *own.Dismissed})
 	}
 	for _, other := range others {
-		if own.side().Supersedes(other.side()) {
+		if own.side().Supersedes(other.side()) || !own.Pledged.Admits(other.side()) {
 			continue
 		}
 		latest(r.heard, other.Seats)
-		if other.side().Supersedes(own.side()) { // whatever its revisions are, and even if it has never known this node
+		switch offered := other.Seats[r.cfg.Local]; {
+		case !other.side().Supersedes(own.side()):
+		case offered.Lost.Epoch > own.Recovery.Epoch, own.Pledged.Epoch != 0 && offered.Identity == own.ID:
+			r.heard[r.cfg.Local] = offered
+		default: // whatever its revisions are, and even if it has never known this node
 			r.heard[r.cfg.Local] = seat{Revision: max(r.heard[r.cfg.Local].Revision, own.Since+1)}
 		}
 	}
@@ -117,7 +141,18 @@ func (r *Roster) hear(others map[protocol.NodeID]introduction) (own Identity, no
 // removed reports whether a node was removed from the cluster, or runs as a node of another one.
 func (r *Roster) removed(id protocol.NodeID) bool {
 	s, changed := r.seats.load()[id]
-	return changed && s.Identity == "" || r.stranger(id)
+	return changed && s.Identity == "" && !r.returned(id, s) || r.stranger(id)
+}
+
+// returned reports whether a node without a seat has a later state than the one that says so. It may lead, and this
+// node then gets that state only from it: after a start the state is that of the last snapshot, and under a pledge that
+// of the old cluster.
+func (r *Roster) returned(id protocol.NodeID, s seat) bool {
+	p := r.dir.pledge()
+	if p.Epoch != 0 {
+		return p.Admits(r.last(id).side())
+	}
+	return s.Lost.Epoch != 0 && !r.dir.own().side().Supersedes(r.last(id).side())
 }
 
 // introduceTo asks one node for its identity.
@@ -147,7 +182,7 @@ func (r *Roster) worthAsking() []protocol.NodeID {
 	defer r.mu.Unlock()
 	return slices.DeleteFunc(others, func(id protocol.NodeID) bool {
 		s, changed := known[id]
-		return changed && s.Identity == "" && time.Since(r.contacts[id].failed) < removedInterval
+		return changed && s.Identity == "" && s.Lost.Epoch == 0 && time.Since(r.contacts[id].failed) < removedInterval
 	})
 }
 

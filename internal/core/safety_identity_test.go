@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -72,7 +73,7 @@ func TestBlankNodeTakesOnlyItsOwnSeat(t *testing.T) {
 	inRig(t, func(r *rig) {
 		offer := func(identity string) {
 			i := r.replica.Roster.introduction()
-			i.Seats[4], i.Traces[4] = seat{identity, 9}, trace{Floor: 1}
+			i.Seats[4], i.Traces[4] = seat{Identity: identity, Revision: 9}, trace{Floor: 1}
 			r.replica.says(i)
 			time.Sleep(time.Second)
 		}
@@ -106,7 +107,7 @@ func TestDismissedNodeLeavesForGood(t *testing.T) {
 	for _, running := range []bool{true, false} {
 		inRig(t, func(r *rig) {
 			p, i := r.primary, r.replica.Roster.introduction()
-			i.Seats[p.id] = seat{"successor", 99}
+			i.Seats[p.id] = seat{Identity: "successor", Revision: 99}
 			r.replica.says(i)
 			if running {
 				epoch := p.Driver.Status().Epoch
@@ -120,7 +121,7 @@ func TestDismissedNodeLeavesForGood(t *testing.T) {
 				r.refused(p.start(), "taken the place")
 			}
 			i = r.replica.Roster.introduction()
-			i.Seats[p.id] = seat{p.identity.ID, 5} // this node has missed the replacement
+			i.Seats[p.id] = seat{Identity: p.identity.ID, Revision: 5} // this node has missed the replacement
 			r.replica.says(i)
 			r.refused(p.start(), "taken the place")
 		})
@@ -168,7 +169,8 @@ func TestRecoveryOutranksTheLostNodes(t *testing.T) {
 		r.must(remains.Recover(before, fsm.Mark{At: time.Now()}))
 		after, err := remains.Survey()
 		r.must(err)
-		if after.Term < uint64(remains.Stores.Epoch)+recoveryEpochs || after.Index < before.Index+recoveryEntries {
+		if after.Term < uint64(remains.Stores.Epoch)+custody.RecoveryEpochs ||
+			after.Index < before.Index+custody.RecoveryEntries {
 			r.Errorf("it goes on in term %d at index %d, which the lost nodes may have used", after.Term, after.Index)
 		}
 		r.must(r.third.start())

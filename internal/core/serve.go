@@ -23,6 +23,9 @@ func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protoc
 	if (n.Waiting() != "" || n.Roster.removed(from)) && (!is || request.Kind != protocol.ForwardIntroduce) {
 		return nil, ErrNotJoined
 	}
+	if request.Kind != protocol.ForwardIntroduce && request.Kind != protocol.ForwardRecover && n.Roster.shuns(from) {
+		return nil, ErrNotJoined
+	}
 	if is {
 		return n.serveForward(ctx, from, request), nil
 	}
@@ -46,6 +49,8 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 		own := n.Roster.introduction()
 		own.Readiness = new(n.Reports.own())
 		payload, err = json.Marshal(own)
+	case protocol.ForwardRecover:
+		payload, err = n.Recoverer.serve(ctx, r.Payload)
 	case protocol.ForwardWrites:
 		err = n.serveWrites(ctx, r.Payload)
 	case protocol.ForwardSurveyTiming:

@@ -10,7 +10,8 @@ import (
 // Excluded returns an error if a node has data that no permit can make the cluster's. Before the cluster
 // has data, any database can become its own; see First.
 func (f Facts) Excluded(id protocol.NodeID, c Copy) error {
-	if !f.settled() || f.Recovered > f.LastEpoch() { // the operator has chosen the only voter, with its data
+	chosen := f.Recovered > f.LastEpoch() && f.RecoveredFrom.LSN == 0 // the only voter, by the operator, with its data
+	if !f.settled() || chosen {
 		return nil
 	}
 	return f.Foreign(id, c)
@@ -41,11 +42,16 @@ func (f Facts) Candidate(id protocol.NodeID, c Copy) error {
 	return nil
 }
 
-// least returns the position that every primary needs. No quorum has confirmed adopted data, so the ballot
-// does not protect it.
+// least returns the position that every primary needs. No quorum has confirmed adopted or recovered data, so the
+// ballot does not protect it.
 func (f Facts) least(c Copy) (least protocol.Position) {
 	if len(f.History) > 0 {
 		least = f.kept(startOf(f.History[0]))
+	}
+	if f.Recovered > f.LastEpoch() {
+		least = Later(least, f.RecoveredFrom)
+	} else {
+		least = Later(least, f.kept(f.RecoveredFrom))
 	}
 	// Without either of the two, the engine may report no positions at all.
 	if start, found := f.start(f.Established); found && (f.Database != nil || c.Identifies) {

@@ -38,10 +38,15 @@ type Recovery struct {
 	At    time.Time       `json:"at"`
 	Epoch protocol.Epoch  `json:"epoch"` // all later primaries have a higher one
 	Index uint64          `json:"index"` // of Raft's log; all later members have joined at a higher one
+	// From is the best position of the nodes that have gone on. It is zero if the operator has chosen a single node.
+	From protocol.Position `json:"from,omitzero"`
+	// Earlier is the Epoch of the recovery before this one, 0 if there was none.
+	Earlier protocol.Epoch `json:"earlier,omitempty"`
 }
 
 // After returns r as the successor of previous, whatever the clocks of their nodes show.
 func (r Recovery) After(previous Recovery) Recovery {
+	r.Earlier = previous.Epoch
 	if !r.At.After(previous.At) {
 		r.At = previous.At.Add(time.Nanosecond)
 	}

@@ -35,21 +35,37 @@ func (f Facts) foreign(c Copy) string {
 		return fmt.Sprintf("it has another database, which is older than identities, and the cluster has %q", committed.ID)
 	case c.Refusal != "":
 		return c.Refusal
+	case c.Unread != 0 && c.Unread < f.recovered():
+		return "it may have writes that a recovery has left out, and does not say yet where its log ends"
 	case c.Empty(), len(f.History) == 0, f.common(c.Position, tip) == c.Position:
 		return ""
 	case c.Fetched && c.Position.Timeline < f.History[0].Parent: // an adopted log has timelines of its own
 		return ""
+	case !ours && c.Position.Timeline < f.recovered():
+		return fmt.Sprintf("its log ends at %v, which this cluster has neither written nor adopted: a primary may have "+
+			"written it that a recovery has given up", c.Position)
 	case !ours:
 		return fmt.Sprintf("its log ends at %v, which this cluster has neither written nor adopted", c.Position)
 	case c.Position.Timeline < committed.Since:
 		return fmt.Sprintf("its log ends at %v, and the cluster has begun another database in epoch %d",
 			c.Position, committed.Since)
-	case c.Position.Timeline < f.Recovered && f.Recovered <= tip.Timeline:
+	case f.leftOut(c.Position.Timeline):
 		return fmt.Sprintf("its log ends at %v, and a recovery has kept only the writes up to %v",
 			c.Position, f.common(c.Position, tip))
 	}
 	return ""
 }
+
+// Rewindable reports whether a foreign copy is of the cluster's database and from before a recovery. An engine can
+// then rewind it like that of any former primary.
+func (f Facts) Rewindable(c Copy) bool {
+	return f.foreign(c) != "" && c.Refusal == "" && f.Database != nil && c.Database != "" && c.Database == f.Database.ID &&
+		c.Position.Timeline < f.recovered() && c.Position.Timeline >= f.Database.Since
+}
+
+// Rewinds reports whether a foreign copy may follow the primary, because the engine has kept what that destroys. It
+// stays foreign, and so counts nowhere, until it is rewound.
+func (f Facts) Rewinds(c Copy) bool { return f.Rewindable(c) && c.Spared == f.recovered() }
 
 // Another reports whether a copy names another database than the cluster does.
 func (f Facts) Another(c Copy) bool {
@@ -106,7 +122,7 @@ func (f Facts) Dispensable(id protocol.NodeID, c Copy, all map[protocol.NodeID]C
 			return true
 		}
 	}
-	return f.Excluded(id, c) != nil
+	return f.Excluded(id, c) != nil && !f.Rewinds(c)
 }
 
 // LastCopy returns an error if a dispensable copy may have confirmed writes that no other one in all has, and no
@@ -121,6 +137,9 @@ func (f Facts) LastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy
 // Kept is Excluded for an operator. It advises no discard that LastCopy would refuse, and none while there is nothing
 // to copy instead: after an upgrade or a restore by hand, the excluded data is the only good copy.
 func (f Facts) Kept(id protocol.NodeID, c Copy) error {
+	if f.Rewinds(c) {
+		return fmt.Errorf("node %s keeps data that is not the cluster's in a copy, and is being rewound", id)
+	}
 	err := f.Excluded(id, c)
 	if err == nil {
 		return nil

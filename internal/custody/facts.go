@@ -29,6 +29,10 @@ type Copy struct {
 	Upgraded bool `json:"upgraded,omitempty"`
 	// Rewind is the established epoch that the database was told to follow and has no record of yet.
 	Rewind protocol.Epoch `json:"rewind,omitempty"`
+	// Unread is the last epoch in which the node is known to have had data, if the database does not tell its position.
+	Unread protocol.Epoch `json:"unread,omitempty"`
+	// Spared is the Recovered for which the database has kept a copy of its data, on an operator's order.
+	Spared protocol.Epoch `json:"spared,omitempty"`
 }
 
 // Empty reports whether the node has no data.
@@ -60,7 +64,10 @@ type Facts struct {
 	Established protocol.Epoch
 	Database    *Database      // nil: none was committed
 	Recovered   protocol.Epoch // at which the last recovery has begun; 0: there was none
-	Permit      *Permit        // nil: none is in force
+	// RecoveredFrom and RecoveredEarlier are From and Earlier of that Recovery.
+	RecoveredFrom    protocol.Position
+	RecoveredEarlier protocol.Epoch
+	Permit           *Permit // nil: none is in force
 	// Confirmed has the highest position at which each node was seen.
 	Confirmed map[protocol.NodeID]protocol.Position
 	// Others has the copies of the other nodes that answer and could take over. Only advice depends on it.
@@ -110,6 +117,20 @@ func (f Facts) kept(p protocol.Position) protocol.Position {
 		}
 	}
 	return kept
+}
+
+// recovered returns the epoch of the last recovery after which a node was promoted, 0 if there is none.
+func (f Facts) recovered() protocol.Epoch {
+	if f.Recovered > f.LastEpoch() {
+		return f.RecoveredEarlier
+	}
+	return f.Recovered
+}
+
+// leftOut reports whether a recovery may have left out acknowledged writes of a timeline. The last one has not if it
+// went on from a later timeline, whose ballot had found them all.
+func (f Facts) leftOut(timeline protocol.Epoch) bool {
+	return timeline < f.RecoveredEarlier || timeline < f.recovered() && timeline >= f.RecoveredFrom.Timeline
 }
 
 // settled reports whether the cluster is known to have had data.

@@ -34,6 +34,8 @@ type Operator interface {
 	AutoTiming(ctx context.Context, reason string) (api.TimingReset, error)
 	// DiscardData orders a node to give up data that is not the cluster's.
 	DiscardData(ctx context.Context, id protocol.NodeID, reason string) error
+	// Recover plans how the running nodes go on without a majority, and does that if the order confirms it.
+	Recover(ctx context.Context, order api.Recover) (api.Recovery, error)
 	// PermitFailover lets one node become primary next although failover is paused
 	// or the node is too far behind.
 	PermitFailover(ctx context.Context, id protocol.NodeID, reason string) error
@@ -78,6 +80,9 @@ func (s *service) operatorRoutes() []route {
 		{pattern: "POST /v1/discard", id: "discardData", need: ScopeAdmin, local: owners,
 			summary: "Order a node to give up data that is not the cluster's", example: `{"node": 2}`,
 			handler: accepts(s.discard)},
+		{pattern: "POST /v1/recover", id: "recover", need: ScopeAdmin, local: owners,
+			summary: "Go on with the running nodes after the majority is lost; without confirm, only show what that loses",
+			example: `{"lost": [1, 2, 3], "confirm": true}`, handler: accepts(s.backend.Recover)},
 	}
 }
 

@@ -27,7 +27,7 @@ type Order struct {
 func (m Members) Accept(o Order) (c fsm.MemberChange, due bool, err error) {
 	c, id := o.Change, o.Change.NodeID
 	last, changed := m.Last(id)
-	listed, repeated := slices.Contains(m.Listed, id), changed && last.Identity == c.Identity
+	listed, repeated := slices.Contains(m.Listed, id), changed && last.Identity == c.Identity && last.Lost == 0
 	switch c.Revision = last.Revision; {
 	case o.Removes:
 		if !changed && !listed && !slices.Contains(m.Registered, id) {
@@ -37,14 +37,14 @@ func (m Members) Accept(o Order) (c fsm.MemberChange, due bool, err error) {
 		err = fmt.Errorf("node %s is starting: try again", id)
 	case o.Replaces && o.Used:
 		err = fmt.Errorf("node %s has its state directory, and needs no replacement", id)
-	case o.Replaces && !listed && last.Identity == "":
+	case o.Replaces && !listed && last.Identity == "" && last.Lost == 0:
 		err = fmt.Errorf("node %s is not a member of the cluster: use `aiondb-ha node add` for a new node", id)
 	case o.Replaces:
 		c.Replica = m.voteless(id)
 	case repeated && last.Replica && !c.Replica: // it may vote from now on
 		c.Removed, repeated = last.Removed, false
 	case repeated:
-	case listed || changed:
+	case listed || changed && last.Lost == 0:
 		err = fmt.Errorf("the cluster has or had another node %s, and node IDs are never used again: "+
 			"start the new node with an empty directory and with node ID %d", id, m.freeID())
 	case o.Used:

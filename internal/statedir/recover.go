@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -165,6 +166,12 @@ func (s *Survivor) Recover(reason string, lost []protocol.NodeID) (Receipt, erro
 		return r, err
 	}
 	return r, replaceFile(s.Dir, receiptName, text)
+}
+
+// KeepState stores a backup of the replicated state beside the state directory, durably, and returns its path.
+func (f *Files) KeepState(write func(io.Writer) error) (string, error) {
+	path := durable.AsideName(f.dir, "before-recovery") + ".snapshot"
+	return path, durable.Replace(path, write)
 }
 
 // Close unlocks the directory.

@@ -84,13 +84,16 @@ func (st *Store) actions(e exchange) (all []func() error) {
 	return all
 }
 
+// asideSuffix returns the end of the name of what was set aside at a time.
+func asideSuffix(now time.Time) string { return "discarded-" + now.UTC().Format("20060102T150405.000") }
+
 // SetAside moves the data to a directory with the time in its name, and leaves the node empty. Its
 // tablespaces and its WAL stay on their file systems, so a server can be started on what was set aside.
 func (st *Store) SetAside(now time.Time) error {
 	if err := errors.Join(st.Finish(), st.Server.StopLeftover()); err != nil {
 		return err
 	}
-	old, suffix := oldData(st.Server.Home), "discarded-"+now.UTC().Format("20060102T150405.000")
+	old, suffix := oldData(st.Server.Home), asideSuffix(now)
 	aside := st.Server.Path(process.DataDir + "." + suffix)
 	own, err := saveBelongings(st.Server.Home)
 	if err != nil {

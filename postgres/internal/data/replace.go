@@ -165,9 +165,13 @@ func (o *copyOutput) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Rewind makes the data match a primary. pg_rewind copies what differs. diverges is where the WAL of the two
-// begins to differ. cut is called before the data changes.
-func (st *Store) Rewind(from *session.Source, diverges protocol.LSN, cut func() error) (err error) {
+// rewindFindsTimeline is the first version whose pg_rewind needs no wal.NameTimeline.
+const rewindFindsTimeline = 16
+
+// Rewind makes the data match a primary. pg_rewind copies what differs. The WAL ends on timeline last, and
+// begins to differ from the primary's at diverges. cut is called before the data changes.
+func (st *Store) Rewind(from *session.Source, last protocol.Epoch, diverges protocol.LSN,
+	cut func() error) (err error) {
 	if err := from.Checkpoint(); err != nil {
 		return err
 	}
@@ -197,6 +201,12 @@ func (st *Store) Rewind(from *session.Source, diverges protocol.LSN, cut func() 
 			return err
 		}
 	}
+	unname := func() error { return nil }
+	if st.Server.Programs().Major < rewindFindsTimeline {
+		if unname, err = wal.NameTimeline(dir, last, st.Server.Account()); err != nil {
+			return err
+		}
+	}
 	common := wal.HoldCommon(dir, st.Server.Path(CommonDir), theirWAL, diverges)
 	from.Hidden.Store(&common)
 	out, failed := st.Server.Programs().Command(from.Target.Current, "pg_rewind", "-D", dir,
@@ -214,6 +224,8 @@ func (st *Store) Rewind(from *session.Source, diverges protocol.LSN, cut func() 
 			st.EditOrigin(func(o *Origin) { o.Separate = false })); err != nil {
 			return err
 		}
+	} else if err := unname(); err != nil {
+		return err
 	}
 	if err := st.Server.Programs().SyncData(context.Background(), dir); err != nil {
 		return err

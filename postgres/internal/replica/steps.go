@@ -37,6 +37,9 @@ func (f *Follower) act(next decide.Step, r Round) error {
 		if !r.Rejoining {
 			f.Archive.Keep(t.Current)
 		}
+		if err := f.Server.WAL().ReserveUnused(r.end.Timeline, t.Lineage); err != nil { // the receiver then fetches them
+			f.Server.Log.Warn("cannot write the history files of unused epochs", "error", err)
+		}
 		_ = f.RepairRelay() // a failover does not wait for the next review, which reports an error
 		if !f.Relay.Follow(t.Epoch(), t.Peer(), !r.Rejoining) {
 			return fmt.Errorf("epoch %d is fenced", t.Epoch())
@@ -154,10 +157,10 @@ func (f *Follower) replace(how decide.Step, r Round) error {
 	defer f.Role.Update(func(cur *role.Standing) { cur.Cutting = 0 })
 	if how == decide.Rewind {
 		diverges := t.Lineage.CommonPrefix(r.end.Own())
-		f.Server.Log.Info("this node has WAL that the primary does not have, and that was never acknowledged",
+		f.Server.Log.Info("this node has WAL that the primary does not have, and that was given up or never acknowledged",
 			"from", wal.FormatLSN(diverges), "to", wal.FormatLSN(r.end.LSN), "primary", t.Primary)
 		f.tried.Rewinds++
-		if err := f.Store.Rewind(source, diverges, cut); err != nil {
+		if err := f.Store.Rewind(source, r.end.Timeline, diverges, cut); err != nil {
 			return err
 		}
 		f.Server.Log.Info("rewound the data to match the primary", "primary", t.Primary, "epoch", t.Epoch(), "took",

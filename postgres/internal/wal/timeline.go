@@ -104,6 +104,28 @@ func (w Dir) Reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch, er
 	return unused, nil
 }
 
+// manyUnused is from how many epochs in a row without a timeline a replica writes their history files itself.
+const manyUnused = 32
+
+// ReserveUnused writes the files of Reserve for a replica on timeline current that follows a lineage, where that skips
+// many epochs, as a recovery does. The WAL receiver would fetch and sync them one by one, with a round trip for each.
+func (w Dir) ReserveUnused(current protocol.Epoch, lineage protocol.Lineage) error {
+	for _, s := range lineage {
+		if current != 0 && s.Epoch > current+manyUnused {
+			if _, err := w.Reserve(current, s.Epoch); err != nil {
+				return err
+			}
+			if err := durable.Sync(w.Path); err != nil { // PostgreSQL does not find its timeline behind a gap
+				return err
+			}
+		}
+		if current != 0 {
+			current = max(current, s.Epoch)
+		}
+	}
+	return nil
+}
+
 // Archive tells PostgreSQL to archive the files of unused epochs. It archives those of its own
 // timelines by itself. A server that reads the archive needs an unbroken row to find the latest one.
 func (w Dir) Archive(unused []protocol.Epoch) error {

@@ -1,11 +1,16 @@
 package wal
 
 import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"hash/crc32"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -91,5 +96,49 @@ func TestRestoreCutsTheHistoryAtItsTarget(t *testing.T) {
 		if l, err := parseHistory(latest + later); err != nil || !slices.Equal(l, want) {
 			t.Errorf("%q: %v, %v; want %v", later, l, err, want)
 		}
+	}
+}
+
+// A replica writes the files for the epochs that a recovery has skipped, and never that of a timeline.
+func TestReserveUnused(t *testing.T) {
+	lineage := protocol.Lineage{{Epoch: 3, End: 100}, {Epoch: 5, End: 200}, {Epoch: 105, End: protocol.MaxLSN}}
+	for current, want := range map[protocol.Epoch]int{0: 0, 3: 99, 5: 99, 105: 0} {
+		w := Dir{Path: t.TempDir()}
+		if err := w.ReserveUnused(current, lineage); err != nil {
+			t.Fatal(err)
+		}
+		written, _ := os.ReadDir(w.Path)
+		_, missing := os.Stat(w.HistoryFile(105))
+		if len(written) != want || missing == nil || want > 0 && written[0].Name() != "00000006.history" {
+			t.Errorf("on timeline %d: %d files, want %d from timeline 6 on", current, len(written), want)
+		}
+	}
+}
+
+func TestNameTimeline(t *testing.T) {
+	const timelineAt, checksumAt = 48, 288
+	control := func(timeline uint32) []byte {
+		file := bytes.Repeat([]byte{7}, checksumAt)
+		binary.NativeEndian.PutUint32(file[timelineAt:], timeline)
+		file = binary.NativeEndian.AppendUint32(file, crc32.Checksum(file, crc32.MakeTable(crc32.Castagnoli)))
+		return append(file, make([]byte, PageSize-len(file))...)
+	}
+	data := t.TempDir()
+	has := func(want []byte) bool { got, _ := os.ReadFile(ControlPath(data)); return bytes.Equal(got, want) }
+	if err := errors.Join(os.Mkdir(filepath.Dir(ControlPath(data)), 0o700),
+		os.WriteFile(ControlPath(data), control(3), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for timeline, want := range map[protocol.Epoch]uint32{2: 3, 3: 3, 1005: 1005} {
+		undo, err := NameTimeline(data, timeline, files.Account{})
+		if err != nil || !has(control(want)) || undo() != nil || !has(control(3)) {
+			t.Errorf("timeline %d: want %d, and the original afterwards: %v", timeline, want, err)
+		}
+	}
+	if err := os.WriteFile(ControlPath(data), control(3)[1:], 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := NameTimeline(data, 5, files.Account{}); err == nil {
+		t.Error("a damaged file has got a valid checksum")
 	}
 }
