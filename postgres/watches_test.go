@@ -57,9 +57,18 @@ func TestReplicaWarnsOfAClosedPort(t *testing.T) {
 	primary.Address = port.Addr().String() // WAL takes another way
 	check(t, c.nodes[1].Demote(c.within(), primary))
 	defer context.AfterFunc(c.within(), func() { port.Close() })()
-	conn, err := port.Accept()
-	check(t, err)
-	check(t, errors.Join(conn.Close(), port.Close()))
+	// The probe of a direct stream also connects without a word, but a login follows it.
+	for silent := 0; silent < 2; {
+		conn, err := port.Accept()
+		check(t, err)
+		if n, _ := conn.Read(make([]byte, 1)); n == 0 {
+			silent++
+		} else {
+			silent = 0
+		}
+		check(t, conn.Close())
+	}
+	check(t, port.Close())
 	c.untilWarning(2, primary.Address+", no longer accepts connections")
 	c.untilFault(2, "")
 	if warnings := strings.Join(c.nodes[2].Condition().Warnings, "\n"); strings.Contains(warnings, "port for clients") {
