@@ -27,7 +27,8 @@ import (
 // node's own request is refused or lost.
 type campaigns struct {
 	mu    sync.Mutex
-	asked map[protocol.NodeID]question // by peer
+	asked map[protocol.NodeID]question      // by peer
+	due   map[protocol.NodeID]chan struct{} // see next
 
 	favorite rank   // of the last node that this one would vote for, or has begun to vote for
 	term     uint64 // for which
@@ -106,6 +107,10 @@ func (c *campaigns) ask(peer raft.ServerID, q *raft.RequestPreVoteRequest) (answ
 	}
 	settled := make(chan struct{})
 	c.asked[id] = question{*q, time.Now(), settled}
+	if due := c.due[id]; due != nil {
+		close(due)
+		delete(c.due, id)
+	}
 	return func(granted bool) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -118,6 +123,20 @@ func (c *campaigns) ask(peer raft.ServerID, q *raft.RequestPreVoteRequest) (answ
 			delete(c.asked, id)
 		}
 	}
+}
+
+// next returns a channel that is closed when the next request to a peer is recorded.
+func (c *campaigns) next(peer raft.ServerID) <-chan struct{} {
+	id := ParseServerID(peer)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.due == nil {
+		c.due = map[protocol.NodeID]chan struct{}{}
+	}
+	if c.due[id] == nil {
+		c.due[id] = make(chan struct{})
+	}
+	return c.due[id]
 }
 
 // settled returns a channel that is closed when this node's request to the sender of q is

@@ -11,6 +11,26 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// Raft asks its peers in any order. Who waits for the request to one of them must then find that request.
+func TestWaitForARequestEndsWithThatRequest(t *testing.T) {
+	var own campaigns
+	mine := &raft.RequestPreVoteRequest{Term: 7, LastLogIndex: 2}
+	rival := &raft.RequestPreVoteRequest{RPCHeader: raft.RPCHeader{ID: []byte("3")}, Term: 7, LastLogIndex: 1}
+	asked := own.next("3")
+	for _, peer := range []raft.ServerID{"1", "3"} {
+		own.ask(peer, mine)
+		woken := false
+		select {
+		case <-asked:
+			woken = true
+		default:
+		}
+		if first := own.goesFirst(2, rival, time.Hour); woken != first || woken != (peer == "3") {
+			t.Errorf("after the request to node %s: woken %v, goes first %v", peer, woken, first)
+		}
+	}
+}
+
 // If two nodes ask each other at the same time, exactly one is refused.
 func TestOneOfTwoCampaignsGoesFirst(t *testing.T) {
 	ask := func(id string, index, logTerm uint64) *raft.RequestPreVoteRequest {

@@ -114,7 +114,7 @@ func (e *elections) passPreVote(rpc raft.RPC, command *raft.RequestPreVoteReques
 func (e *elections) awaitVerdict(candidate raft.ServerID) bool {
 	r := e.current()
 	for heard := r.LastContact(); ; {
-		noticed := e.polls.next()
+		noticed := e.campaigns.next(candidate) // makesWay must find the request to this very node
 		if _, leader := r.LeaderWithID(); r.State() != raft.Follower || leader == "" || leader == candidate ||
 			!r.LastContact().Equal(heard) {
 			return true

@@ -14,9 +14,8 @@ import (
 // before this node asks: the poll is withdrawn, and later grants do not count. Or a quorum has granted: the poll is
 // won, and this node refuses the other candidates for that term. So the order of arrival at one node decides.
 type polls struct {
-	mu    sync.Mutex
-	last  *poll
-	begun chan struct{} // see next; nil: nobody waits
+	mu   sync.Mutex
+	last *poll
 }
 
 type poll struct {
@@ -37,10 +36,6 @@ func (p *polls) join(request, told *raft.RequestPreVoteRequest, grants int) (_ *
 	if p.last == nil || p.last.request != request {
 		p.last = &poll{request: request, told: told, lacks: grants}
 	}
-	if p.begun != nil {
-		close(p.begun)
-		p.begun = nil
-	}
 	own := p.last
 	return own.told, func() bool {
 		p.mu.Lock()
@@ -50,16 +45,6 @@ func (p *polls) join(request, told *raft.RequestPreVoteRequest, grants int) (_ *
 		}
 		return !own.withdrawn
 	}
-}
-
-// next returns a channel that is closed by the next call of join.
-func (p *polls) next() <-chan struct{} {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.begun == nil {
-		p.begun = make(chan struct{})
-	}
-	return p.begun
 }
 
 // admits reports whether a rival may get a pre-vote for a term. It may not for hold after this node has won a poll for
