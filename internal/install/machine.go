@@ -94,7 +94,8 @@ func caller(getenv func(string) string) Owner {
 }
 
 func systemctl(ctx context.Context, args ...string) error {
-	if out, err := exec.CommandContext(ctx, "systemctl", args...).CombinedOutput(); err != nil {
+	cmd := exec.CommandContext(ctx, "systemctl", args...) //nolint:gosec // G204: verbs and our own units
+	if out, err := cmd.CombinedOutput(); err != nil {
 		reason, _, _ := strings.Cut(strings.TrimSpace(string(out)), "\n")
 		return fmt.Errorf("systemctl %s: %w: %s", strings.Join(args, " "), err, reason)
 	}

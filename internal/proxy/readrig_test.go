@@ -106,11 +106,6 @@ func startReadRig(t *testing.T, server string, cfg Config) *readRig {
 	return r
 }
 
-func (r *readRig) source(id protocol.NodeID) (src *source) {
-	r.reads.with(func(all *sources) { src = all.replicas[id] })
-	return src
-}
-
 func (r *readRig) untilStanding(id protocol.NodeID, obstacle string) {
 	r.t.Helper()
 	eventually(r.t, fmt.Sprintf("node %d has the obstacle %q", id, obstacle), func() (has bool) {

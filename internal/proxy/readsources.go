@@ -388,6 +388,6 @@ func (all *sources) balance() {
 		case s.sessions-best.sessions > s.sessions/unevenShare:
 			surplus = (s.sessions - best.sessions) / 2
 		}
-		s.surplus.Store(int32(min(surplus, movesPerTick))) //nolint:gosec // G115: it is small
+		s.surplus.Store(int32(min(surplus, movesPerTick)))
 	}
 }
