@@ -58,12 +58,12 @@ func TestOwnNameOnLoopbackIsNotAdvertised(t *testing.T) {
 					} else if down.Load() {
 						return ""
 					}
-					return map[string]string{"a": "192.0.2.1", "b": "192.0.2.2"}[host]
+					return map[string]string{"a": "203.0.113.1", "b": "203.0.113.2"}[host]
 				})
 			}
 		}
-		a := start(t, net, 1, "192.0.2.1:7600", peers, debian("a", "192.0.2.1"))
-		start(t, net, 2, "192.0.2.2:7600", peers, debian("b", "192.0.2.2"))
+		a := start(t, net, 1, "203.0.113.1:7600", peers, debian("a", "203.0.113.1"))
+		start(t, net, 2, "203.0.113.2:7600", peers, debian("b", "203.0.113.2"))
 		for range 2 {
 			time.Sleep(time.Minute)
 			if !a.saw(2, gossip.Heartbeat, time.Now().Add(-time.Second), func(e gossip.Evidence) bool { return e.RTT > 0 }) {

@@ -16,7 +16,7 @@ func TestOwnNameOnLoopbackIsNamed(t *testing.T) {
 		return []netip.Addr{netip.MustParseAddr("127.0.1.1")}, nil
 	}
 	s := settings.Settings{APIAddr: "localhost:2", DataAddr: "db:3",
-		Node: ha.Config{NodeID: 1, BindAddr: "db:1", Nodes: []string{"db:1", "192.0.2.2:1"}}} // never contacted
+		Node: ha.Config{NodeID: 1, BindAddr: "db:1", Nodes: []string{"db:1", "203.0.113.2:1"}}} // never contacted
 	if err := unreachableNode(t.Context(), debian, s); err == nil || !strings.Contains(err.Error(), "/etc/hosts") {
 		t.Errorf("the HA port on loopback: %v", err)
 	}
