@@ -273,3 +273,56 @@ func TestProxyReadsWhenAReplicaIsKilled(t *testing.T) {
 		t.Errorf("the request on the other replica has got %v", err)
 	}
 }
+
+// A session that never rests has no snapshot, so it ends with its replica. That costs it one request, with an error
+// that says whether to repeat it. Sessions on other servers notice nothing.
+func TestProxyReadsOfBusySessionsWhenAReplicaIsKilled(t *testing.T) {
+	p := startCounters(t)
+	proxy, replicas := p.startReadProxy(), p.replicas()
+	victim := p.Node(replicas[0]).PostgresPort()
+	ctx, stop := context.WithCancel(context.Background())
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer stop()
+	var servers [readClients]atomic.Int64 // the port of each client's last answer
+	for i := range servers {
+		conn := p.login(proxy.read)
+		clients.Go(func() {
+			defer func() { conn.PgConn().Conn().Close() }()
+			for ctx.Err() == nil {
+				var port int64
+				err := conn.QueryRow(ctx, "select inet_server_port()").Scan(&port)
+				if answer := new(pgconn.PgError); errors.As(err, &answer) && servers[i].Load() == int64(victim) &&
+					(answer.Code == "57P01" || answer.Code == "08007") {
+					var next *pgx.Conn
+					if next, err = pgx.Connect(ctx, "postgres://app:secret@"+proxy.read+"/app"); err == nil {
+						conn = next
+					}
+				}
+				if err != nil && ctx.Err() == nil {
+					t.Errorf("a client whose last answer came from port %d: %v", servers[i].Load(), err)
+					stop()
+				}
+				servers[i].Store(port)
+				<-time.After(time.Millisecond)
+			}
+		})
+	}
+	on := func(port int) (n int) {
+		for i := range servers {
+			if servers[i].Load() == int64(port) {
+				n++
+			}
+		}
+		return n
+	}
+	survivor := p.Node(replicas[1]).PostgresPort()
+	await(t, "each replica has two sessions", func() bool { return t.Failed() || on(victim) == 2 && on(survivor) == 2 })
+	writes := p.login(proxy.write)
+	p.crash(replicas[0])
+	await(t, "all sessions are on the other replica", func() bool {
+		_, err := writes.Exec(t.Context(), "update counters set n = 1")
+		p.must(err)
+		return t.Failed() || on(survivor) == readClients
+	})
+}
