@@ -233,18 +233,21 @@ func (r *reads) vacate(src *source) (left int) {
 	return left
 }
 
-// vacatePrimary is vacate for the sessions that have fallen back to the primary. r may be nil.
+// vacatePrimary is vacate for the sessions that have fallen back to the primary, or whose replica was promoted. r may be
+// nil.
 func (r *reads) vacatePrimary() (left int) {
 	if r == nil {
 		return 0
 	}
 	r.mu.Lock()
-	src := r.sources.primary
+	servers := []*source{r.sources.primary, r.sources.replicas[r.main.feed.view.Load().primary]}
 	r.mu.Unlock()
-	if src == nil {
-		return 0
+	for _, src := range servers {
+		if src != nil {
+			left += r.vacate(src)
+		}
 	}
-	return r.vacate(src)
+	return left
 }
 
 // with calls f with the servers, for what changes no verdict.

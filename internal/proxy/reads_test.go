@@ -73,6 +73,56 @@ func TestHeldCursorUsesTheDrainOfAReplica(t *testing.T) {
 	r.expectOn(c, 3)
 }
 
+func TestHeldCursorOutlastsThePromotionOfItsReplica(t *testing.T) {
+	r := newReadRig(t, ReadConfig{MaxLag: time.Minute})
+	r.report(3, func(s *api.ReadState) { s.Epoch = 2 })
+	c, forever := r.connectTo(2), r.connectTo(2)
+	c.must("declare h cursor with hold for values (1), (2)")
+	forever.must("declare h cursor with hold for values (1), (2)")
+	r.primary.announce(func(s *api.PrimaryState) { s.Epoch, s.Node, s.Primary = 2, 2, 2 })
+	r.untilStanding(2, "is primary")
+	c.expect("fetch h", "1")
+	if left := r.reads.vacatePrimary(); left != 2 {
+		t.Errorf("a handover from that node would wait for %d sessions", left)
+	}
+	c.expect("fetch h", "2")
+	c.must("close h")
+	r.expectOn(c, 3)
+	for _, s := range r.sessions.all() {
+		s.gate.Lock()
+		s.link.seat.grace = time.Now()
+		s.gate.Unlock()
+	}
+	forever.expectClosed("node 2 is primary, and the session cannot move because it has a cursor WITH HOLD")
+}
+
+func TestHeldCursorDoesNotLiftTheBoundOnLag(t *testing.T) {
+	r := newReadRig(t, ReadConfig{MaxLag: time.Second})
+	c := r.connectTo(2)
+	c.must("declare h cursor with hold for values (1)")
+	r.replay(3, 200)
+	r.replay(1, 200)
+	r.untilStanding(2, "may lag by more than 1s")
+	c.expectClosed("may lag by more than 1s, and the session cannot move")
+}
+
+func TestLoginWaitsForTheCommitsBeforeIt(t *testing.T) {
+	r := newReadRig(t, ReadConfig{OwnWrites: true, Wait: 50 * time.Millisecond})
+	r.write(r.primary.connect("app"), 200)
+	_, err := dial(t, r.address, "app", password, "sslmode=disable")
+	expectError(t, err, codeNotNow, "has not replayed the commits before this request")
+	r.replay(3, 200)
+	eventually(t, "a login succeeds", func() bool {
+		_, err := dial(t, r.address, "app", password, "sslmode=disable")
+		return err == nil
+	})
+	r.reads.eachLink(func(_ *session, l *link) {
+		if l.seat.source.node != 3 {
+			t.Errorf("the login has gone to node %d", l.seat.source.node)
+		}
+	})
+}
+
 func TestKilledReplicaFailsTheRequestInFlight(t *testing.T) {
 	r := newReadRig(t, ReadConfig{})
 	idle, busy, other := r.connectTo(2), r.connectTo(2), r.connectTo(3)
@@ -216,6 +266,8 @@ func TestTransactionWaitsForTheCommitsBeforeIt(t *testing.T) {
 		{"begin", "commit | select 1", true},
 		{"begin; commit and chain", "select 1", true},
 		{"begin; rollback and chain", "select 1", true},
+		{"begin | parse a rollback and Chain | run a", "select 1", true},
+		{"begin; savepoint s; rollback to s", "commit", false},
 	} {
 		reader := &talker{client: r.connect("app"), parameters: map[string]string{}}
 		talk := func(step string) error {

@@ -34,6 +34,7 @@ type seat struct {
 	acks  uint64    // the server is known to have the commits of so many
 	stays time.Time // until then, the session does not move to even out the load
 	bound time.Time // until then, it counts as one that cannot move
+	grace time.Time // see lingersAt; zero while the server takes reads
 	left  bool      // the proxy has closed the link
 }
 
@@ -55,6 +56,9 @@ func (s *session) connectReader(ctx context.Context) (*link, error) {
 	}
 	var last error
 	var tried []*source
+	var behind *source  // the last one that has lacked a commit
+	var since time.Time // when the first has
+	needs := demand{acks: r.writes.acks.Load()}
 	for pause := firstRetry; ctx.Err() == nil; {
 		v := s.proxy.feed.view.Load()
 		if err := r.impossible(); err != nil {
@@ -65,15 +69,24 @@ func (s *session) connectReader(ctx context.Context) (*link, error) {
 			if isFull(last) {
 				return nil, refusal(last, "")
 			}
+			if behind != nil && !r.cfg.Fallback && time.Since(since) >= r.cfg.Wait {
+				return nil, r.unreplayed(behind)
+			}
 			if s.waiting.begin(); !s.await(ctx, v, pause) {
 				break
 			}
-			tried, pause = nil, min(2*pause, lastRetry)
+			tried, behind, pause = nil, nil, min(2*pause, lastRetry)
+			continue
+		}
+		tried = append(tried, src)
+		returns := s.link != nil && s.link.seat.continues(src, src.standing.Load())
+		if !returns && !r.readyForLogin(ctx, src, &needs) {
+			behind, since = src, cmp.Or(since, time.Now())
 			continue
 		}
 		at := src.standing.Load()
 		l, err := s.loginAt(ctx, src, at)
-		switch tried = append(tried, src); {
+		switch {
 		case err == nil:
 			return l, nil
 		case ctx.Err() != nil || at.open.Err() != nil:
@@ -137,8 +150,10 @@ func (s *session) steer(r *request) {
 	if s.reader == nil {
 		return
 	}
-	if at := s.link.seat; at.source.standing.Load().obstacle == "" && s.sees(at) && !at.isSurplus() {
-		return
+	if at := s.link.seat; at.source.standing.Load().obstacle == "" {
+		if at.grace = (time.Time{}); s.sees(at) && !at.isSurplus() {
+			return
+		}
 	}
 	ctx, cancel := context.WithDeadline(s.ctx, cmp.Or(r.heldSince, time.Now()).Add(s.proxy.cfg.Wait))
 	defer cancel()
@@ -148,13 +163,14 @@ func (s *session) steer(r *request) {
 		v := s.proxy.feed.view.Load()
 		s.mu.Lock()
 		l, gone, idle, pipelined := s.link, s.link.gone(), s.flow.idle(), s.flow.pending > 0 && s.flow.begins(r.kind)
-		lingers := s.lingers()
+		at := l.seat.source.standing.Load()
+		lingers := s.lingersAt(l.seat, at)
 		s.mu.Unlock()
-		switch at := l.seat.source.standing.Load(); {
+		switch {
 		case gone:
 			l.cut()
 			return
-		case at.obstacle != "" && (idle && !(at.leaving && lingers) || pipelined):
+		case at.obstacle != "" && (idle && !lingers || pipelined):
 			_ = l.out.Flush() // the reader of the link notices a failure
 			// Without another server, this one may be the first to return.
 			if !idle || !at.leaving && !v.takesLogins() || !s.depart(ctx, l) {
@@ -179,6 +195,17 @@ func (s *session) steer(r *request) {
 		last = errors.New("the primary has not said how far its commits reach")
 	}
 	s.refuse(s.proxy.reads.shortage(last))
+}
+
+// lingersAt reports whether a session with a held cursor or an advisory lock may go on at a server that takes no reads,
+// like an open transaction. It may for the drain of a stop, and otherwise for lingerLimit. The caller holds the gate and
+// mu.
+func (s *session) lingersAt(place *seat, now *standing) bool {
+	if now.obstacle == "" || now.stale || !s.lingers() {
+		return false
+	}
+	place.grace = cmp.Or(place.grace, time.Now().Add(lingerLimit))
+	return now.leaving || time.Now().Before(place.grace)
 }
 
 // isSurplus reports whether the session may move to even out the load.
@@ -218,7 +245,7 @@ func (s *session) readyToMove(ctx context.Context, l *link) *snapshot {
 }
 
 // depart gives up the link of an idle session whose server takes no reads. The session then moves like one that has
-// lost its link, or ends, or uses the drain of a planned stop. depart reports false if it has to be called again.
+// lost its link, or ends, or lingers. depart reports false if it has to be called again.
 // The caller holds the gate.
 func (s *session) depart(ctx context.Context, l *link) bool {
 	state, src := s.readyToMove(ctx, l), l.seat.source
@@ -229,7 +256,7 @@ func (s *session) depart(ctx context.Context, l *link) bool {
 	if state.obstacle != "" {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if !at.leaving || !s.lingers() {
+		if !s.lingersAt(l.seat, at) {
 			s.interrupt("node "+src.node.String()+" "+at.obstacle+", and the session cannot move because "+state.obstacle, "")
 		}
 		return true

@@ -54,6 +54,7 @@ const (
 type standing struct {
 	obstacle string // completes "node 2 ..."; "": it takes reads. Clients see it before their login
 	leaving  bool   // idle sessions must go now
+	stale    bool   // a new transaction could exceed the bound on lag
 	address  string
 	// life changes whenever the server may have stopped. The end of a link counts as an operator's only within one.
 	life  uint64
@@ -215,6 +216,7 @@ func (all *sources) judge(v *view, unplaced bool) (changed, open bool) {
 		case s.epoch == 0:
 			s.cutIfFrozen()
 			next = standing{obstacle: all.obstacle(s, v, unplaced), leaving: s.state.Leaving, address: s.state.Address}
+			next.stale = next.obstacle != "" && !next.leaving && !s.isPrimary(v) && all.mayLag(s)
 		case v.phase == api.PhaseDraining:
 			next.obstacle, next.leaving = "hands over", true
 		case v.phase != api.PhaseServing:
@@ -246,7 +248,7 @@ func (all *sources) obstacle(s *source, v *view, unplaced bool) string {
 		return "stops"
 	case s.silent > limit:
 		return "does not answer"
-	case s.state.Primary || s.node == v.primary && v.phase != api.PhaseNone:
+	case s.isPrimary(v):
 		return "is primary"
 	case s.state.Fault != "" || s.state.Address == "":
 		return "does not serve"
@@ -258,6 +260,16 @@ func (all *sources) obstacle(s *source, v *view, unplaced bool) string {
 		return "may lag by more than " + all.cfg.MaxLag.String()
 	}
 	return ""
+}
+
+func (s *source) isPrimary(v *view) bool {
+	return s.state.Primary || s.node == v.primary && v.phase != api.PhaseNone
+}
+
+// mayLag reports whether a replica is not known to keep the bound on lag.
+func (all *sources) mayLag(s *source) bool {
+	limit := s.extend(silenceLimit)
+	return all.cfg.MaxLag > 0 && (s.silent > limit || all.blind > max(all.cfg.MaxLag, limit) || all.lags(s))
 }
 
 // lags reports whether a replica may have lacked a commit older than MaxLag when it gave its position. The first mark

@@ -22,7 +22,7 @@ import (
 // Sessions share the questions, and none is asked while the count stands still.
 
 const (
-	// replayPatience and two round trips are how long a transaction waits for its replica before it looks for another.
+	// replayPatience is the part of source.patience that does not depend on the distance.
 	replayPatience = 100 * time.Millisecond
 	// replayPoll is the time between two looks at the limits of that wait.
 	replayPoll = 50 * time.Millisecond
@@ -127,7 +127,8 @@ type demand struct {
 	placed   covered     // the first position that has covered acks
 	buffered int         // bytes of the client that had arrived when acks was read
 	executed bool        // an Execute has no Sync yet
-	ended    atomic.Bool // a transaction block has ended since acks was read
+	chains   bool        // a text of the session may have had AND CHAIN
+	ended    atomic.Bool // a COMMIT or ROLLBACK was answered since acks was read
 }
 
 // noteAnswer runs before the client gets a message of the server.
@@ -157,6 +158,7 @@ func (s *session) noteRequest(r *request, size int) {
 		}
 	}
 	d.buffered = max(0, d.buffered-size)
+	d.chains = d.chains || len(r.text) > 0 && (r.cut || mentionsChain(r.text))
 	d.executed = r.kind == 'E' || d.executed && r.kind != 'S'
 }
 
@@ -166,7 +168,56 @@ func (s *session) staysInBlock(r *request) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	several := r.kind == 'Q' && (r.cut || bytes.ContainsRune(bytes.TrimRight(r.text, "; \t\r\n"), ';'))
-	return s.flow.inBlock && s.flow.pending == 0 && !s.reader.executed && !s.reader.ended.Load() && !several
+	chained := s.reader.chains && s.reader.ended.Load() // ROLLBACK TO has the same answer as ROLLBACK AND CHAIN
+	return s.flow.inBlock && s.flow.pending == 0 && !s.reader.executed && !chained && !several
+}
+
+// mentionsChain reports whether a text has the letters of CHAIN, in any case.
+func mentionsChain(text []byte) bool {
+	const word = "chain"
+	for i := 0; i+len(word) <= len(text); i++ {
+		if text[i]|0x20 == word[0] && bytes.EqualFold(text[i:i+len(word)], []byte(word)) {
+			return true
+		}
+	}
+	return false
+}
+
+// readyForLogin waits briefly until a server has the commits of a demand, and reports whether it has. A login reads
+// roles, databases and their defaults, and a move needs the tables of prepared statements.
+func (r *reads) readyForLogin(ctx context.Context, src *source, d *demand) bool {
+	if d.acks == 0 || src.epoch != 0 {
+		return true
+	}
+	for !d.place(&r.writes) {
+		select {
+		case <-r.askPrimary():
+		case <-ctx.Done():
+			return false
+		}
+	}
+	until, patience := d.placed.position, time.NewTimer(src.patience())
+	defer patience.Stop()
+	for src.seen.Load().position.Compare(until) < 0 {
+		select {
+		case <-r.askReplica(src, until):
+		case <-patience.C:
+			r.with(func(*sources) { src.behind, src.steady = until, 0 })
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return true
+}
+
+// patience returns how long a session waits for the replay of a replica before it looks for another.
+func (s *source) patience() time.Duration { return replayPatience + 2*s.trip() }
+
+// unreplayed returns the error for a request or a login that has waited for a replica in vain.
+func (r *reads) unreplayed(src *source) *sqlError {
+	return failure(codeNotNow, "node %s has not replayed the commits before this request within %v, and the request "+
+		"was not sent: repeat it, or read from the primary", src.node, r.cfg.Wait)
 }
 
 // place reports whether the position of the demand is known.
@@ -215,10 +266,9 @@ func (s *session) catchUp(ctx context.Context, l *link, idle bool, since *time.T
 		asked := src.seen.Load().asked.After(l.seat.since) // the session may have just moved here
 		overdue := waited >= r.cfg.Wait && (asked || time.Since(l.seat.since) >= r.cfg.Wait)
 		if overdue && !s.sees(l.seat) && !(r.cfg.Fallback && idle && fallsBack()) {
-			return failure(codeNotNow, "node %s has not replayed the commits before this request within %v, and the request "+
-				"was not sent: repeat it, or read from the primary", src.node, r.cfg.Wait)
+			return r.unreplayed(src)
 		}
-		if min(waited, time.Since(l.seat.since)) > min(replayPatience+2*src.trip(), r.cfg.Wait/2) {
+		if min(waited, time.Since(l.seat.since)) > min(src.patience(), r.cfg.Wait/2) {
 			r.with(func(*sources) { src.behind, src.steady = until, 0 })
 			if idle && s.relocate(ctx, l, until) {
 				return nil
