@@ -134,6 +134,24 @@ func TestWarningsAboutCollations(t *testing.T) {
 	c.untilWarning(3, `the collation "default" of the database "old" was built with version 0.2`)
 }
 
+// A server ignores a default that it cannot use, such as a time zone that it lacks, and gives other answers.
+func TestDefaultsAndDictionariesThatAMachineLacks(t *testing.T) {
+	c := withLocale(t, 1, 3)
+	c.must(1, "CREATE ROLE app LOGIN; ALTER ROLE app SET lc_time = 'xx_XX.utf8'")
+	c.nodes[1].server.Signal(syscall.SIGHUP)
+	c.untilWarning(2, `cannot use the default of a role "lc_time"`)
+	c.untilFault(2, "")
+	c.must(1, `DROP ROLE app; ALTER DATABASE postgres SET lc_numeric = 'xx_XX.utf8';
+		ALTER DATABASE postgres SET timezone = 'Europe/Berlin';
+		CREATE TEXT SEARCH DICTIONARY public.mine (TEMPLATE = synonym, SYNONYMS = synonym_sample)`)
+	c.nodes[1].server.Signal(syscall.SIGHUP)
+	c.untilFault(2, `cannot use the setting "lc_numeric"`)
+	c.expectNoComplaint(3, "cannot use")
+	c.must(1, "UPDATE pg_ts_dict SET dictinitoption = 'synonyms = ''absent''' WHERE dictname = 'mine'")
+	c.nodes[2].server.Signal(syscall.SIGHUP)
+	c.untilWarning(3, `cannot use the dictionary "mine"`)
+}
+
 func TestWarningsAboutReadOnlyDefaults(t *testing.T) {
 	t.Parallel()
 	c := workingCluster(t, "")

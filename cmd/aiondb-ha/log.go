@@ -24,7 +24,7 @@ func (a *app) logCommand() *cobra.Command {
 				"object per line.\n" +
 				"\n" +
 				decoderHelp,
-			Example: "aiondb-ha log cat /var/lib/aiondb/ha/node-1 --from 100\naiondb-ha log cat --json DIR | jq -c .command",
+			Example: "aiondb-ha log cat /var/lib/aiondb-ha/ha/node-1 --from 100\naiondb-ha log cat --json DIR | jq -c .command",
 		}, inStateDir(setupLogCat)),
 		a.data(&cobra.Command{
 			Use: "verify DIR", Short: "check every byte of the Raft log and its state file",
@@ -32,7 +32,7 @@ func (a *app) logCommand() *cobra.Command {
 				"running. On damage, the exit status is 1, and file, line and offset are printed. An incomplete end\n" +
 				"after a crash (a torn tail) is not damage: the node removes it when it starts. The command also\n" +
 				"prints what the next start and a repair would do.",
-			Example: "aiondb-ha log verify /var/lib/aiondb/ha/node-1\naiondb-ha log verify --json DIR | jq .damage",
+			Example: "aiondb-ha log verify /var/lib/aiondb-ha/ha/node-1\naiondb-ha log verify --json DIR | jq .damage",
 		}, inStateDir(simple(runLogVerify))),
 		a.data(&cobra.Command{
 			Use: "tail DIR", Short: "print the end of the Raft log, and follow it",
@@ -41,14 +41,14 @@ func (a *app) logCommand() *cobra.Command {
 				"entries as in log cat, and such reports as {\"event\":…}.\n" +
 				"\n" +
 				decoderHelp,
-			Example: "aiondb-ha log tail -f /var/lib/aiondb/ha/node-1\naiondb-ha log tail -n 100 --json DIR | jq -c .command",
+			Example: "aiondb-ha log tail -f /var/lib/aiondb-ha/ha/node-1\naiondb-ha log tail -n 100 --json DIR | jq -c .command",
 		}, inStateDir(setupLogTail)),
 		a.data(&cobra.Command{
 			Use: "stat DIR", Short: "print statistics of a state directory",
 			Long: "The command counts entries by term, type and command, appends, preallocated space and the remains\n" +
 				"of an interrupted write. It also prints the node's term, vote and commit index. The node may be\n" +
 				"running: nothing is locked or changed. On damage, the exit status is 1.",
-			Example: "aiondb-ha log stat /var/lib/aiondb/ha/node-1\naiondb-ha log stat --json DIR | jq .commands",
+			Example: "aiondb-ha log stat /var/lib/aiondb-ha/ha/node-1\naiondb-ha log stat --json DIR | jq .commands",
 		}, inStateDir(simple(runLogStat))),
 		a.data(&cobra.Command{
 			Use: "repair DIR", Short: "show how to repair a damaged log, and do it with --yes",
@@ -62,7 +62,8 @@ func (a *app) logCommand() *cobra.Command {
 				"A damaged raft_state.json is replaced only with --reset-state. The log shows a lower bound of the\n" +
 				"node's term, but no votes. A node that forgets a vote can vote twice in one term, and then there can\n" +
 				"be two leaders.",
-			Example: "aiondb-ha log repair /var/lib/aiondb/ha/node-1\naiondb-ha log repair /var/lib/aiondb/ha/node-1 --yes",
+			Example: "aiondb-ha log repair /var/lib/aiondb-ha/ha/node-1\n" +
+				"aiondb-ha log repair /var/lib/aiondb-ha/ha/node-1 --yes",
 		}, inStateDir(setupLogRepair)),
 		a.data(logBackupCommand(), inStateDir(simple(runLogBackup))),
 		a.data(logMigrateCommand(), setupLogMigrate),

@@ -22,7 +22,7 @@ func (a *app) memberCommand() *cobra.Command {
 				endsSessions + "\n\n" +
 				"With ID (deprecated), it only registers the ADDRESS of a database that can be given shards.",
 			Example: "aiondb-ha serve --node-id 4 --join 10.0.0.1:7600,10.0.0.2:7600 --advertise-addr 10.0.0.4:7600 \\\n" +
-				"    --auth-token-file secret --data-dir /var/lib/aiondb\n" +
+				"    --auth-token-file secret --data-dir /var/lib/aiondb-ha\n" +
 				"aiondb-ha node add 10.0.0.4:7600",
 		}, setupNodeAdd),
 		a.remote(&cobra.Command{

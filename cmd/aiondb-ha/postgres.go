@@ -33,22 +33,22 @@ func (a *app) postgresCommand() *cobra.Command {
 	return a.group("postgres", "configure, restart, copy or adopt PostgreSQL servers",
 		a.postgresSetCommand(), a.postgresUnsetCommand(), a.postgresShowCommand(),
 		a.remote(&cobra.Command{Use: "reload DIR", Short: "make all servers read their configuration", Long: where,
-			Example: "aiondb-ha postgres reload /var/lib/aiondb"}, simple(func(a *app, in *input) error {
+			Example: "aiondb-ha postgres reload /var/lib/aiondb-ha"}, simple(func(a *app, in *input) error {
 			return a.orderServers(in, "reloaded", postgres.Reload, false)
 		})),
 		a.remote(&cobra.Command{Use: "restart DIR", Short: "restart the servers one by one, the primary last",
 			Long:    where + endsSessions,
-			Example: "aiondb-ha postgres restart /var/lib/aiondb"}, simple(func(a *app, in *input) error {
+			Example: "aiondb-ha postgres restart /var/lib/aiondb-ha"}, simple(func(a *app, in *input) error {
 			return a.orderServers(in, "restarted", postgres.Restart, true)
 		})),
 		a.command(&cobra.Command{Use: "recopy DIR", Short: "replace the data of a replica by a copy of the primary's",
 			Long: "Run it as root or as the user of PostgreSQL, on the machine of the replica, whose data directory is DIR.\n" +
 				"The old data is removed when the copy is complete. The order lapses if the primary changes before.",
-			Example: "aiondb-ha postgres recopy /var/lib/aiondb"}, simple(runRecopy)),
+			Example: "aiondb-ha postgres recopy /var/lib/aiondb-ha"}, simple(runRecopy)),
 		a.data(&cobra.Command{Use: "check-adoption PGDATA DIR", Short: "show what --pg-adopt would change or lose",
 			Long: "PGDATA is the data directory of the server, which may still run. DIR is the one that the node will\n" +
 				"have. Run it as the user of the node. It changes nothing, and fails if the adoption would be refused.",
-			Example: "aiondb-ha postgres check-adoption /var/lib/postgresql/15/main /var/lib/aiondb"}, setupCheckAdoption),
+			Example: "aiondb-ha postgres check-adoption /var/lib/postgresql/15/main /var/lib/aiondb-ha"}, setupCheckAdoption),
 		a.installGuardCommand())
 }
 
@@ -63,7 +63,7 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 	if err != nil {
 		return err
 	}
-	nodes = slices.DeleteFunc(nodes, func(n api.NodeInfo) bool { return n.Witness })
+	nodes, absent := takersOfOrders(nodes)
 	sortForOrders(nodes)
 	if interrupts {
 		a.askAndNoteSessions(c, "the restart")
@@ -87,10 +87,29 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 			fmt.Fprintf(a.stdout, "node %s: %s\n", n.NodeID, done)
 		}
 	}
+	if len(absent) > 0 {
+		return fmt.Errorf("node %s does not answer, and was left out. All others are %s. If it is stopped, its next start "+
+			"does the same; otherwise repeat this command when it is back", strings.Join(absent, " and "), done)
+	}
 	if in.json {
 		return a.object(map[string]any{done: finished})
 	}
 	return nil
+}
+
+// takersOfOrders returns the nodes with a server, apart from the replicas without a vote that do not answer. No commit
+// needs those, so they must not keep an update from the others.
+func takersOfOrders(all []api.NodeInfo) (nodes []api.NodeInfo, absent []string) {
+	for _, n := range all {
+		switch {
+		case n.Witness:
+		case !n.Alive && !n.Voter:
+			absent = append(absent, n.NodeID.String())
+		default:
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes, absent
 }
 
 // sortForOrders puts the replicas that need a restart first, and the primary last.

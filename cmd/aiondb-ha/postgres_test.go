@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -31,5 +32,13 @@ func TestRestartRepairsReplicasThatAnUpdateHasBroken(t *testing.T) {
 		if !nodes[2].Primary || (holdsUpRestart(nodes, 1) < 0) != (c.states == "www") {
 			t.Errorf("%s: the primary is not last, or does not wait for its replicas", c.states)
 		}
+	}
+}
+
+func TestAbsentReplicaWithoutAVoteHoldsUpNoOrder(t *testing.T) {
+	nodes, absent := takersOfOrders([]api.NodeInfo{{NodeID: 1, Voter: true}, {NodeID: 2, Alive: true}, {NodeID: 3},
+		{NodeID: 4, Voter: true, Witness: true}})
+	if len(nodes) != 2 || nodes[0].NodeID != 1 || nodes[1].NodeID != 2 || !slices.Equal(absent, []string{"3"}) {
+		t.Errorf("orders go to %+v, and not to %q", nodes, absent)
 	}
 }

@@ -37,7 +37,7 @@ func (a *app) recoverCommand() *cobra.Command {
 			"\n" +
 			"Nodes that were given up can still be a majority of the old cluster. They stop as soon as one of them\n" +
 			"reaches this node. Until then keep clients away from them.",
-		Example: "aiondb-ha recover /var/lib/aiondb/ha/node-3\naiondb-ha recover /var/lib/aiondb/ha/node-3 --yes",
+		Example: "aiondb-ha recover /var/lib/aiondb-ha/ha/node-3\naiondb-ha recover /var/lib/aiondb-ha/ha/node-3 --yes",
 	}, setupRecover)
 }
 

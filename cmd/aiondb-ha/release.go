@@ -28,7 +28,7 @@ func (a *app) releaseCommand() *cobra.Command {
 			"\n" +
 			"Nothing is deleted. The node keeps its files, and does not start again. Do not start the other nodes\n" +
 			"either: they would continue with their copies.",
-		Example: "aiondb-ha release /var/lib/aiondb\naiondb-ha release /var/lib/aiondb-ha --to /var/lib/aiondb",
+		Example: "aiondb-ha release /var/lib/aiondb-ha\naiondb-ha release /var/lib/aiondb-ha --to /var/lib/aiondb",
 	}, setupRelease)
 }
 

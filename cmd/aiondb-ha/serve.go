@@ -24,7 +24,7 @@ func (a *app) nodeCommands() []*cobra.Command {
 				"the config file too: it uses a new log level, and names the settings that need a restart.",
 			Example: "aiondb-ha token -o secret\n" +
 				"aiondb-ha serve --node-id 1 --cluster-nodes 10.0.0.1:7600,10.0.0.2:7600,10.0.0.3:7600 \\\n" +
-				"    --auth-token-file secret --data-dir /var/lib/aiondb\n" +
+				"    --auth-token-file secret --data-dir /var/lib/aiondb-ha\n" +
 				"aiondb-ha serve --config /etc/aiondb-ha.json",
 		}, setupServe),
 		a.command(&cobra.Command{Use: torture.NodeCommand, Hidden: true,

@@ -53,6 +53,11 @@ func (m *Machine) run(ctx context.Context, inv Invitation, s settings.Settings, 
 		return m.admit(ctx, inv, s, own)
 	}
 	if local.status.Quorum.Voters == 0 {
+		if len(inv.Founders) > 0 && !slices.Equal(inv.Founders, s.Node.Nodes) {
+			return fmt.Errorf("the invitation has the nodes %s, and this machine has %s, so their cluster cannot begin: "+
+				"correct cluster_nodes in %s and restart the node, or use the right invitation", strings.Join(inv.Founders, ","),
+				strings.Join(s.Node.Nodes, ","), m.path(ConfigFile))
+		}
 		var missing []string
 		for _, a := range inv.survey(ctx) {
 			if a.err != nil {

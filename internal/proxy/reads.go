@@ -233,8 +233,8 @@ func (r *reads) vacate(src *source) (left int) {
 	return left
 }
 
-// vacatePrimary is vacate for the sessions that have fallen back to the primary, or whose replica was promoted. r may be
-// nil.
+// vacatePrimary is vacate for the sessions that have fallen back to the primary, or whose replica was promoted. r may
+// be nil.
 func (r *reads) vacatePrimary() (left int) {
 	if r == nil {
 		return 0

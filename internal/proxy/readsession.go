@@ -198,8 +198,8 @@ func (s *session) steer(r *request) {
 }
 
 // lingersAt reports whether a session with a held cursor or an advisory lock may go on at a server that takes no reads,
-// like an open transaction. It may for the drain of a stop, and otherwise for lingerLimit. The caller holds the gate and
-// mu.
+// like an open transaction. It may for the drain of a stop, and otherwise for lingerLimit. The caller holds the gate
+// and mu.
 func (s *session) lingersAt(place *seat, now *standing) bool {
 	if now.obstacle == "" || now.stale || !s.lingers() {
 		return false

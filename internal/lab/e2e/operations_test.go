@@ -293,7 +293,7 @@ func TestRecover(t *testing.T) {
 	n.must(n.Kill(1))
 	n.must(n.Kill(2))
 	began := time.Now()
-	for _, command := range guide(t, "When the majority is lost for good", "/var/lib/aiondb", n.Node(3).DataDir) {
+	for _, command := range guide(t, "When the majority is lost for good", "/var/lib/aiondb-ha", n.Node(3).DataDir) {
 		if r := run(t, os.Environ(), command...); r.code != 0 || !strings.Contains(r.stdout, "LSN") {
 			t.Fatalf("aiondb-ha %s: status %d: %s", strings.Join(command, " "), r.code, r.stderr)
 		}

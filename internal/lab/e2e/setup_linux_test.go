@@ -123,6 +123,24 @@ func TestSetupOfPostgres(t *testing.T) {
 	o.commit("rotated", direct+" sslrootcert="+o.dir+"/new.pem")
 }
 
+// The first invitation had a mistyped address.
+func TestSetupNoticesACorrectedInvitation(t *testing.T) {
+	o := newOperator(t)
+	initialize := func(other string) string {
+		return o.do("aiondb-ha setup init %[1]s:%[2]d,%[3]s:%[2]d --address %[1]s --dir node --engine demo", o.host, o.ha,
+			other)
+	}
+	typo, right := o.host+"1", o.host+"2"
+	next := initialize(typo)
+	o.do("mv node.invitation other.invitation && sed -i s/%s:/%s:/ node/config.json", typo, right)
+	o.start(next)
+	await(t, "the node runs", func() bool { return strings.Contains(initialize(right), "The node runs") })
+	out, err := o.shell("aiondb-ha setup join other.invitation --dir node").CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "correct cluster_nodes") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
 func TestSetupOfAionDB(t *testing.T) {
 	bin := os.Getenv("AIONDB_BIN")
 	if bin == "" {

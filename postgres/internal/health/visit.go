@@ -12,9 +12,12 @@ import (
 
 // The kinds of rows that askNeeds returns.
 const (
-	needLocale, needLibrary = "locale", "library" // without these, clients cannot use the database
-	needCollation           = "collation"         // any user can name one, so its lack is only a warning
-	otherVersion            = "version"
+	// Without these, clients cannot use the database, or get other answers.
+	needLocale, needLibrary, needSetting = "locale", "library", "setting"
+	// Any user can name these, so their lack is only a warning.
+	needCollation, needDictionary, needRoleSetting = "collation", "dictionary", "default of a role"
+
+	otherVersion = "version"
 )
 
 // askNeeds lists what a database needs of its machine: the kind, the name, and a statement that fails without it. For
@@ -22,8 +25,8 @@ const (
 // is in that database or beside it.
 //
 // The statements load only libraries that a login of a client would load, and those of functions if their files seem to
-// be missing. The owner of a database can set local_preload_libraries, so those names count only within the directory
-// to which PostgreSQL restricts them.
+// be missing. The same goes for dictionaries, which can take seconds. The owner of a database can set
+// local_preload_libraries, so those names count only within the directory to which PostgreSQL restricts them.
 //
 // A session that lasts would fail a DROP DATABASE after 5 s, so the server ends that of a suspended node.
 const askNeeds = `SET search_path = pg_catalog; SET lock_timeout = '1s'; SET statement_timeout = '2s';
@@ -44,6 +47,10 @@ libraries AS (
 		(SELECT setting AS libdir FROM pg_config() WHERE name = 'PKGLIBDIR') c
 	WHERE NOT EXISTS (SELECT FROM unnest('{.so,.dylib,""}'::text[]) suffix WHERE (pg_stat_file(CASE WHEN probin ~ '/'
 		THEN replace(probin, '$libdir', libdir) ELSE libdir || '/' || probin END || suffix, true)).size IS NOT NULL)),
+dictionaries AS (SELECT DISTINCT d.oid, dictname FROM pg_ts_dict d,
+	regexp_matches(dictinitoption, '(?:stopwords|synonyms|afffile|dictfile|rules) = ''([a-z0-9_]+)''', 'g') m
+	WHERE %[2]t AND d.oid >= 16384 AND m[1] NOT IN (SELECT split_part(pg_ls_dir(setting || '/tsearch_data', true, false),
+		'.', 1) FROM pg_config() WHERE name = 'SHAREDIR')),
 collations AS MATERIALIZED (SELECT * FROM pg_collation WHERE %[2]t AND oid IN (SELECT refobjid FROM pg_depend
 	WHERE refclassid = 'pg_collation'::regclass) ORDER BY oid LIMIT 64),
 versions (name, built, actual) AS (
@@ -53,6 +60,11 @@ SELECT '` + needLocale + `', l, format('SELECT set_config(''lc_time'', %%L, true
 	FROM db, unnest(ARRAY[datcollate, datctype]) l WHERE NOT %[2]t
 UNION ALL SELECT '` + needCollation + `', collname::text, format('SELECT ''a'' < ''b'' COLLATE %%s.%%I',
 	collnamespace::regnamespace, collname) FROM collations
+UNION ALL (SELECT '` + needDictionary + `', dictname::text, format('SELECT ts_lexize(%%s::oid, ''a'')', oid)
+	FROM dictionaries ORDER BY oid LIMIT 64)
+UNION ALL (SELECT DISTINCT role_kind, name, format('SELECT set_config(%%L, %%L, true)', name, list)
+	FROM lists, concat(CASE role WHEN 0 THEN '` + needSetting + `' ELSE '` + needRoleSetting + `' END) role_kind
+	WHERE name ~* '^(timezone(_abbreviations)?|lc_(messages|monetary|numeric|time))$' ORDER BY 1 DESC, 3 LIMIT 64)
 UNION ALL SELECT '` + otherVersion + `', name, format('%%s, and this machine has %%s', built, coalesce(actual, 'none'))
 	FROM versions WHERE built IS DISTINCT FROM actual
 UNION ALL (SELECT '` + needLibrary + `', library, format('LOAD %%L', library) FROM libraries ORDER BY 2 LIMIT 64)`
@@ -65,9 +77,9 @@ type login func(ctx context.Context, database string) (*pgwire.Conn, error)
 
 // finding is the result of a visit to a database.
 type finding struct {
-	harm    int    // how many of its libraries are missing, or closed
+	harm    int    // how many of its libraries and settings fail, or closed
 	cause   string // of the harm
-	warning string // about its collations
+	warning string // about what only some of its users need
 	beside  bool   // pg_hba.conf keeps the node out, so it has seen only the locale and the preloaded libraries
 }
 
@@ -111,15 +123,22 @@ func visit(ctx context.Context, open login, db *database) (f finding, _ error) {
 			f.harm++
 			f.cause = fmt.Sprintf("PostgreSQL cannot load the library %.100q of the database %q: %s. Install it on this "+
 				"machine", name, db.name, plain(err.Error()))
+		case kind == needSetting:
+			f.harm++
+			f.cause = db.unusable(kind, name, err)
 		case !strings.HasPrefix(pgwire.Code(err), "42") && pgwire.Code(err) != "3F000": // else it was just dropped
-			f.warning = fmt.Sprintf("PostgreSQL cannot use the collation %q of the database %q: %s. Install its locale on "+
-				"this machine", name, db.name, plain(err.Error()))
+			f.warning = db.unusable(kind, name, err)
 		}
 		if conn.Broken() { // a library may end the session
 			break
 		}
 	}
 	return f, nil
+}
+
+func (db *database) unusable(kind, name string, err error) string {
+	return fmt.Sprintf("PostgreSQL cannot use the %s %q of the database %q: %s. Install on this machine what is missing",
+		kind, name, db.name, plain(err.Error()))
 }
 
 func (db *database) closedBy(err error) finding {
