@@ -463,7 +463,7 @@ status_fits(void)
 {
 	WalSndCtlData *shared = WalSndCtl;
 	char	   *names = SyncRepStandbyNames;
-	char	   *blank = palloc0(sizeof(WalSndCtlData));
+	char	   *blank = palloc0(sizeof(WalSndCtlData) + 1);	/* lsn may be its last field */
 	bool		fits;
 
 	WalSndCtl = (WalSndCtlData *) blank;
