@@ -93,6 +93,21 @@ func TestDatabasesThatTakeNoClientsDoNotCount(t *testing.T) {
 	c.untilFault(3, `cannot open the database "shut"`)
 }
 
+// Otherwise the owner of a database could take the current replicas out of service, in favor of a delayed one.
+func TestLateReplicaShowsNothingAboutANewNeed(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "")
+	c.must(1, "CREATE DATABASE app")
+	c.untilAnswer(3, "SELECT count(*) FROM pg_database WHERE datname = 'app'", "1")
+	c.must(3, "SELECT pg_wal_replay_pause()")
+	c.untilAnswer(3, "SELECT pg_get_wal_replay_pause_state()", "paused")
+	c.must(1, "ALTER DATABASE app SET local_preload_libraries = absent")
+	for id := protocol.NodeID(1); id <= 2; id++ {
+		c.untilWarning(id, `absent" of the database "app"`)
+		c.expectNoComplaint(id, "nothing else")
+	}
+}
+
 // A primary serves its other databases, and names only the node that has the library.
 func TestPrimaryWithoutALibraryNamesABetterNode(t *testing.T) {
 	t.Parallel()

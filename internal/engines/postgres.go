@@ -66,7 +66,11 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		return Opened{}, err
 	}
 	if needsLease && cfg.LeaseFile == "" {
-		if cfg.LeaseFile, err = leaseFile(filepath.Dir(dir), cfg.NodeID); err != nil {
+		cfg.LeaseFile, err = leaseFile(filepath.Dir(dir), cfg.NodeID)
+		if mayDoWithoutGuard(dir, err) {
+			guard = ""
+			cfg.Logger.Warn("PostgreSQL runs without the guard that is installed", "reason", err)
+		} else if err != nil {
 			return Opened{}, err
 		}
 	}
@@ -119,6 +123,14 @@ func findGuard(s settings.Settings, bin, dir string) (guard string, needsLease b
 	return guard, guard != "" || postgres.HadGuard(dir), err
 }
 
+var errNoLeaseDir = errors.New("aiondb_guard needs the lease of this node: set --lease-file to a file in memory")
+
+// mayDoWithoutGuard reports whether a node goes on after an error of leaseFile. A package brings the guard unasked, and
+// must not stop a node that has worked without it.
+func mayDoWithoutGuard(dir string, err error) bool {
+	return errors.Is(err, errNoLeaseDir) && !postgres.HadGuard(dir)
+}
+
 // leaseFile returns where a node with this data directory writes its lease: in memory, because a
 // disk that hangs must not keep it from closing the lease.
 func leaseFile(dataDir string, id protocol.NodeID) (string, error) {
@@ -145,7 +157,7 @@ func leaseDir() (string, error) {
 		parent = "/run"
 	}
 	if parent == "" {
-		return "", errors.New("aiondb_guard needs the lease of this node: set --lease-file to a file in memory")
+		return "", errNoLeaseDir
 	}
 	return filepath.Join(parent, "aiondb-ha"), nil
 }

@@ -96,6 +96,16 @@ func TestHeldCursorOutlastsThePromotionOfItsReplica(t *testing.T) {
 	forever.expectClosed("node 2 is primary, and the session cannot move because it has a cursor WITH HOLD")
 }
 
+func TestHeldCursorGoesOnWithoutAnotherServer(t *testing.T) {
+	r := newReadRig(t, ReadConfig{})
+	r.breakDown(3)
+	c := r.connect("app")
+	c.must("declare h cursor with hold for values (1), (2)")
+	r.breakDown(2)
+	c.expect("fetch h", "1")
+	c.expect("fetch h", "2")
+}
+
 func TestHeldCursorDoesNotLiftTheBoundOnLag(t *testing.T) {
 	r := newReadRig(t, ReadConfig{MaxLag: time.Second})
 	c := r.connectTo(2)

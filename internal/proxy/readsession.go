@@ -161,6 +161,9 @@ func (s *session) steer(r *request) {
 	s.setHeld()
 	for since := (time.Time{}); ctx.Err() == nil; {
 		v := s.proxy.feed.view.Load()
+		if s.link.seat.source.standing.Load().obstacle != "" { // only its snapshot tells whether the session lingers
+			s.readyToMove(ctx, s.link)
+		}
 		s.mu.Lock()
 		l, gone, idle, pipelined := s.link, s.link.gone(), s.flow.idle(), s.flow.pending > 0 && s.flow.begins(r.kind)
 		at := l.seat.source.standing.Load()

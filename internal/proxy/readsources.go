@@ -216,7 +216,7 @@ func (all *sources) judge(v *view, unplaced bool) (changed, open bool) {
 		case s.epoch == 0:
 			s.cutIfFrozen()
 			next = standing{obstacle: all.obstacle(s, v, unplaced), leaving: s.state.Leaving, address: s.state.Address}
-			next.stale = next.obstacle != "" && !next.leaving && !s.isPrimary(v) && all.mayLag(s)
+			next.stale = next.obstacle != "" && !next.leaving && !s.leads(v) && all.mayLag(s)
 		case v.phase == api.PhaseDraining:
 			next.obstacle, next.leaving = "hands over", true
 		case v.phase != api.PhaseServing:
@@ -248,7 +248,7 @@ func (all *sources) obstacle(s *source, v *view, unplaced bool) string {
 		return "stops"
 	case s.silent > limit:
 		return "does not answer"
-	case s.isPrimary(v):
+	case s.state.Primary || s.leads(v):
 		return "is primary"
 	case s.state.Fault != "" || s.state.Address == "":
 		return "does not serve"
@@ -262,9 +262,8 @@ func (all *sources) obstacle(s *source, v *view, unplaced bool) string {
 	return ""
 }
 
-func (s *source) isPrimary(v *view) bool {
-	return s.state.Primary || s.node == v.primary && v.phase != api.PhaseNone
-}
+// leads reports whether the node is the primary of a view. Its own last word may be outdated.
+func (s *source) leads(v *view) bool { return s.node == v.primary && v.phase != api.PhaseNone }
 
 // mayLag reports whether a replica is not known to keep the bound on lag.
 func (all *sources) mayLag(s *source) bool {

@@ -192,6 +192,8 @@ func (r *reads) readyForLogin(ctx context.Context, src *source, d *demand) bool 
 	for !d.place(&r.writes) {
 		select {
 		case <-r.askPrimary():
+		case <-src.standing.Load().open.Done(): // the fallback may be left
+			return false
 		case <-ctx.Done():
 			return false
 		}

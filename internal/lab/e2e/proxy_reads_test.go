@@ -239,7 +239,9 @@ func TestProxyReadsWhenAReplicaIsKilled(t *testing.T) {
 	await(t, "each replica has sessions", func() bool {
 		conn, port := p.login(proxy.read), 0
 		p.must(conn.QueryRow(t.Context(), "select inet_server_port() from set_config('app.tenant', 'a', false)").Scan(&port))
-		sessions[port] = append(sessions[port], conn)
+		if sessions[port] = append(sessions[port], conn); len(sessions[port]) == 1 { // so the proxy leaves it there
+			p.must(conn.PgConn().Exec(t.Context(), "begin").Close())
+		}
 		return len(sessions[victim]) >= 2 && len(sessions[survivor]) >= 2
 	})
 	results := map[int]chan error{victim: make(chan error, 1), survivor: make(chan error, 1)}
@@ -259,6 +261,10 @@ func TestProxyReadsWhenAReplicaIsKilled(t *testing.T) {
 	if err, answer := <-results[victim], new(pgconn.PgError); !errors.As(err, &answer) || answer.Code != "08007" {
 		t.Errorf("the request in flight has got %v", err)
 	}
+	await(t, "the idle sessions have moved", func() bool {
+		return p.sqlOn(replicas[1], "select count(*) from pg_stat_activity where usename = 'app'")[0][0] ==
+			strconv.Itoa(len(sessions[victim])+len(sessions[survivor])-1)
+	})
 	for _, conn := range slices.Concat(sessions[victim][1:], sessions[survivor][1:]) {
 		var tenant string
 		var port int
@@ -279,7 +285,7 @@ func TestProxyReadsWhenAReplicaIsKilled(t *testing.T) {
 func TestProxyReadsOfBusySessionsWhenAReplicaIsKilled(t *testing.T) {
 	p := startCounters(t)
 	proxy, replicas := p.startReadProxy(), p.replicas()
-	victim := p.Node(replicas[0]).PostgresPort()
+	var victim atomic.Int64 // its port
 	ctx, stop := context.WithCancel(context.Background())
 	var clients sync.WaitGroup
 	defer clients.Wait()
@@ -292,7 +298,8 @@ func TestProxyReadsOfBusySessionsWhenAReplicaIsKilled(t *testing.T) {
 			for ctx.Err() == nil {
 				var port int64
 				err := conn.QueryRow(ctx, "select inet_server_port()").Scan(&port)
-				if answer := new(pgconn.PgError); errors.As(err, &answer) && servers[i].Load() == int64(victim) &&
+				if answer := new(pgconn.PgError); errors.As(err, &answer) && victim.Load() != 0 &&
+					servers[i].Load() == victim.Load() &&
 					(answer.Code == "57P01" || answer.Code == "08007") {
 					var next *pgx.Conn
 					if next, err = pgx.Connect(ctx, "postgres://app:secret@"+proxy.read+"/app"); err == nil {
@@ -316,9 +323,13 @@ func TestProxyReadsOfBusySessionsWhenAReplicaIsKilled(t *testing.T) {
 		}
 		return n
 	}
-	survivor := p.Node(replicas[1]).PostgresPort()
-	await(t, "each replica has two sessions", func() bool { return t.Failed() || on(victim) == 2 && on(survivor) == 2 })
 	writes := p.login(proxy.write)
+	await(t, "each session has an answer", func() bool { return t.Failed() || on(0) == 0 })
+	if on(p.Node(replicas[0]).PostgresPort()) == 0 { // on a busy machine it can count as far
+		slices.Reverse(replicas)
+	}
+	survivor := p.Node(replicas[1]).PostgresPort()
+	victim.Store(int64(p.Node(replicas[0]).PostgresPort()))
 	p.crash(replicas[0])
 	await(t, "all sessions are on the other replica", func() bool {
 		_, err := writes.Exec(t.Context(), "update counters set n = 1")

@@ -199,6 +199,23 @@ func (a Account) CopyFile(from, to string) error {
 	return errors.Join(a.writeFrom(to, f), f.Close())
 }
 
+// ReadFile reads a file of the account. It refuses that of another user, to which the account may have made a link.
+func (a Account) ReadFile(path string) ([]byte, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	info, err := f.Stat()
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() || !a.owns(info) {
+		return nil, fmt.Errorf("%s is no file of the user %s", path, a.Name)
+	}
+	return io.ReadAll(f)
+}
+
 // Listen listens on a Unix socket that only the account and root can use, whatever the umask is.
 func (a Account) Listen(path string) (net.Listener, error) {
 	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {

@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -26,6 +27,8 @@ const (
 
 	// askChanges returns when the configuration was loaded, and a text that changes with each transaction.
 	askChanges = "SELECT pg_conf_load_time(), pg_current_snapshot()"
+
+	askPosition = "SELECT CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END"
 
 	// askDatabases lists the databases to visit: name, OID, locale and kind. Those of one kind have the same locale and
 	// preload the same libraries, so the oldest 16 stand for all. A visit also makes autovacuum look after a database,
@@ -49,10 +52,11 @@ type database struct {
 	identity
 	visited time.Time // zero: a visit is due
 	finding
+	since protocol.LSN // this server's position after its harm had appeared; 0: unknown
 
 	// What the other nodes have shown of a database with harm:
 	less   []protocol.NodeID // these have less
-	better []protocol.NodeID // these have shown that twice in a row, so the cause is not a late replay
+	better []protocol.NodeID // these have shown that twice in a row, so it is no passing moment
 	shared bool              // none has less, and the primary is among those that have answered
 }
 
@@ -188,6 +192,10 @@ func (w *Databases) examine(ctx context.Context, db *database) {
 	}
 	if found.cause != db.cause && found.harm > 0 {
 		w.Server.Log.Warn(found.cause)
+		db.since = 0
+		if rows, err := w.Chores.Query(ctx, pace.Patience, askPosition); err == nil {
+			db.since = wal.LSNOrZero(rows[0][0])
+		}
 	}
 	if w.note(db, found); found.harm > 0 && w.Peers.Trusted {
 		w.compare(ctx, db)
@@ -219,6 +227,7 @@ func (w *Databases) compare(ctx context.Context, db *database) {
 		case err != nil:
 		case theirs.harm >= db.harm:
 			same = append(same, id)
+		case theirs.replay != 0 && theirs.replay < db.since: // it may not know of the need yet
 		case !theirs.beside || db.beside:
 			less = append(less, id)
 		}

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // The kinds of rows that askNeeds returns.
@@ -18,6 +20,7 @@ const (
 	needCollation, needDictionary, needRoleSetting = "collation", "dictionary", "default of a role"
 
 	otherVersion = "version"
+	replayed     = "replayed" // a replica returns its position as the name
 )
 
 // askNeeds lists what a database needs of its machine: the kind, the name, and a statement that fails without it. For
@@ -27,6 +30,8 @@ const (
 // The statements load only libraries that a login of a client would load, and those of functions if their files seem to
 // be missing. The same goes for dictionaries, which can take seconds. The owner of a database can set
 // local_preload_libraries, so those names count only within the directory to which PostgreSQL restricts them.
+//
+// From version 18 on, the library of a function is sought in dynamic_library_path even if its name has $libdir.
 //
 // A session that lasts would fail a DROP DATABASE after 5 s, so the server ends that of a suspended node.
 const askNeeds = `SET search_path = pg_catalog; SET lock_timeout = '1s'; SET statement_timeout = '2s';
@@ -43,7 +48,9 @@ libraries AS (
 	SELECT library FROM preloads WHERE name = 'session_preload_libraries' AND library <> ''
 	UNION SELECT '$libdir/plugins/' || substring(library FROM '[^/]+$') FROM preloads
 	WHERE name = 'local_preload_libraries' AND role = 0 AND library ~ '^([$]libdir/plugins/)?[^/]+$'
-	UNION SELECT probin FROM (SELECT DISTINCT probin FROM pg_proc WHERE %[2]t AND oid >= 16384 AND prolang = 13) p,
+	UNION SELECT CASE WHEN current_setting('server_version_num')::int < 180000 THEN probin
+		ELSE regexp_replace(probin, '^[$]libdir/([^/]+)$', '\1') END
+	FROM (SELECT DISTINCT probin FROM pg_proc WHERE %[2]t AND oid >= 16384 AND prolang = 13) p,
 		(SELECT setting AS libdir FROM pg_config() WHERE name = 'PKGLIBDIR') c
 	WHERE NOT EXISTS (SELECT FROM unnest('{.so,.dylib,""}'::text[]) suffix WHERE (pg_stat_file(CASE WHEN probin ~ '/'
 		THEN replace(probin, '$libdir', libdir) ELSE libdir || '/' || probin END || suffix, true)).size IS NOT NULL)),
@@ -65,6 +72,7 @@ UNION ALL (SELECT '` + needDictionary + `', dictname::text, format('SELECT ts_le
 UNION ALL (SELECT DISTINCT role_kind, name, format('SELECT set_config(%%L, %%L, true)', name, list)
 	FROM lists, concat(CASE role WHEN 0 THEN '` + needSetting + `' ELSE '` + needRoleSetting + `' END) role_kind
 	WHERE name ~* '^(timezone(_abbreviations)?|lc_(messages|monetary|numeric|time))$' ORDER BY 1 DESC, 3 LIMIT 64)
+UNION ALL SELECT '` + replayed + `', pg_last_wal_replay_lsn()::text, '' WHERE pg_is_in_recovery()
 UNION ALL SELECT '` + otherVersion + `', name, format('%%s, and this machine has %%s', built, coalesce(actual, 'none'))
 	FROM versions WHERE built IS DISTINCT FROM actual
 UNION ALL (SELECT '` + needLibrary + `', library, format('LOAD %%L', library) FROM libraries ORDER BY 2 LIMIT 64)`
@@ -77,10 +85,11 @@ type login func(ctx context.Context, database string) (*pgwire.Conn, error)
 
 // finding is the result of a visit to a database.
 type finding struct {
-	harm    int    // how many of its libraries and settings fail, or closed
-	cause   string // of the harm
-	warning string // about what only some of its users need
-	beside  bool   // pg_hba.conf keeps the node out, so it has seen only the locale and the preloaded libraries
+	harm    int          // how many of its libraries and settings fail, or closed
+	cause   string       // of the harm
+	warning string       // about what only some of its users need
+	replay  protocol.LSN // how far a replica had got; 0 on a primary
+	beside  bool         // pg_hba.conf keeps the node out, so it has seen only the locale and the preloaded libraries
 }
 
 // lasting reports whether the server has returned an error that load, locks and restarts do not explain.
@@ -108,6 +117,10 @@ func visit(ctx context.Context, open login, db *database) (f finding, _ error) {
 	}
 	for _, need := range needs {
 		kind, name, statement := need[0], need[1], need[2]
+		if kind == replayed {
+			f.replay = wal.LSNOrZero(name)
+			continue
+		}
 		if kind == otherVersion {
 			f.warning = fmt.Sprintf("the collation %q of the database %q was built with version %s, so indexes on text may "+
 				"give wrong results here: see docs/postgresql-machines.md", name, db.name, plain(statement))

@@ -142,7 +142,7 @@ func tryGuard(in Programs, data, dir string) (passed bool, refusal string) {
 	err := errors.Join(os.RemoveAll(dir), owner.MakeDir(dir), owner.MakeDir(filepath.Join(dir, "global")),
 		owner.MakeDir(filepath.Join(dir, "pg_notify")), owner.WriteUnsynced(filepath.Join(dir, "postgresql.conf"), nil))
 	for _, name := range []string{"PG_VERSION", "global/pg_control"} {
-		text, unread := os.ReadFile(filepath.Join(data, name))
+		text, unread := owner.ReadFile(filepath.Join(data, name))
 		err = errors.Join(err, unread, owner.WriteUnsynced(filepath.Join(dir, name), text))
 	}
 	if err != nil {
