@@ -77,9 +77,11 @@ func newGuarded(t *testing.T) guarded {
 	db := c.open(1, func(cfg *Config) { cfg.Guard, cfg.LeaseFile = guard, file })
 	c.nodes = append(c.nodes, db)
 	check(t, db.role.Lock(c.within()))
-	check(t, db.store.Create(c.within()))
-	c.configure(1, "max_prepared_transactions = 5")
-	db.role.Unlock()
+	func() {
+		defer db.role.Unlock() // after a failure, Close needs the lock
+		check(t, db.store.Create(c.within()))
+		c.configure(1, "max_prepared_transactions = 5")
+	}()
 
 	g := guarded{c, lease, clock.Boot() + time.Hour}
 	lease.Publish(guardedEpoch, g.valid)

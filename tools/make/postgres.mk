@@ -40,8 +40,8 @@ $(PGPREFIX)/postgresql-%/bin/postgres:
 postgres-all: $(foreach v,$(PGMAJORS),$(call pgbin,$v)postgres) ## test the engine on 15 to 18; fetches missing ones
 	@$(MAKE) --no-print-directory postgres-versions PGBINS="$(^D)"
 
-# The earliest minor versions that conda-forge has.
-PGEARLY ?= 15.2 18.0
+# Early minor versions of conda-forge. Its 15.2 was built without syncfs, which a node needs on Linux.
+PGEARLY ?= 15.13 18.0
 
 .PHONY: postgres-minors
 postgres-minors: $(foreach v,$(PGEARLY),$(PGPREFIX)/postgresql-$v/bin/postgres $(call pgbin,$(basename $v))postgres) ## test the guard of one minor version of PostgreSQL on another, in both directions
