@@ -74,7 +74,7 @@ func StartWithReads(ctx context.Context, binary string, c *localcluster.Cluster,
 	if err != nil {
 		return nil, err
 	}
-	defer ports.Close()
+	defer func() { _ = ports.Close() }() // they were only reserved
 	reads := fmt.Sprint("127.0.0.1:", ports.Ports[0])
 	p, err := Start(ctx, binary, APIs(c), append(flags, "--read-listen", reads)...)
 	if err != nil {
