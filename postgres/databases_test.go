@@ -93,6 +93,21 @@ func TestDatabasesThatTakeNoClientsDoNotCount(t *testing.T) {
 	c.untilFault(3, `cannot open the database "shut"`)
 }
 
+// Otherwise the owner of a database could take the current replicas out of service, in favor of a delayed one.
+func TestLateReplicaShowsNothingAboutANewNeed(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "")
+	c.must(1, "CREATE DATABASE app")
+	c.untilAnswer(3, "SELECT count(*) FROM pg_database WHERE datname = 'app'", "1")
+	c.must(3, "SELECT pg_wal_replay_pause()")
+	c.untilAnswer(3, "SELECT pg_get_wal_replay_pause_state()", "paused")
+	c.must(1, "ALTER DATABASE app SET local_preload_libraries = absent")
+	for id := protocol.NodeID(1); id <= 2; id++ {
+		c.untilWarning(id, `absent" of the database "app"`)
+		c.expectNoComplaint(id, "nothing else")
+	}
+}
+
 // A primary serves its other databases, and names only the node that has the library.
 func TestPrimaryWithoutALibraryNamesABetterNode(t *testing.T) {
 	t.Parallel()
@@ -132,6 +147,24 @@ func TestWarningsAboutCollations(t *testing.T) {
 	c.untilFault(2, "")
 	c.must(1, "CREATE DATABASE old COLLATION_VERSION '0.2'"+inThatLocale)
 	c.untilWarning(3, `the collation "default" of the database "old" was built with version 0.2`)
+}
+
+// A server ignores a default that it cannot use, such as a time zone that it lacks, and gives other answers.
+func TestDefaultsAndDictionariesThatAMachineLacks(t *testing.T) {
+	c := withLocale(t, 1, 3)
+	c.must(1, "CREATE ROLE app LOGIN; ALTER ROLE app SET lc_time = 'xx_XX.utf8'")
+	c.nodes[1].server.Signal(syscall.SIGHUP)
+	c.untilWarning(2, `cannot use the default of a role "lc_time"`)
+	c.untilFault(2, "")
+	c.must(1, `DROP ROLE app; ALTER DATABASE postgres SET lc_numeric = 'xx_XX.utf8';
+		ALTER DATABASE postgres SET timezone = 'Europe/Berlin';
+		CREATE TEXT SEARCH DICTIONARY public.mine (TEMPLATE = synonym, SYNONYMS = synonym_sample)`)
+	c.nodes[1].server.Signal(syscall.SIGHUP)
+	c.untilFault(2, `cannot use the setting "lc_numeric"`)
+	c.expectNoComplaint(3, "cannot use")
+	c.must(1, "UPDATE pg_ts_dict SET dictinitoption = 'synonyms = ''absent''' WHERE dictname = 'mine'")
+	c.nodes[2].server.Signal(syscall.SIGHUP)
+	c.untilWarning(3, `cannot use the dictionary "mine"`)
 }
 
 func TestWarningsAboutReadOnlyDefaults(t *testing.T) {

@@ -41,7 +41,8 @@ func (a *app) recoverCommand() *cobra.Command {
 			"after which acknowledged writes may be missing. To ask running nodes whether they have their state, it needs\n" +
 			"the cluster secret from --config. Nodes with empty state directories do not count as a majority. If nodes\n" +
 			"have moved, set " + settings.EnvPrefix + "CLUSTER_NODES to the present addresses of all nodes.",
-		Example: "aiondb-ha recover\naiondb-ha recover --lost 1,2,3 --yes\naiondb-ha recover /var/lib/aiondb/ha/node-3 --yes",
+		Example: "aiondb-ha recover\naiondb-ha recover --lost 1,2,3 --yes\n" +
+			"aiondb-ha recover /var/lib/aiondb-ha/ha/node-3 --yes",
 	}, setupRecover)
 }
 
