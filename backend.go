@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -27,6 +28,30 @@ func (b backend) AddMember(ctx context.Context, m api.AddMember) (protocol.NodeI
 // RemoveMember implements httpapi.Backend.
 func (b backend) RemoveMember(ctx context.Context, m api.RemoveMember) error {
 	return b.Node.RemoveMember(ctx, m.Node, MemberOptions{AcceptRisk: m.AcceptRisk, Reason: m.Reason})
+}
+
+// Upgrade implements httpapi.Backend.
+func (b backend) Upgrade() api.Upgrade { return apiUpgrade(b.core.Upgrades.Last()) }
+
+// BeginUpgrade implements httpapi.Backend.
+func (b backend) BeginUpgrade(ctx context.Context, r api.BeginUpgrade) (api.Upgrade, error) {
+	o, err := b.core.Upgrades.Begin(ctx, upgrade.Request(r))
+	return apiUpgrade(o), err
+}
+
+// CancelUpgrade implements httpapi.Backend.
+func (b backend) CancelUpgrade(ctx context.Context) (api.Upgrade, error) {
+	o, err := b.core.Upgrades.Cancel(ctx)
+	return apiUpgrade(o), err
+}
+
+func apiUpgrade(o upgrade.Order) api.Upgrade {
+	u := api.Upgrade{ID: o.ID, Version: o.Version, Phase: string(o.Phase), Failure: o.Failure, Source: o.Source,
+		Nodes: []api.UpgradeNode{}} // in JSON an empty list, not null
+	for _, n := range o.Nodes {
+		u.Nodes = append(u.Nodes, api.UpgradeNode{NodeID: n.ID, Stage: string(n.Stage), Problem: n.Problem, Notes: n.Notes})
+	}
+	return u
 }
 
 // Leads implements httpapi.Backend.

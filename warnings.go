@@ -72,6 +72,8 @@ var warnings = []struct {
 		}},
 	{[]string{"node … has no vote yet", "node … is being removed"},
 		func(n *Node, _ survey) []string { return n.core.Members.Pending() }},
+	{[]string{"the upgrade to version … is not finished"},
+		func(n *Node, _ survey) []string { return some(n.core.Upgrades.Warning()) }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
 		"node … cannot become primary"}, func(n *Node, _ survey) []string { return n.core.Custodian.Troubles() }},
 	{[]string{"node … runs a version that is too old"},

@@ -48,7 +48,7 @@ type Config struct {
 	// Dir holds the data, the socket and the log of the server. Open creates it, but not its
 	// parents.
 	Dir string
-	// Bin is the directory of PostgreSQL's programs. Default: FindBinFor.
+	// Bin is the directory of PostgreSQL's programs. Default: FindBinFor. See also BinInUse.
 	Bin string
 	// Addr is where the server listens, host:port.
 	Addr string
@@ -138,6 +138,9 @@ func FindBin() (string, error) { return findBin(nil) }
 // FindBinFor is FindBin for the node whose Config.Dir is dir. It prefers the major version of that node's data,
 // because an upgrade of the operating system installs a later one beside it.
 func FindBinFor(dir string) (string, error) {
+	if bin := BinInUse(dir, ""); bin != "" {
+		return bin, nil
+	}
 	version, _ := os.ReadFile(filepath.Join(dir, process.DataDir, "PG_VERSION")) // there may be no data yet
 	if major := process.Number(strings.TrimSpace(string(version))); major != 0 {
 		if bin, err := findBin(func(in process.Programs) bool { return in.Major == major }); err == nil {
@@ -145,6 +148,15 @@ func FindBinFor(dir string) (string, error) {
 		}
 	}
 	return FindBin()
+}
+
+// BinInUse returns the directory of the programs that a node uses whose Config has dir and bin. That is bin, unless
+// `aiondb-ha postgres upgrade` has replaced those programs by a new major version.
+func BinInUse(dir, bin string) string {
+	if full, err := filepath.Abs(bin); bin != "" && err == nil {
+		bin = full
+	}
+	return process.BinOf(dir, bin)
 }
 
 // findBin is FindBin for the programs that meet a condition, which may be nil.

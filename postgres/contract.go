@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -114,6 +115,11 @@ func (db *DB) StopWrites(ctx context.Context) error { return db.handover.StopWri
 
 // ResumeWrites implements failover.WriteStopper. It waits until the server accepts connections.
 func (db *DB) ResumeWrites() { db.handover.ResumeWrites() }
+
+// Upgrade does a task of `aiondb-ha postgres upgrade`. Only the node calls it.
+func (db *DB) Upgrade(ctx context.Context, t upgrade.Task, o upgrade.Order) (upgrade.Result, error) {
+	return db.upgrader.Do(ctx, t, o)
+}
 
 // Condition implements failover.ConditionReporter.
 func (db *DB) Condition() failover.Condition {

@@ -13,10 +13,12 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
+	"github.com/aiondb/aiondb-ha/postgres/internal/major"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
@@ -36,6 +38,7 @@ var (
 	_ failover.ConditionReporter = (*DB)(nil)
 	_ failover.DistanceAware     = (*DB)(nil)
 	_ failover.Readable          = (*DB)(nil)
+	_ upgrade.Engine             = (*DB)(nil)
 )
 
 // DB is the PostgreSQL server of one node. It is safe for concurrent use.
@@ -64,6 +67,7 @@ type DB struct {
 	owner      *primary.Owner
 	handover   *primary.Handover
 	gate       *primary.Gate
+	upgrader   *major.Upgrader
 	forwarder  *process.Forwarder // nil without Config.ForwardLog
 
 	running sync.WaitGroup
@@ -129,7 +133,7 @@ func (db *DB) prepare(ctx context.Context, cfg Config, service *stream.Service) 
 	if err := noteGuard(s.Home); err != nil { // a full disk must not keep the node from starting
 		s.Log.Warn("cannot record whether this node has aiondb_guard", "error", err)
 	}
-	if err := errors.Join(s.Load(process.QuorumFile, &cfg.Quorum), s.StopLeftover()); err != nil {
+	if err := errors.Join(s.Load(process.QuorumFile, &cfg.Quorum), s.StopLeftover(), major.Repair(s)); err != nil {
 		return err
 	}
 	if db.store, err = data.Open(ctx, s, cfg.Adopt, cfg.InitOptions); err != nil {
@@ -188,14 +192,17 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
 		Slots: slots, OrderCopies: db.orderCopies}
+	db.upgrader = &major.Upgrader{Role: r, Server: s, Store: store, Archive: db.archive, Owner: db.owner, Peers: peers,
+		Chores: chores}
 
 	host := stream.Host{Ready: s.Ready, Login: db.login, Observe: streams.Observe, EndSenders: streams.EndSenders,
 		Remind: streams.Remind, Distances: &s.Distances,
 		Promoting: func() bool { now := r.Look(); return now.Primacy != nil && now.Phase == role.Promoting },
 		Starting:  func() bool { now := r.Look(); return now.Primacy != nil && now.Phase != role.HandingOver },
+		Sealed:    func() bool { return r.Look().Sealed.LSN != 0 },
 		Logger:    s.Log}
 	if cfg.TrustListener {
-		host.Obey = db.obey
+		host.Obey, host.Parcel = db.obey, db.upgrader.Manifest
 	}
 	db.usher = stream.OpenUsher(cfg.Listener, host)
 	db.handover.Usher, db.monitor.Usher = db.usher, db.usher // a replica uses neither

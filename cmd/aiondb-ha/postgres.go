@@ -30,7 +30,7 @@ const (
 func (a *app) postgresCommand() *cobra.Command {
 	const where = "Run it as root or as the user of PostgreSQL, on the machine of a node whose data directory is DIR.\n" +
 		"It stops at the first server whose configuration has an error, and leaves that one as it is."
-	return a.group("postgres", "configure, restart, copy or adopt PostgreSQL servers",
+	return a.group("postgres", "configure, restart, copy, adopt or upgrade PostgreSQL servers",
 		a.postgresSetCommand(), a.postgresUnsetCommand(), a.postgresShowCommand(),
 		a.remote(&cobra.Command{Use: "reload DIR", Short: "make all servers read their configuration", Long: where,
 			Example: "aiondb-ha postgres reload /var/lib/aiondb"}, simple(func(a *app, in *input) error {
@@ -49,7 +49,7 @@ func (a *app) postgresCommand() *cobra.Command {
 			Long: "PGDATA is the data directory of the server, which may still run. DIR is the one that the node will\n" +
 				"have. Run it as the user of the node. It changes nothing, and fails if the adoption would be refused.",
 			Example: "aiondb-ha postgres check-adoption /var/lib/postgresql/15/main /var/lib/aiondb"}, setupCheckAdoption),
-		a.installGuardCommand())
+		a.postgresUpgradeCommand(), a.installGuardCommand())
 }
 
 // orderServers sends an order to each node with data, the primary last: replicas need its limits first.

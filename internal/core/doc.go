@@ -32,6 +32,7 @@
 //	Custodian   which disks and databases count                  package custody
 //	inspector   whose answer counts in a ballot                  package custody
 //	Orders      whether a permit or a discard is safe            package custody
+//	Upgrades    how the database gets to a new major version     package upgrade
 //	membership  when this node joins and leaves                  admission
 //	registrar   what the state says about this node's database
 //	Roster      which other nodes are removed, lost or too old

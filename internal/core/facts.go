@@ -50,13 +50,15 @@ func committedFacts(s *fsm.State, below protocol.Epoch, now time.Time) custody.F
 	for len(f.History) > 0 && f.LastEpoch() >= below {
 		f.History = f.History[:len(f.History)-1]
 	}
+	var since protocol.Epoch
 	for _, entry := range s.KVList([]byte(databasePrefix), fsm.MaxKVList) {
 		var stored storedDatabase
 		if json.Unmarshal(entry.Value, &stored) == nil &&
 			slices.ContainsFunc(f.History, func(fork protocol.Fork) bool { return fork.Epoch == stored.Epoch }) {
-			f.Database = &stored.Database
+			f.Database, since = &stored.Database, stored.Epoch
 		}
 	}
+	f = upgraded(f, since, lastUpgrade(s))
 	if p := permitInForce(s, f.LastEpoch(), now); p != nil && !p.Lossless {
 		f.Permit = &custody.Permit{Node: p.NodeID, Position: p.Position}
 	}

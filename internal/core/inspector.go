@@ -62,6 +62,9 @@ func (i *inspector) refusal(epoch protocol.Epoch) (err error) {
 // Candidate implements failover.Inspector.
 func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at protocol.Position) (
 	successor protocol.NodeID, err error) {
+	if err := heldByUpgrade(i.state()); err != nil { // before the facts, which change when the hold ends
+		return protocol.NoNode, err
+	}
 	f, own, _ := i.ledger.facts(epoch)
 	own.Position = at
 	if f.Candidate(i.cfg.Local, own) != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -41,6 +42,7 @@ type Node struct {
 	Members   *Members
 	Timing    *Timekeeper
 	Handovers *Handovers
+	Upgrades  *Upgrades
 	Settings  DatabaseSettings
 
 	env        *env
@@ -94,6 +96,8 @@ func Construct(cfg Config) *Parts {
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, reports: n.Reports, disk: n.Disk,
 		changes: make(chan func(context.Context))}
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer, timing: n.Timing}
+	n.Upgrades = &Upgrades{env: e, proposer: n.proposer, roster: n.Roster, reports: n.Reports, members: n.Members}
+	n.Upgrades.db, _ = cfg.Database.(upgrade.Engine)
 	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger, timing: n.Timing}
 
 	now := cfg.timesFor(cfg.Identity.Timing)
@@ -207,6 +211,7 @@ func (n *Node) startUpkeep(context.Context) error {
 		e.every(pace.PollSlow, "the choice of the timeout", n.Timing.choose),
 		e.every(pace.Poll, "the change of a member", n.Members.advance),
 		sets.keep,
+		n.Upgrades.keep,
 	} {
 		n.tasks.Go(task)
 	}

@@ -72,7 +72,7 @@ func seats(s *fsm.State) map[protocol.NodeID]seat {
 
 func (r *Roster) introduction() introduction {
 	own := introduction{Nodes: r.cfg.Nodes, Address: r.cfg.Address, Seats: seats(r.state()),
-		Traces: r.traces(), Commands: command.Later(), Priority: r.cfg.Priority}
+		Traces: r.traces(), Commands: append(command.Later(), upgradeGate), Priority: r.cfg.Priority}
 	own.Custody = r.ledger.report(r.dir.own())
 	_, own.Witness = r.cfg.Database.(failover.Witness)
 	r.mu.Lock()

@@ -14,6 +14,9 @@ func (f Facts) Foreign(id protocol.NodeID, c Copy) error {
 	why := f.foreign(c)
 	if why == "" {
 		return nil
+	} else if c.Database == f.Former && f.Another(c) && c.Refusal == "" {
+		return fmt.Errorf("node %s lacks the new version of the database, and gets it by itself: see "+
+			"`aiondb-ha postgres upgrade`", id)
 	}
 	return fmt.Errorf("node %s keeps data that is not the cluster's, and follows no primary: %s. Give the node the "+
 		"right disk, or give that data up with `aiondb-ha node discard %s`", id, why, id)

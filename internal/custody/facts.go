@@ -59,6 +59,7 @@ type Facts struct {
 	History     protocol.History
 	Established protocol.Epoch
 	Database    *Database      // nil: none was committed
+	Former      string         // the identity that the database had before an upgrade. Only advice depends on it
 	Recovered   protocol.Epoch // at which the last recovery has begun; 0: there was none
 	Permit      *Permit        // nil: none is in force
 	// Confirmed has the highest position at which each node was seen.

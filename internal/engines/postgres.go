@@ -115,7 +115,7 @@ func findGuard(s settings.Settings, bin, dir string) (guard string, needsLease b
 	if s.PGWithoutGuard {
 		return "", false, nil
 	}
-	guard, err = postgres.FindGuard(bin)
+	guard, err = postgres.FindGuard(postgres.BinInUse(dir, bin))
 	return guard, guard != "" || postgres.HadGuard(dir), err
 }
 

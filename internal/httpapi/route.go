@@ -35,8 +35,8 @@ const (
 
 // routes returns all routes, in the order of the reference.
 func (s *service) routes() []route {
-	return slices.Concat(s.statusRoutes(), s.keyRoutes(), s.stateRoutes(), s.operatorRoutes(), s.probeRoutes(),
-		s.pageRoutes())
+	return slices.Concat(s.statusRoutes(), s.keyRoutes(), s.stateRoutes(), s.operatorRoutes(), s.upgradeRoutes(),
+		s.probeRoutes(), s.pageRoutes())
 }
 
 // paramNames returns the names of the parameters with these keys.

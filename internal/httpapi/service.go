@@ -46,6 +46,7 @@ const heartbeatInterval = 5 * pace.PollSlow
 // Backend is the node that the API serves. Its methods are called concurrently.
 type Backend interface {
 	Operator
+	Upgrader
 
 	Status() api.Status
 	Nodes() []api.NodeInfo

@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
+	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -194,7 +195,7 @@ func (m *Machine) invitation(ctx context.Context, s settings.Settings) (inv Invi
 		inv.DataPort = port
 	}
 	if s.PGBin != "" {
-		inv.Major = majorOf(ctx, s.PGBin)
+		inv.Major = majorOf(ctx, postgres.BinInUse(filepath.Join(s.Node.DataDir, engines.Postgres.Dir), s.PGBin))
 	}
 	if inv.AionDB, err = m.sharedAionDB(); err != nil {
 		return inv, err

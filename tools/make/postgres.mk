@@ -75,6 +75,13 @@ GB ?= 5
 postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint; needs eight times that on the disk
 	AIONDB_E2E_POSTGRES_GB=$(GB) $(GO) test -count=1 -timeout 1h -v -run '^TestPostgresLongRecovery$$' ./internal/lab/e2e
 
+MAJOR_MB ?= 1000,5000
+
+.PHONY: postgres-major
+postgres-major: $(call pgbin,18)postgres ## upgrade to PostgreSQL 18 with MAJOR_MB=1000,5000 of data, and with a kill at each step
+	AIONDB_E2E_SLOW=1 AIONDB_TEST_PG_NEXT=$(<D) $(GO) test -count=1 -timeout 3h -v -run '^TestMajor' ./internal/lab/e2e \
+		-major-mb=$(MAJOR_MB) -major-kills $(TESTFLAGS)
+
 .PHONY: bench-postgres
 bench-postgres: build ## measure with pgbench what a node costs PostgreSQL; BENCHFLAGS=-proxy: what the proxy costs
 	cd bench && GOWORK=off $(GO) run ./postgres $(BENCHFLAGS)

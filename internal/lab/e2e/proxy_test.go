@@ -113,8 +113,13 @@ func guardedBin(t *testing.T, home string) string {
 	if installed = cmp.Or(os.Getenv("AIONDB_TEST_PG_BIN"), installed); installed == "" {
 		t.Skip(err)
 	}
+	return guardedLinks(t, home, installed)
+}
+
+// guardedLinks is guardedBin for the programs in a directory.
+func guardedLinks(t *testing.T, home, installed string) string {
 	programs, _ := filepath.Glob(installed + "/*")
-	err = errors.Join(os.Mkdir(home+"/bin", 0o755), os.Mkdir(home+"/lib", 0o755))
+	err := errors.Join(os.MkdirAll(home+"/bin", 0o755), os.Mkdir(home+"/lib", 0o755))
 	for _, program := range programs {
 		err = errors.Join(err, os.Symlink(program, home+"/bin/"+filepath.Base(program)))
 	}

@@ -26,6 +26,8 @@ type Trial struct {
 	Dir      string // beside Data, so that relative paths mean the same; Run replaces and removes it
 	// Least has the lowest value of each setting that the nodes need some of.
 	Least map[string]int
+	// Control is a data directory of the version of Programs, if Data has another. The rules are then always tried.
+	Control string
 }
 
 // Run returns why a server would not start or work with values that Validate has accepted.
@@ -57,7 +59,7 @@ func (t Trial) Run(ctx context.Context, v Values) (err error) {
 			return fmt.Errorf("%s would be %d, and the nodes need at least %d", name, value, t.Least[name])
 		}
 	}
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(v)), IsRule) {
+	if t.Control == "" && !slices.ContainsFunc(slices.Collect(maps.Keys(v)), IsRule) {
 		return nil
 	}
 	return t.loadRules(ctx)
@@ -66,6 +68,10 @@ func (t Trial) Run(ctx context.Context, v Values) (err error) {
 // serverEntry matches what belongs to the database or its process in a data directory.
 var serverEntry = regexp.MustCompile(`^(base|global|pg_[a-z_]+|postmaster\..*|.*\.signal|backup_label|tablespace_map|` +
 	`current_logfiles|promote|logrotate|PG_VERSION)$`)
+
+// OfServer reports whether an entry of a data directory belongs to the database or its process. The others are
+// configuration, logs and an operator's files.
+func OfServer(name string) bool { return serverEntry.MatchString(name) }
 
 // prepare makes the directory. What the configuration may refer to is linked into it.
 func (t Trial) prepare(v Values) error {
@@ -76,12 +82,16 @@ func (t Trial) prepare(v Values) error {
 	written := map[string]func(string) string{"PG_VERSION": same, "global/pg_control": same, MainFile: WithInclude,
 		RulesFile: func(text string) string { return v.WithRules(text, "") }}
 	for name, edit := range written {
-		text, unread := os.ReadFile(filepath.Join(t.Data, name))
+		from := t.Data
+		if name != MainFile && name != RulesFile {
+			from = cmp.Or(t.Control, t.Data)
+		}
+		text, unread := os.ReadFile(filepath.Join(from, name))
 		err = errors.Join(err, unread, owner.WriteUnsynced(filepath.Join(t.Dir, name), []byte(edit(string(text)))))
 	}
 	entries, unread := os.ReadDir(t.Data)
 	for _, e := range entries {
-		if name := e.Name(); written[name] == nil && name != File && !serverEntry.MatchString(name) {
+		if name := e.Name(); written[name] == nil && name != File && !OfServer(name) {
 			err = errors.Join(err, os.Symlink(filepath.Join(t.Data, name), filepath.Join(t.Dir, name)))
 		}
 	}

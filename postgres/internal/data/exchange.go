@@ -19,15 +19,24 @@ const ExchangeFile = "exchange"
 // exchange is a change of several directories, which may be on different file systems. It is saved
 // before it begins, and completed after a crash.
 type exchange struct {
-	Remove []string `json:"remove"` // first
-	Move   []move   `json:"move"`   // second
-	Link   []move   `json:"link"`   // third: From becomes a symbolic link to To
-	Clean  []string `json:"clean"`  // last: files and empty directories
+	Remove []string `json:"remove"`          // first
+	Aside  []move   `json:"aside,omitempty"` // with Remove: what makes room for a new major version
+	Move   []move   `json:"move"`            // second
+	Link   []move   `json:"link"`            // third: From becomes a symbolic link to To
+	Clean  []string `json:"clean"`           // last: files and empty directories
 }
 
 type move struct {
 	From string `json:"from"`
 	To   string `json:"to"`
+}
+
+// do renames a file, unless that is done.
+func (m move) do() error {
+	if !files.Exists(m.From) {
+		return nil
+	}
+	return files.Rename(m.From, m.To)
 }
 
 // commit carries out an exchange. What it puts in place must be durable.
@@ -50,6 +59,11 @@ func (st *Store) Finish() error {
 			return fmt.Errorf("exchange the directories that %s lists: %w", st.Server.Path(ExchangeFile), err)
 		}
 	}
+	if files.Exists(st.Server.Path(process.UpgradedFile)) { // the programs may have changed with the data
+		if _, err := st.Server.Inspect(); err != nil {
+			return errors.Join(err, st.reload())
+		}
+	}
 	return st.reload()
 }
 
@@ -63,15 +77,13 @@ func (st *Store) actions(e exchange) (all []func() error) {
 			return errors.Join(os.RemoveAll(path), durable.Sync(filepath.Dir(path)))
 		})
 	}
-	e.Remove = nil // the new data will have these names
+	for _, m := range e.Aside {
+		all = append(all, m.do)
+	}
+	e.Remove, e.Aside = nil, nil // the new data will have these names
 	all = append(all, func() error { return st.Server.Save(ExchangeFile, e) })
 	for _, m := range e.Move {
-		all = append(all, func() error {
-			if !files.Exists(m.From) {
-				return nil
-			}
-			return files.Rename(m.From, m.To)
-		})
+		all = append(all, m.do)
 	}
 	for _, l := range e.Link {
 		all = append(all, func() error { return files.Remove(l.From) }, func() error {

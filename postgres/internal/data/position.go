@@ -35,6 +35,10 @@ func (l *Locator) Position(ctx context.Context) (protocol.Position, error) {
 		return now.Primacy.Fork, nil
 	}
 	switch held := l.Store.Look(); {
+	case now.Sealed.LSN != 0 && now.Fence > now.Sealed.Timeline: // pg_upgrade may still write
+		return protocol.Position{}, ErrStarting
+	case now.Sealed.LSN != 0:
+		return now.Sealed, nil
 	case held.Spare() || held.State == NoData:
 		return protocol.Position{}, nil
 	case now.Cutting != 0:

@@ -171,6 +171,8 @@ func (m *Monitor) refusal(now role.Standing) []string {
 func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 	because := ""
 	switch {
+	case now.Sealed.LSN != 0:
+		because = ": an upgrade converts its data"
 	case now.Trouble != nil:
 		because = ": " + now.Trouble.Error()
 	case v.refusal != nil: // the server has asked for WAL since its last crash

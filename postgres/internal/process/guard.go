@@ -70,7 +70,7 @@ func (h *Home) InstalledGuard() (string, error) {
 	if versioned, _ := filepath.Match(GuardName+"[0-9]*", filepath.Base(h.Guard)); !versioned { // the pattern is valid
 		return h.Guard, nil
 	}
-	in, err := Find(h.Bin)
+	in, err := Find(BinOf(h.Dir, h.Bin))
 	if err != nil {
 		return "", err
 	}

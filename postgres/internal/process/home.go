@@ -62,7 +62,7 @@ type Home struct {
 
 // Inspect reads what is installed now, because packages and users change under a running node.
 func (h *Home) Inspect() (Programs, error) {
-	in, err := Find(h.Bin)
+	in, err := Find(BinOf(h.Dir, h.Bin))
 	if err != nil {
 		return in, fmt.Errorf("%w: %w", ErrNotInstalled, err)
 	}
@@ -125,7 +125,7 @@ func (h *Home) CheckVersion(dir string) error {
 	}
 	if data := strings.TrimSpace(string(has)); data != strconv.Itoa(h.Programs().Major) {
 		return fmt.Errorf("the data has version %s, and the programs in %s have version %d: name those of the same "+
-			"version with --pg-bin", data, h.Bin, h.Programs().Major)
+			"version with --pg-bin", data, h.Programs().Bin, h.Programs().Major)
 	}
 	return nil
 }

@@ -57,10 +57,10 @@ func FindUpdate(s *Server) Update {
 		return Update{}
 	}
 	u, runs := Update{server: p}, p.Launch.Programs
-	in, err := Find(s.Bin)
+	in, err := Find(BinOf(s.Dir, s.Bin))
 	if err == nil && in.Major != runs.Major {
 		err = fmt.Errorf("%s now has version %d, and the data has version %d: install that version again, or name its "+
-			"programs with --pg-bin", s.Bin, in.Major, runs.Major)
+			"programs with --pg-bin", in.Bin, in.Major, runs.Major)
 	}
 	if err == nil {
 		in.Guard, err = s.InstalledGuard()

@@ -118,7 +118,7 @@ func (f *Follower) recordQuorum() {
 // TakeStep makes one round. The caller holds the lock of Role.
 func (f *Follower) TakeStep() (decide.Step, error) {
 	f.recordQuorum()
-	if f.Role.Look().Primacy != nil {
+	if now := f.Role.Look(); now.Primacy != nil || now.Sealed.LSN != 0 {
 		return decide.Rest, nil
 	}
 	r, err := f.Observe()

@@ -73,6 +73,9 @@ type Standing struct {
 	Crash   error          // why the server last ended by itself, until it has recovered
 	Foreign string         // why following target would destroy data that the cluster has not written
 	Trouble error          // of the follower's last step
+
+	// Sealed is where an upgrade has stopped this primary, or zero. Nobody starts the server meanwhile.
+	Sealed protocol.Position
 }
 
 // QuorumPatience is how long this node keeps its data for the next election, although it has to

@@ -17,6 +17,9 @@ import (
 // not know whether the server runs.
 const admitted = 1
 
+// onlyParcels is sent instead by a node whose server an upgrade has stopped; see FetchParcel.
+const onlyParcels = 2
+
 // Peer is the server of another node.
 type Peer struct {
 	Node    protocol.NodeID
@@ -37,8 +40,11 @@ func DialPeer(ctx context.Context, dialNode func(context.Context, protocol.NodeI
 		return nil, err
 	}
 	release := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	if _, err = io.ReadFull(conn, make([]byte, 1)); err != nil {
+	var first [1]byte
+	if _, err = io.ReadFull(conn, first[:]); err != nil {
 		err = fmt.Errorf("the server of node %s does not accept a connection: %w", p.Node, err)
+	} else if first[0] == onlyParcels {
+		err = fmt.Errorf("an upgrade has stopped the server of node %s", p.Node)
 	}
 	if !release() {
 		err = context.Cause(ctx)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"os"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -65,6 +66,10 @@ type Host struct {
 	Login func(context.Context, pgwire.Startup) (net.Conn, []byte, error)
 	// Obey carries out an order. Nil: the listener does not authenticate nodes, so there are no orders.
 	Obey func(order string) error
+	// Parcel opens a file that another node asks for, or returns nil. It is nil if Obey is.
+	Parcel func(name string) *os.File
+	// Sealed reports whether an upgrade has stopped the server. Other nodes still get parcels then. Nil: never.
+	Sealed func() bool
 	// Observe returns what decides a turn in an epoch, except Last, and the names that the server counts.
 	Observe func(context.Context, protocol.Epoch) (decide.TurnState, Names)
 	// EndSenders returns nil when no WAL sender with a name can count a second time for its node.
@@ -131,18 +136,24 @@ func (u *Usher) awaitTimeline(ctx context.Context) {
 }
 
 func (u *Usher) serve(ctx context.Context, node net.Conn) error {
-	if !u.awaitServer(ctx) {
+	first := byte(admitted)
+	if u.host.Sealed != nil && u.host.Sealed() {
+		first = onlyParcels
+	} else if !u.awaitServer(ctx) {
 		return nil
 	}
 	login, cancel := context.WithTimeout(ctx, u.host.Distances.To().Work()) // that includes the end of its last session
 	defer cancel()
 	inTime := context.AfterFunc(login, func() { _ = node.Close() })
-	if _, err := node.Write([]byte{admitted}); err != nil {
+	if _, err := node.Write([]byte{first}); err != nil {
 		return err
 	}
 	hello, err := pgwire.ReadStartup(node)
 	if err != nil {
 		return err
+	}
+	if name := hello.Get(parcelParameter); name != "" && u.host.Parcel != nil && inTime() {
+		return sendParcel(node, u.host.Parcel(name))
 	}
 	if p := decide.Purpose(hello.Get(OrderParameter)); u.host.Obey != nil &&
 		(p == decide.Move || p == decide.Spare || p == decide.Insist) {

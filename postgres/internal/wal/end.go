@@ -19,6 +19,9 @@ type End struct {
 	check   uint32           // its checksum
 }
 
+// Start returns where the last record begins.
+func (e End) Start() protocol.LSN { return e.start }
+
 // Own returns the lineage of the records that exist.
 func (e End) Own() protocol.Lineage {
 	own := slices.Clone(e.Lineage)
