@@ -75,6 +75,8 @@ var warnings = []struct {
 	{[]string{"the cluster moves to the nodes …", "node …, a replica without a vote, is cut off",
 		"node …, a replica without a vote, is far behind"},
 		func(_ *Node, s survey) []string { return siteWarnings(s.Status) }},
+	{[]string{"the upgrade to version … is not finished"},
+		func(n *Node, _ survey) []string { return some(n.core.Upgrades.Warning()) }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
 		"node … cannot become primary"}, func(n *Node, _ survey) []string { return n.core.Custodian.Troubles() }},
 	{[]string{"node … was lost in the recovery of …", "this node has left its cluster for a recovery"},

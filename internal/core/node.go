@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -43,6 +44,7 @@ type Node struct {
 	Replicas  *Replicas
 	Timing    *Timekeeper
 	Handovers *Handovers
+	Upgrades  *Upgrades
 	Settings  DatabaseSettings
 
 	env        *env
@@ -96,6 +98,8 @@ func Construct(cfg Config) *Parts {
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, reports: n.Reports, disk: n.Disk,
 		changes: make(chan func(context.Context))}
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer, timing: n.Timing}
+	n.Upgrades = &Upgrades{env: e, proposer: n.proposer, roster: n.Roster, reports: n.Reports, members: n.Members}
+	n.Upgrades.db, _ = cfg.Database.(upgrade.Engine)
 	n.Replicas = &Replicas{env: e, roster: n.Roster, ledger: n.ledger}
 	if db, keeps := cfg.Database.(failover.LogKeeper); keeps {
 		db.KeepLogFor(n.Replicas.needs)
@@ -217,6 +221,7 @@ func (n *Node) startUpkeep(context.Context) error {
 		e.every(pace.Poll, "the watch of the replicas", n.Replicas.watch),
 		e.every(pace.PollSlow, "the return of a lost node", n.Recoverer.readmit),
 		sets.keep,
+		n.Upgrades.keep,
 	} {
 		n.tasks.Go(task)
 	}

@@ -83,7 +83,7 @@ func seats(s *fsm.State) map[protocol.NodeID]seat {
 
 func (r *Roster) introduction() introduction {
 	own := introduction{Nodes: r.cfg.Nodes, Address: r.cfg.Address, Seats: seats(r.state()),
-		Traces: r.traces(), Commands: command.Later(), Priority: r.cfg.Priority, Moves: true}
+		Traces: r.traces(), Commands: append(command.Later(), upgradeGate), Priority: r.cfg.Priority, Moves: true}
 	own.Custody = r.ledger.report(r.dir.own())
 	_, own.Witness = r.cfg.Database.(failover.Witness)
 	r.mu.Lock()

@@ -63,6 +63,7 @@ type Facts struct {
 	History     protocol.History
 	Established protocol.Epoch
 	Database    *Database      // nil: none was committed
+	Former      string         // the identity that the database had before an upgrade. Only advice depends on it
 	Recovered   protocol.Epoch // at which the last recovery has begun; 0: there was none
 	// RecoveredFrom and RecoveredEarlier are From and Earlier of that Recovery.
 	RecoveredFrom    protocol.Position
