@@ -40,6 +40,9 @@ func (m *Members) orderMove(ctx context.Context, p plan.Members, voters []protoc
 	} else if !due {
 		return nil
 	}
+	if !lastUpgrade(m.state()).Ended() {
+		return refuse("an upgrade of the database is under way: `aiondb-ha postgres upgrade` shows it")
+	}
 	if id := m.ignoresMoves(p); id != protocol.NoNode {
 		return refuse("node %s may not know the command: start it, and upgrade it if its version is older", id)
 	}

@@ -83,6 +83,8 @@ func (u *Upgrades) Begin(ctx context.Context, r upgrade.Request) (upgrade.Order,
 		case err != nil || o.ID == v.ID:
 		case older != protocol.NoNode:
 			return o, fmt.Errorf("node %s may not know this order: start it, and upgrade its aiondb-ha if that is older", older)
+		case s.Move().Pending():
+			return o, errors.New("the cluster moves to other nodes: try again when `aiondb-ha status` shows no move")
 		case len(pending) > 0:
 			return o, fmt.Errorf("the members are changing, so try again later: %s", pending[0])
 		}
