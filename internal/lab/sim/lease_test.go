@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
 )
@@ -165,27 +166,28 @@ func TestMaxFailoverLag(t *testing.T) {
 // If Raft first elects a node that lacks the last record, that node never becomes primary. So
 // the next one does not wait for a lease of it.
 func TestNobodyWaitsForALeaderWithoutFork(t *testing.T) {
-	const tries = 40 // Raft elects that node first in about half of them
-	for try, tested := 0, false; !tested; try++ {
-		if try == tries {
-			t.Fatal("Raft has always elected the node with the last record")
+	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
+		behind, ahead := s.node(s.others(first.id)[0]), s.node(s.others(first.id)[1])
+		_ = behind.db.Fence(t.Context(), 1<<40) // accepts no more records
+		if s.write(first, 1) != 1 {
+			t.Fatal("not acknowledged with two copies of three")
 		}
-		withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
-			behind, ahead := s.node(s.others(first.id)[0]), s.node(s.others(first.id)[1])
-			_ = behind.db.Fence(t.Context(), 1<<40) // accepts no more records
-			if s.write(first, 1) != 1 {
-				t.Fatal("not acknowledged with two copies of three")
-			}
-			epoch := first.epoch()
-			behind.unfence(epoch)
-			s.crash(first.id)
-			if second := s.primaryAfter(epoch, time.Second); second.id != ahead.id {
-				t.Fatalf("node %d is primary, but node %d has the last record", second.id, ahead.id)
-			}
-			_, tested = behind.record("ElectionLost")
-			if r, waited := ahead.record("LeaseAwaited"); waited {
-				t.Errorf("node %d: %s", ahead.id, r.Detail)
-			}
-		})
-	}
+		epoch := first.epoch()
+		s.isolate(ahead.id, true) // so the other node gets the longer Raft log
+		if _, err := first.Propose(t.Context(), command.UpdateConfig{Key: "k", Value: "v"}); err != nil {
+			t.Fatal(err)
+		}
+		s.crash(first.id)
+		behind.unfence(epoch)
+		s.isolate(ahead.id, false)
+		if second := s.primaryAfter(epoch, time.Second); second.id != ahead.id {
+			t.Fatalf("node %d is primary, but node %d has the last record", second.id, ahead.id)
+		}
+		if _, elected := behind.record("ElectionLost"); !elected {
+			t.Error("Raft has first elected the node with the last record")
+		}
+		if r, waited := ahead.record("LeaseAwaited"); waited {
+			t.Errorf("node %d: %s", ahead.id, r.Detail)
+		}
+	})
 }
