@@ -239,6 +239,10 @@ func TestProxyReadsWhenAReplicaIsKilled(t *testing.T) {
 	await(t, "each replica has sessions", func() bool {
 		conn, port := p.login(proxy.read), 0
 		p.must(conn.QueryRow(t.Context(), "select inet_server_port() from set_config('app.tenant', 'a', false)").Scan(&port))
+		if len(sessions[port]) == 2 { // on a busy machine the other replica can count as far for seconds
+			p.must(conn.Close(t.Context()))
+			return false
+		}
 		if sessions[port] = append(sessions[port], conn); len(sessions[port]) == 1 { // so the proxy leaves it there
 			p.must(conn.PgConn().Exec(t.Context(), "begin").Close())
 		}
