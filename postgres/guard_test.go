@@ -33,7 +33,7 @@ func buildGuard(t *testing.T, bin, dir string) string {
 	if err != nil {
 		t.Skipf("the headers of the PostgreSQL server are not installed, for example postgresql-server-dev-15: %v", err)
 	}
-	for _, name := range []string{"Makefile", "aiondb_guard.c"} {
+	for _, name := range []string{"Makefile", "aiondb_guard.c", "session.h"} {
 		text, err := os.ReadFile(cmp.Or(os.Getenv("MUTANT_OF_"+name), filepath.Join("guard", name)))
 		if err == nil {
 			err = os.WriteFile(filepath.Join(dir, name), text, 0o600)

@@ -1,6 +1,7 @@
 package proxy
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"syscall"
@@ -53,6 +54,9 @@ func (s *session) passAnswer(l *link, kind byte, size int) error {
 			return err
 		}
 	case 'S':
+		if bytes.HasPrefix(body, []byte(stateParameter+"\x00")) {
+			return s.noteReport(l, size)
+		}
 		s.noteParameter(l, body, r)
 	}
 	if r != nil && kind != 'A' {
@@ -185,6 +189,21 @@ func (s *session) noteParameter(l *link, body []byte, r *reply) {
 	s.told[status.Name] = status.Value
 }
 
+// noteReport reads a report of the guard. The client does not get it.
+func (s *session) noteReport(l *link, size int) (err error) {
+	var status pgproto3.ParameterStatus
+	var message []byte
+	if size > maxStateBytes {
+		_, err = l.in.Discard(size)
+	} else if message, err = readMessage(nil, l.in, size); err == nil {
+		err = status.Decode(message[headerBytes:])
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l.report = parseGuardReport(status.Value)
+	return err
+}
+
 // setParameter records a parameter of a link. The caller holds mu.
 func (s *session) setParameter(l *link, name, value string) {
 	if l == s.link && l.parameters[name] != value {
@@ -206,6 +225,9 @@ func (s *session) lose(l *link, cause error) {
 	defer s.mu.Unlock()
 	dismissed := lastWords != nil && lastWords.fatal && lastWords.code == codeShutdown // as by pg_terminate_backend
 	l.lost, l.expected = true, !dismissed || s.proxy.feed.view.Load().phase != api.PhaseServing
+	if l == s.link && s.snapshot == nil {
+		s.snapshot = s.recall()
+	}
 	switch {
 	case l != s.link: // a move has given it up, or will
 	case s.leaving && (!s.flow.inFlight() || s.flow.pending == 0 && isEOF(cause)): // the client has all answers

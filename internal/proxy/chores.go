@@ -121,7 +121,10 @@ func (s *session) settle(ctx context.Context) (done bool) {
 	}
 	if gone {
 		l.cut()
-		<-l.closed // lose has ended a session that cannot move
+		<-l.closed // lose has recalled the state, or ended a session that cannot move
+		s.mu.Lock()
+		state = s.snapshot
+		s.mu.Unlock()
 		s.move(ctx, l, state)
 		return true
 	}

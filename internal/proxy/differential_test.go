@@ -93,16 +93,24 @@ func TestDifferentialConversationsOnReplicas(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, standbyRig(t, r), (*conversations+1)/2) })
 }
 
+const conversationParts = 20
+
+func (r *rig) beginConversation(n uint64) (p *twins, user string) {
+	user = r.newUser()
+	r.administer(strings.ReplaceAll(`create role USER1; create role USER2; grant USER1, USER2 to USER;
+		create table USER.t as select 1 n; grant all on USER.t to public; grant usage on schema USER to public;
+		create procedure USER.p(inout n int) language sql as 'select n + 1'`, "USER", user))
+	p = r.newTwins(r.server, user)
+	p.log = []string{fmt.Sprint("-differential.seed=", *firstSeed+n)}
+	return p, user
+}
+
 func converse(t *testing.T, r *rig, seeds int) {
-	const parts = 20
+	const parts = conversationParts
 	var moves, closed int
 	for n := range uint64(seeds) {
-		random, user := rand.New(rand.NewPCG(*firstSeed+n, 51)), r.newUser()
-		r.administer(strings.ReplaceAll(`create role USER1; create role USER2; grant USER1, USER2 to USER;
-			create table USER.t as select 1 n; grant all on USER.t to public; grant usage on schema USER to public;
-			create procedure USER.p(inout n int) language sql as 'select n + 1'`, "USER", user))
-		p := r.newTwins(r.server, user)
-		p.log = []string{fmt.Sprint("-differential.seed=", *firstSeed+n)}
+		random := rand.New(rand.NewPCG(*firstSeed+n, 51))
+		p, user := r.beginConversation(n)
 		p.play("rest")
 		for i := 0; i <= parts && p.closed == ""; i++ {
 			steps := nextPart(random, user)

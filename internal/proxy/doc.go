@@ -4,8 +4,9 @@
 // passes messages on. Four rules hold:
 //
 //  1. Nothing that was sent to a server is sent again.
-//  2. A session moves to another server only with a snapshot of its state that was taken after its last request, and
-//     only if a snapshot on the new server is equal. Any other session is closed.
+//  2. A session moves to another server only with a snapshot of its state that was taken after its last request, or
+//     that the guard's reports have kept current, and only if the state on the new server is equal. Any other session
+//     is closed.
 //  3. A session that loses its server gets SQLSTATE 08007 if a request was in flight, and 57P01 otherwise.
 //  4. The proxy's own messages write nothing, and describe only statements for which that is known to be safe.
 //
@@ -31,4 +32,5 @@
 //	drift.go, sqltext.go  know whether prepared statements would mean the same if they were parsed now, without I/O
 //	chores.go             decides when a session gets a probe, a snapshot or a move
 //	snapshot.go, move.go  read the state of a session, and restore it on another server
+//	reserve.go            knows the state of a busy session, for the death of its server
 package proxy

@@ -166,7 +166,7 @@ func TestSessionWithAnOldSnapshotIsClosed(t *testing.T) {
 	r.chores.mu.Lock()
 	r.chores.spent = time.Now().Add(time.Hour) // no further snapshot
 	r.chores.mu.Unlock()
-	c.must("set app.tenant = b")
+	c.must("prepare p as select 1")
 	r.replace()
 	r.until("linked", 0, func(s *session) bool { return !s.link.lost })
 	c.expectClosed("before the state of the session was read")

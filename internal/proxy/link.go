@@ -40,8 +40,9 @@ type link struct {
 	tls       *tls.Config
 	directTLS bool
 	notices   []byte // of the login
-	seat      *seat  // nil unless the session is one for reads
-	hasGuard  bool   // a snapshot has found aiondb_guard; under session.gate
+	login     guardReport
+	seat      *seat // nil unless the session is one for reads
+	hasGuard  bool  // a snapshot has found aiondb_guard; under session.gate
 
 	gate   *gate     // that of the session once this is its link
 	steps  stepCount // only for the reader of the link
@@ -53,6 +54,7 @@ type link struct {
 
 	// Under session.mu:
 	parameters map[string]string
+	report     guardReport
 	resumed    uint64 // view.resumed at the login, or at the last probe
 	lost       bool
 	expected   bool // nothing suggests that an operator has ended this session alone
@@ -64,6 +66,9 @@ func newLink(h *pgconn.HijackedConn, v *view, notices []byte) *link {
 		listable: v.engine == enginePostgres, pid: h.PID, secret: h.SecretKey, tls: h.TLSConfig,
 		directTLS: h.Config.SSLNegotiation == "direct", notices: notices, parameters: h.ParameterStatuses,
 		gate: new(gate), resumed: v.resumed, closed: make(chan struct{})}
+	l.login = parseGuardReport(l.parameters[stateParameter])
+	l.report = l.login
+	delete(l.parameters, stateParameter)
 	if encrypted, ok := h.Conn.(*tls.Conn); ok {
 		l.socket = encrypted.NetConn()
 	}
@@ -116,8 +121,7 @@ func (l *link) ask(messages []byte, syncs int) (*reply, error) {
 	if !l.awaitReply(nil) {
 		return nil, errLinkLost
 	}
-	r := &reply{syncs: syncs, complete: make(chan struct{}), parameters: map[string]string{}}
-	l.reply.Store(r)
+	r := l.expect(syncs)
 	_, _ = l.out.Write(messages) // Flush returns the error too
 	if l.out.Flush() != nil {
 		l.cut()
@@ -129,6 +133,13 @@ func (l *link) ask(messages []byte, syncs int) (*reply, error) {
 		return nil, errLinkLost
 	}
 	return r, r.err
+}
+
+// expect gives the next answers to the proxy, up to so many ReadyForQuery.
+func (l *link) expect(syncs int) *reply {
+	r := &reply{syncs: syncs, complete: make(chan struct{}), parameters: map[string]string{}}
+	l.reply.Store(r)
+	return r
 }
 
 // awaitReply waits until the server has answered the proxy's own messages. It reports false if the link or done is

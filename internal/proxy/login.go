@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"strings"
 	"time"
@@ -135,7 +136,10 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 		return nil, err
 	}
 	// Nothing comes from the environment or the files of the proxy's user, least of all a password.
-	parameters := s.startup.parameters
+	parameters := maps.Clone(s.startup.parameters)
+	if v.engine == enginePostgres && !s.startup.replicates() {
+		parameters[reportSetting] = "on"
+	}
 	cfg.User, cfg.Database, cfg.Password, cfg.RuntimeParams = parameters["user"], parameters["database"], "", parameters
 	cfg.MinProtocolVersion, cfg.MaxProtocolVersion = "3.0", "3.0"
 	cfg.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {

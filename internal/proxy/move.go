@@ -70,6 +70,11 @@ func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) erro
 	if l.epoch == old.epoch && l.resumed == old.resumed && !old.expected {
 		return errTerminated
 	}
+	if state.fresh && state.updated {
+		if err := checkLogin(l, old); err != nil {
+			return err
+		}
+	}
 	s.workers.Go(func() { s.passAnswers(l) })
 	inTime := context.AfterFunc(ctx, l.cut)
 	err := s.restore(l, state)
@@ -85,6 +90,9 @@ func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) erro
 		return errLinkLost
 	}
 	s.link, s.gaps, l.gate = l, state.gaps(), &s.gate
+	if s.reserve = (reserve{state: state, of: version{l.report.changes, l.report.identity, 0}}); state.updated {
+		s.snapshot = nil // a planned move reads a complete one
+	}
 	s.mu.Unlock()
 	if !state.hasUnnamed {
 		s.unnamed = nil
@@ -97,7 +105,10 @@ func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) erro
 
 // restore builds the state of a snapshot on a link, and checks the result.
 func (s *session) restore(l *link, state *snapshot) error {
-	if state.fresh && state.identity == "" {
+	if state.fresh && state.updated { // checkLogin has compared the rest
+		_, err := l.run(state.settingMessages())
+		return err
+	} else if state.fresh && state.identity == "" {
 		return nil
 	}
 	restored, err := s.rebuild(l, state)
@@ -158,9 +169,14 @@ func (state *snapshot) settingMessages() []byte {
 			settings = append(settings, arguments(it.kind, it.name, it.value))
 		}
 	}
-	settings = append(settings, arguments(kindCurrent, "session_authorization", state.user),
-		arguments(kindCurrent, "role", state.role))
-	return own(nil, setSQL, append(settings, timeout...)...)
+	if !state.fresh {
+		settings = append(settings, arguments(kindCurrent, "session_authorization", state.user),
+			arguments(kindCurrent, "role", state.role))
+	}
+	if settings = append(settings, timeout...); settings == nil {
+		return nil
+	}
+	return own(nil, setSQL, settings...)
 }
 
 // statementMessages returns the messages that restore the prepared statements.
@@ -193,7 +209,7 @@ func (state *snapshot) statementMessages(unnamed []byte) (messages []byte) {
 // gaps returns the statements that a move with this snapshot does not restore completely.
 func (state *snapshot) gaps() gaps {
 	missing := gaps{}
-	if !state.fresh && !state.hasUnnamed {
+	if (!state.fresh || state.updated) && !state.hasUnnamed {
 		missing[""] = gapWhole
 	}
 	for _, it := range state.items {

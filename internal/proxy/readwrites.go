@@ -16,7 +16,7 @@ import (
 //  1. Each answer of the primary that may acknowledge a commit is counted before the client gets it. A request for
 //     reads notes the count.
 //  2. The primary's node is asked for its position. The answer covers the count from before the question.
-//  3. The replica's node is asked until its replay has got there. The answer holds for the links that were open before
+//  3. The replica's node is asked until its replay has got there. The answer covers the links that were open before
 //     the question, because a replica that restarts may have replayed less than before.
 //
 // Sessions share the questions, and none is asked while the count stands still.

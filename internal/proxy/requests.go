@@ -3,6 +3,7 @@ package proxy
 import (
 	"cmp"
 	"context"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
@@ -56,10 +57,11 @@ func (s *session) passRequest(kind byte, size int) error {
 	}
 	defer s.gate.Unlock()
 	s.noteRequest(&r, size)
-	l, mark, err := s.admit(&r, waited)
+	l, before, mark, err := s.admit(&r, waited)
 	if err != nil {
 		return err
 	}
+	_, _ = l.out.Write(before) // the next write returns the error too
 	if dropsUnnamed {
 		if s.unnamed = s.unnamed[:0]; cap(s.unnamed) > bufferBytes {
 			s.unnamed = nil
@@ -113,34 +115,40 @@ func (s *session) setHeld() {
 	s.held = true
 }
 
-// admit waits until a message may go to the server, and records it. It returns the link for the message, and whether
-// the marker must follow. The caller holds the gate.
-func (s *session) admit(r *request, waited bool) (l *link, mark bool, err error) {
+// admit waits until a message may go to the server, and records it. It returns the link for the message, the proxy's
+// messages that go before it, and whether the marker must follow. The caller holds the gate.
+func (s *session) admit(r *request, waited bool) (l *link, before []byte, mark bool, err error) {
 	var hold context.Context
 	for {
 		s.steer(r)
 		// A client that has given up must not have its statement run afterwards.
 		if waited && s.gaveUp() {
-			return nil, false, errEnded
+			return nil, nil, false, errEnded
 		}
 		s.mu.Lock()
 		v := s.proxy.feed.view.Load() // under mu, so that a drain never counts a session that is about to begin
 		if s.ended {
 			s.mu.Unlock()
-			return nil, false, errEnded
+			return nil, nil, false, errEnded
 		}
 		if !s.mustHold(r.kind, v) {
 			defer s.mu.Unlock()
 			if len(s.gaps) > 0 && s.gaps.meets(r) {
 				s.interrupt("the session has moved to another server, and needs a prepared statement that could not", "")
-				return nil, false, errEnded
+				return nil, nil, false, errEnded
+			}
+			if s.flow.idle() && strings.IndexByte("QPBDECF", r.kind) >= 0 {
+				before = s.provide()
+			}
+			if (r.kind == 'P' || r.kind == 'C') && len(r.statement) > 0 {
+				s.reserve.statements++
 			}
 			s.drift.request(r, s.flow.idle())
 			s.held, s.flow.parseFailed = false, s.flow.parseFailed && !r.isUnnamed('P')
 			if mark = s.flow.request(r.kind); !s.replication && !s.flow.idle() {
 				s.snapshot = nil
 			}
-			return s.link, mark, nil
+			return s.link, before, mark, nil
 		}
 		s.held, waited = true, true
 		s.mu.Unlock()

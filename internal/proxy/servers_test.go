@@ -71,6 +71,12 @@ func startServers() (pair serverPair, err error) {
 		return pair, err
 	}
 	cleanups = append(cleanups, func() { os.RemoveAll(home) })
+	if mutant := os.Getenv("MUTANT_OF_session.h"); mutant != "" { // the compiler's last argument is beside that file
+		script := "for last; do :; done; cp '" + mutant + `' "${last%/*}/session.h" && exec cc "$@"`
+		if err := errors.Join(os.WriteFile(home+"/cc", []byte(script), 0o600), os.Setenv("CC", "sh "+home+"/cc")); err != nil {
+			return pair, err
+		}
+	}
 	module, err := guard.Install(context.Background(), cmp.Or(os.Getenv("AIONDB_TEST_GUARD_BIN"), bin), home)
 	if err != nil && strings.Contains(err.Error(), "missing: install") {
 		return pair, fmt.Errorf("%w: %w", errNoPostgres, err)

@@ -59,7 +59,8 @@ type session struct {
 	link     *link
 	flow     flow
 	drift    drift
-	snapshot *snapshot         // nil if a request has come after the last one
+	snapshot *snapshot // nil if a request has come after the last one
+	reserve  reserve
 	unread   string            // what has kept the last attempt from taking a snapshot; "": nothing
 	told     map[string]string // the parameters that the client knows
 	timer    *time.Timer

@@ -118,6 +118,7 @@ func (it item) label() string {
 type snapshot struct {
 	fresh    bool   // the session has sent nothing yet, so a login restores it
 	blank    bool   // it is fresh, and the proxy has not yet tried to read what its login has made
+	updated  bool   // requests have followed, and the settings are from the guard's report; see reserve
 	obstacle string // why the session cannot move
 	passing  bool   // all its obstacles are of kindHeld
 	failed   bool   // the obstacle is an error of the server, which another session can cure
@@ -163,13 +164,21 @@ var endOwn = slices.Concat(encode(nil, &pgproto3.Close{ObjectType: 'S', Name: ow
 // endOwnSyncs is the number of Sync messages in endOwn.
 const endOwnSyncs = 2
 
+// transactionSyncs is the number of Sync messages in the result of transaction.
+const transactionSyncs = 1 + endOwnSyncs
+
+// transaction puts messages into a transaction that cannot write.
+func transaction(messages []byte) []byte {
+	return slices.Concat(own(nil, beginSQL), messages, encode(nil, &pgproto3.Sync{}), endOwn)
+}
+
 // run sends messages as one transaction that cannot write. It leaves the session idle and without the proxy's
 // statement, even if they fail. That takes no further round trip, so a request of the client can follow at once.
 func (l *link) run(messages []byte) (*reply, error) {
 	if err := l.unstick(); err != nil {
 		return nil, err
 	}
-	r, err := l.ask(slices.Concat(own(nil, beginSQL), messages, encode(nil, &pgproto3.Sync{}), endOwn), 1+endOwnSyncs)
+	r, err := l.ask(transaction(messages), transactionSyncs)
 	if r == nil {
 		return nil, err
 	}
@@ -240,22 +249,15 @@ func (s *session) readItems(l *link, fresh bool) (*snapshot, error) {
 	if (declared != nil || fresh) && !l.hasGuard {
 		standIn = own(nil, declaredSQL, []string{strings.Join(declared, ",")})
 	}
-	r, err := l.run(slices.Concat(own(nil, settingsSQL), standIn,
-		ownAll(limitsSQL, verbatimSQL, pathSQL, identitySQL), own(nil, objectsSQL, []string{ownStatement}),
-		ownAll("savepoint s", "reset role", "reset all", defaultsSQL), standIn, own(nil, "rollback to s")))
+	r, err := l.run(itemMessages(standIn))
 	if err != nil {
 		return nil, err
 	}
-	rows := slices.DeleteFunc(r.rows, func(row []string) bool { return len(row) != 4 }) // those of set_config
-	defaults := slices.IndexFunc(rows, func(row []string) bool { return row[0] == rowDefaults })
-	if defaults < 0 || rows[0][0] != rowSettings {
-		return nil, errMalformed
-	}
-	state, reset := new(snapshot), new(snapshot)
-	l.hasGuard = rows[0][1] != ""
-	if err := cmp.Or(state.addRows(rows[:defaults], l.hasGuard), reset.addRows(rows[defaults:], l.hasGuard)); err != nil {
+	state, settings, err := parseItems(r.rows)
+	if err != nil {
 		return nil, err
 	}
+	l.hasGuard = settings[1] != ""
 	held := state.obstacle
 	switch {
 	case l.hasGuard:
@@ -269,19 +271,45 @@ func (s *session) readItems(l *link, fresh bool) (*snapshot, error) {
 		state.items = slices.DeleteFunc(state.items, func(it item) bool {
 			return it.kind == kindSet && it.name == "statement_timeout"
 		})
-		state.items = append(state.items, item{kind: kindCurrent, name: "statement_timeout", value: rows[0][2]})
+		state.items = append(state.items, item{kind: kindCurrent, name: "statement_timeout", value: settings[2]})
 	}
 	state.passing = state.passing && state.obstacle == held
+	sortItems(state.items)
+	return state, nil
+}
+
+// itemMessages returns the messages of readItems. standIn replaces the guard.
+func itemMessages(standIn []byte) []byte {
+	return slices.Concat(own(nil, settingsSQL), standIn,
+		ownAll(limitsSQL, verbatimSQL, pathSQL, identitySQL), own(nil, objectsSQL, []string{ownStatement}),
+		ownAll("savepoint s", "reset role", "reset all", defaultsSQL), standIn, own(nil, "rollback to s"))
+}
+
+// parseItems reads the answers to itemMessages. It also returns the row of settingsSQL.
+func parseItems(rows [][]string) (state *snapshot, settings []string, err error) {
+	rows = slices.DeleteFunc(rows, func(row []string) bool { return len(row) != 4 }) // those of set_config
+	defaults := slices.IndexFunc(rows, func(row []string) bool { return row[0] == rowDefaults })
+	if defaults < 0 || rows[0][0] != rowSettings {
+		return nil, nil, errMalformed
+	}
+	state, reset, hasGuard := new(snapshot), new(snapshot), rows[0][1] != ""
+	if err := cmp.Or(state.addRows(rows[:defaults], hasGuard), reset.addRows(rows[defaults:], hasGuard)); err != nil {
+		return nil, nil, err
+	}
 	state.items = append(state.items, item{kind: kindDefault, name: "role", value: rows[defaults][2]})
 	for _, it := range reset.items {
 		if it.kind == kindLogin || it.kind == kindCurrent {
 			state.items = append(state.items, item{kind: kindDefault, name: it.name, value: it.value})
 		}
 	}
-	slices.SortFunc(state.items, func(a, b item) int {
+	sortItems(state.items)
+	return state, rows[0], nil
+}
+
+func sortItems(items []item) {
+	slices.SortFunc(items, func(a, b item) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name))
 	})
-	return state, nil
 }
 
 // addRows adds the rows of the proxy's statements. The guard's listing replaces those of declaredSQL.
@@ -311,15 +339,20 @@ func (state *snapshot) addRows(rows [][]string, hasGuard bool) error {
 		}
 		state.items = append(state.items, items...)
 	}
+	state.findObstacle()
+	return nil
+}
+
+// findObstacle notes the items that cannot move.
+func (state *snapshot) findObstacle() {
 	for _, kind := range []string{kindHeld, kindObstacle} {
 		if i := slices.IndexFunc(state.items, func(it item) bool { return it.kind == kind }); i >= 0 {
 			state.obstacle, state.passing = "it has "+state.items[i].name, kind == kindHeld
 		}
 	}
-	return nil
 }
 
-// parseListing reads the value of aiondb_guard.session, which show_session in postgres/guard defines.
+// parseListing reads the value of aiondb_guard.session, which postgres/guard/session.h defines.
 func parseListing(listing string) (items []item, err error) {
 	fields := strings.Split(listing, " ")
 	if fields[0] != "1" {
@@ -357,32 +390,45 @@ func (s *session) readStatements(l *link, state *snapshot, hasUnnamed bool) erro
 	if state.hasUnnamed {
 		needed |= inputsOf(unnamed.Query)
 	}
-	for _, name := range (needed & inReported).names() { // the next server may have another configuration
-		state.items = append(state.items, item{kind: kindFact, name: name, value: l.parameters[name]})
-	}
+	state.addFacts(needed, l.parameters)
 	s.mu.Unlock()
-	for _, it := range state.items {
-		if it.kind == kindPrepare && keyword(it.value) != "prepare" {
-			state.obstacle = "one of its PREPARE statements came in a query with multiple commands"
-		}
-	}
 	if state.obstacle != "" { // Describe could make the server parse a statement again
 		return nil
 	}
 	return state.describe(l, state.hasUnnamed && describable(unnamed.Query))
 }
 
-// describe records the types of the prepared statements, because the client may have cached them.
-func (state *snapshot) describe(l *link, withUnnamed bool) error {
-	var messages []byte
+// addFacts adds the parameters that the prepared statements need, because the next server may have another
+// configuration. It also notes a statement whose text cannot be sent again.
+func (state *snapshot) addFacts(needed inputs, parameters map[string]string) {
+	for _, name := range (needed & inReported).names() {
+		state.items = append(state.items, item{kind: kindFact, name: name, value: parameters[name]})
+	}
+	for _, it := range state.items {
+		if it.kind == kindPrepare && keyword(it.value) != "prepare" {
+			state.obstacle = "one of its PREPARE statements came in a query with multiple commands"
+		}
+	}
+}
+
+// describeMessages returns the messages that ask for the types of the named statements, or nil.
+func (state *snapshot) describeMessages() (messages []byte) {
 	for _, it := range state.items {
 		// The grammar allows only queries after PREPARE.
 		if it.kind == kindPrepare || it.kind == kindParse && describable(it.value) {
 			messages = encode(messages, &pgproto3.Describe{ObjectType: 'S', Name: it.name})
 		}
 	}
-	if messages != nil {
-		r, err := l.run(append(ownAll(limitsSQL, verbatimSQL), messages...))
+	if messages == nil {
+		return nil
+	}
+	return append(ownAll(limitsSQL, verbatimSQL), messages...)
+}
+
+// describe records the types of the prepared statements, because the client may have cached them.
+func (state *snapshot) describe(l *link, withUnnamed bool) error {
+	if messages := state.describeMessages(); messages != nil {
+		r, err := l.run(messages)
 		if err != nil {
 			return fmt.Errorf("a prepared statement, perhaps in the driver's cache, fails outside a transaction: %w", err)
 		}
@@ -410,7 +456,9 @@ func (state *snapshot) difference(other *snapshot) string {
 		for _, it := range pair[1] {
 			has[it] = true
 		}
-		if i := slices.IndexFunc(pair[0], func(it item) bool { return !has[it] }); i >= 0 {
+		// A report lacks the privileged settings of the login. They count as defaults too.
+		differs := func(it item) bool { return !has[it] && (!state.updated || it.kind != kindLogin) }
+		if i := slices.IndexFunc(pair[0], differs); i >= 0 {
 			return pair[0][i].label() + " differs"
 		}
 	}

@@ -217,6 +217,8 @@ func (p *twins) hangUp() {
 // play runs steps on both sessions. Each step is one request, or something that happens at rest:
 //
 //	rest, move     the proxy takes a snapshot, or moves the session
+//	crash          the server dies before the proxy has taken a snapshot
+//	busy           requests follow each other until the proxy has had its chance for a reserve
 //	admin SQL      the superuser runs a query in another session
 //	A | B          messages with one Sync, each of which is one of the following
 //	parse NAME SQL, describe NAME, close NAME, run NAME   for a statement; _ is the unnamed one
@@ -231,6 +233,10 @@ func (p *twins) play(steps ...string) {
 			p.rest()
 		case step == "move":
 			p.move()
+		case step == "crash":
+			p.crash()
+		case step == "busy":
+			p.busy()
 		default:
 			p.agree(messagesOf(step)...)
 			continue

@@ -13,6 +13,8 @@ override with_llvm := no
 PGXS := $(shell $(PG_CONFIG) --pgxs)
 include $(PGXS)
 
+$(OBJS): session.h
+
 # Nodes of earlier releases know only the name with the minor version.
 .PHONY: install-former-name
 install: install-former-name

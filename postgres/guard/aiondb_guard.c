@@ -17,7 +17,7 @@
  * The node writes its lease to a file that the server maps into memory; package fencing/leasefile
  * documents each byte. Timeline IDs are the epochs of the cluster, so the server knows its epoch.
  *
- * The module also lists the settings of a session for aiondb-ha proxy, because no view has them all.
+ * The module also tells aiondb-ha proxy the state of a session; see session.h.
  *
  * One build serves all minor versions of a major version. PostgreSQL keeps its public structures
  * within one, and check_server verifies the private ones that the module reads.
@@ -35,13 +35,11 @@
 #include "access/xloginsert.h"
 #include "catalog/catalog.h"
 #include "catalog/objectaccess.h"
-#include "catalog/pg_authid.h"
 #include "catalog/pg_class.h"
 #include "catalog/pg_control.h"
 #include "catalog/pg_proc.h"
 #include "executor/executor.h"
 #include "fmgr.h"
-#include "lib/stringinfo.h"
 #include "miscadmin.h"
 #include "optimizer/optimizer.h"
 #include "replication/syncrep.h"
@@ -54,7 +52,6 @@
 #include "tcop/dest.h"
 #include "tcop/tcopprot.h"
 #include "tcop/utility.h"
-#include "utils/acl.h"
 #include "utils/fmgroids.h"
 #include "utils/guc.h"
 #include "utils/guc_tables.h"
@@ -121,9 +118,6 @@ static uint64 time_namespace;
 static bool commit_waits = false;	/* PostgreSQL waits for the quorum in the current commit */
 static Exposure *exposure = NULL;	/* in shared memory */
 static XLogRecPtr known_confirmed = InvalidXLogRecPtr;	/* the last result of confirmed() in await_exposed */
-static char *session_listing = NULL;	/* never read: show_session computes the value */
-static bool has_loaded = false; /* this session has run LOAD */
-static bool has_seeded = false; /* this session has called setseed */
 static shmem_startup_hook_type previous_shmem_startup = NULL;
 static object_access_hook_type previous_access = NULL;
 static ExecutorRun_hook_type previous_executor_run = NULL;
@@ -709,6 +703,8 @@ on_executor_end(QueryDesc *query)
 		require_current(query);
 }
 
+#include "session.h"
+
 /* uses_data reports whether the outcome of a statement without the executor depends on commits. */
 static bool
 uses_data(Node *statement)
@@ -738,8 +734,7 @@ on_utility(PlannedStmt *plan, const char *text, bool read_only_tree, ProcessUtil
 		before_commit();
 	else if (IsA(statement, CopyStmt) || IsA(statement, FetchStmt))
 		require_readable();
-	else if (IsA(statement, LoadStmt))
-		has_loaded = true;
+	session_note_utility(statement);
 	previous_utility(plan, text, read_only_tree, context, parameters, environment, receiver, completion);
 	if (second_phase)
 		after_commit(confirmed() >= XactLastRecEnd);
@@ -767,7 +762,7 @@ shows_no_commit(Oid function)
 	}
 }
 
-/* on_function covers the functions that read without a table, and notices setseed, whose effect no setting shows. */
+/* on_function covers the functions that read without a table. */
 static void
 on_function(Oid function)
 {
@@ -775,8 +770,7 @@ on_function(Oid function)
 		require_released();
 	if (function == F_PG_XACT_STATUS || function == F_TXID_STATUS)
 		await_exposed();
-	if (function == F_SETSEED)
-		has_seeded = true;
+	session_note_function(function);
 }
 
 static void
@@ -786,113 +780,6 @@ on_access(ObjectAccessType type, Oid catalog, Oid object, int part, void *argume
 		on_function(object);
 	if (previous_access != NULL)
 		previous_access(type, catalog, object, part, argument);
-}
-
-/* append_hex appends a colon and a text in hexadecimal, which no client encoding changes. */
-static void
-append_hex(StringInfo to, const char *text)
-{
-	appendStringInfoChar(to, ':');
-	for (const char *c = text; c != NULL && *c != '\0'; c++)
-		appendStringInfo(to, "%02x", (unsigned char) *c);
-}
-
-/* append_item appends an item to the listing of a session. */
-static void
-append_item(StringInfo to, char kind, const char *name, const char *value)
-{
-	appendStringInfo(to, " %c", kind);
-	append_hex(to, name);
-	append_hex(to, value);
-}
-
-/* exact_value returns the value of a setting. Unlike SHOW, it does not round. */
-static const char *
-exact_value(struct config_generic *setting)
-{
-	switch (setting->vartype)
-	{
-		case PGC_BOOL:
-			return *((struct config_bool *) setting)->variable ? "on" : "off";
-		case PGC_INT:
-			return psprintf("%d", *((struct config_int *) setting)->variable);
-		case PGC_REAL:
-			return psprintf("%.17g", *((struct config_real *) setting)->variable);
-		case PGC_ENUM:
-			return config_enum_lookup_by_value((struct config_enum *) setting,
-											   *((struct config_enum *) setting)->variable);
-		default:
-			return *((struct config_string *) setting)->variable;
-	}
-}
-
-/* is_unlisted reports whether a setting ends with its transaction, or is the identity of the session. */
-static bool
-is_unlisted(const char *name)
-{
-	static const char *const names[] = {"transaction_isolation", "transaction_read_only", "transaction_deferrable",
-	"role", "session_authorization"};
-
-	for (size_t i = 0; i < lengthof(names); i++)
-		if (strcmp(name, names[i]) == 0)
-			return true;
-	return false;
-}
-
-/*
- * append_setting lists a setting that belongs to this session. A value that only privileged roles
- * may read is listed only if the role that has logged in is one of them.
- */
-static void
-append_setting(StringInfo to, struct config_generic *setting)
-{
-	bool		by_session = setting->source == PGC_S_SESSION;
-	bool		by_login = setting->source >= PGC_S_GLOBAL && setting->source <= PGC_S_CLIENT;
-
-	if (!by_session && !by_login)
-	{
-		if ((setting->flags & GUC_CUSTOM_PLACEHOLDER) != 0 && setting->source == PGC_S_DEFAULT)
-			append_item(to, 'd', setting->name, "");
-	}
-	else if (is_unlisted(setting->name))
-		return;
-	else if (strcmp(setting->name, "seed") == 0)
-		append_item(to, 'x', "a random seed", "");
-	else if ((setting->flags & GUC_SUPERUSER_ONLY) == 0 ||
-			 has_privs_of_role(GetAuthenticatedUserId(), ROLE_PG_READ_ALL_SETTINGS))
-		append_item(to, by_session ? 's' : 'l', setting->name, exact_value(setting));
-	else if (by_session)
-		append_item(to, 'x', "a setting that its user may not read", "");
-}
-
-/*
- * show_session returns the value of aiondb_guard.session: the version of the format, and then items
- * of the form KIND:NAME:VALUE with spaces between. The kinds are:
- *
- *  s  the session has set this variable
- *  l  the login has set it, from the client's options or the defaults of the role or database
- *  d  this custom variable is defined, but has no value any more
- *  x  the session has state that cannot be listed; NAME describes it
- */
-static const char *
-show_session(void)
-{
-	StringInfoData listing;
-	int			count;
-	struct config_generic **settings;
-
-	if (!IsTransactionState())
-		return "";
-	settings = all_settings(&count);
-	initStringInfo(&listing);
-	appendStringInfoChar(&listing, '1');
-	for (int i = 0; i < count; i++)
-		append_setting(&listing, settings[i]);
-	if (has_loaded)
-		append_item(&listing, 'x', "a library from LOAD", "");
-	if (has_seeded)
-		append_item(&listing, 'x', "a random seed", "");
-	return listing.data;
 }
 
 void
@@ -912,10 +799,7 @@ _PG_init(void)
 							   NULL, NULL, show_confirmed);
 	DefineCustomBoolVariable("aiondb_guard.for_node", "This connection belongs to the server's node.", NULL,
 							 &for_node, false, PGC_SU_BACKEND, 0, NULL, NULL, NULL);
-	DefineCustomStringVariable("aiondb_guard.session", "The settings of this session, for aiondb-ha proxy.", NULL,
-							   &session_listing, "", PGC_INTERNAL,
-							   GUC_NO_SHOW_ALL | GUC_NO_RESET_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE,
-							   NULL, NULL, show_session);
+	session_init();
 	if (lease_file[0] == '\0')
 		ereport(ERROR, (errmsg("aiondb_guard.lease_file is not set")));
 	RegisterXactCallback(on_transaction, NULL);

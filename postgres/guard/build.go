@@ -4,7 +4,7 @@ package guard
 import (
 	"cmp"
 	"context"
-	_ "embed" // for the source code
+	"embed"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -17,8 +17,8 @@ import (
 	"strings"
 )
 
-//go:embed aiondb_guard.c
-var source []byte
+//go:embed aiondb_guard.c session.h
+var source embed.FS
 
 var (
 	headerVersion = regexp.MustCompile(`(?m)^#define PG_VERSION_NUM (\d+)`)
@@ -104,7 +104,7 @@ func (s installation) compile(ctx context.Context, work string) (string, error) 
 	}
 	file, built := filepath.Join(work, "aiondb_guard.c"), filepath.Join(work, "aiondb_guard.so")
 	// Builds of conda-forge include xlocale.h, which current versions of glibc do not have.
-	err := errors.Join(os.WriteFile(file, source, 0o600), os.WriteFile(filepath.Join(work, "xlocale.h"), nil, 0o600))
+	err := errors.Join(os.CopyFS(work, source), os.WriteFile(filepath.Join(work, "xlocale.h"), nil, 0o600))
 	if err != nil {
 		return "", fmt.Errorf("build aiondb_guard: %w", err)
 	}

@@ -284,8 +284,8 @@ func TestProxyReadsWhenAReplicaIsKilled(t *testing.T) {
 	}
 }
 
-// A session that never rests has no snapshot, so it ends with its replica. That costs it one request, with an error
-// that says whether to repeat it. Sessions on other servers notice nothing.
+// Sessions that never rest, and change a setting in each request, lose only a request in flight with their replica.
+// Sessions on other servers notice nothing.
 func TestProxyReadsOfBusySessionsWhenAReplicaIsKilled(t *testing.T) {
 	p := startCounters(t)
 	proxy, replicas := p.startReadProxy(), p.replicas()
@@ -299,23 +299,29 @@ func TestProxyReadsOfBusySessionsWhenAReplicaIsKilled(t *testing.T) {
 		conn := p.login(proxy.read)
 		clients.Go(func() {
 			defer func() { conn.PgConn().Conn().Close() }()
-			for ctx.Err() == nil {
+			for n := 0; ctx.Err() == nil; n++ {
 				var port int64
-				err := conn.QueryRow(ctx, "select inet_server_port()").Scan(&port)
+				var last int
+				err := conn.QueryRow(ctx, `select inet_server_port(), coalesce(current_setting('app.n', true), '0')::int,
+					set_config('app.n', $1, false)`, strconv.Itoa(n+1)).Scan(&port, &last, nil)
+				if err == nil && last != n {
+					t.Errorf("the session had set %d, and has %d", n, last)
+				}
 				if answer := new(pgconn.PgError); errors.As(err, &answer) && victim.Load() != 0 &&
-					servers[i].Load() == victim.Load() &&
-					(answer.Code == "57P01" || answer.Code == "08007") {
+					servers[i].Load() == victim.Load() && answer.Code == "08007" {
 					var next *pgx.Conn
 					if next, err = pgx.Connect(ctx, "postgres://app:secret@"+proxy.read+"/app"); err == nil {
-						conn = next
+						conn, n = next, -1
 					}
 				}
 				if err != nil && ctx.Err() == nil {
 					t.Errorf("a client whose last answer came from port %d: %v", servers[i].Load(), err)
 					stop()
 				}
-				servers[i].Store(port)
-				<-time.After(time.Millisecond)
+				if n >= 3 || victim.Load() != 0 { // the proxy has read the statement that pgx prepares
+					servers[i].Store(port)
+				}
+				<-time.After(time.Duration(1+3*i) * time.Millisecond)
 			}
 		})
 	}

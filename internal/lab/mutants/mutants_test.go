@@ -132,7 +132,7 @@ func bodies(t *testing.T, dir string) map[string][]body {
 			}
 		}
 	}
-	files, err = filepath.Glob(filepath.Join(dir, "*.c"))
+	files, err = filepath.Glob(filepath.Join(dir, "*.[ch]"))
 	check(t, err)
 	for _, file := range files {
 		text := read(t, file)
@@ -147,7 +147,7 @@ func bodies(t *testing.T, dir string) map[string][]body {
 // cFunction matches the name and the body of a function in PostgreSQL's style.
 var cFunction = regexp.MustCompile(`(?ms)^(\w+)\([^{};]*\)\n(\{.*?^\})`)
 
-func (b body) inC() bool { return filepath.Ext(b.file) == ".c" }
+func (b body) inC() bool { return filepath.Ext(b.file) != ".go" }
 
 // environment returns the variable that chooses a mutant.
 func (m mutant) environment(t *testing.T) string {

@@ -32,7 +32,7 @@ func (r *rota) repeatAll() {
 	}
 }
 
-// note records a finding. If harm has come or gone, that probably holds for the whole kind.
+// note records a finding. If harm has come or gone, the others of its kind have probably changed too.
 func (r *rota) note(db *database, f finding) {
 	for _, other := range r.all {
 		if f.harm != db.harm && other != db && other.kind == db.kind && other.harm != f.harm {
