@@ -26,6 +26,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 var (
@@ -118,6 +119,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.every(pace.Poll, db.mover.Tend)
 	db.every(health.PingEvery, db.monitor.Ping)
 	db.every(pace.PollSlow, db.reviewer.Review)
+	db.every(pace.PollSlow, db.owner.Slots.Announce)
 	db.every(pace.PollSlow, db.monitor.CheckRoom)
 	db.every(pace.PollSlow, db.monitor.WatchReceiver)
 	db.every(2*pace.PollSlow, db.portWatch.Check)
@@ -172,7 +174,10 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	db.locator = &data.Locator{Role: r, Server: s, Store: store, Relay: relay, Quick: quick}
 	db.archive = &data.Archive{Server: s}
 
-	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores}
+	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores,
+		OrderCopies: func(ctx context.Context, id protocol.NodeID) error {
+			return db.routeOrder(ctx, newOrder(slotsOrder, id))
+		}}
 	db.reviewer = &health.Reviewer{Role: r, Server: s, WAL: store.WAL, RepairRelay: db.repairRelay,
 		Peers: peers, Quick: quick, Chores: chores, TendSlots: slots.Tend}
 	db.gate = &primary.Gate{Role: r, Server: s, Quick: quick}
@@ -193,7 +198,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Archive: db.archive, Relay: relay, Quick: quick, Chores: chores, Vitals: &db.monitor.Vitals, Slots: slots,
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
-		Slots: slots, OrderCopies: db.orderCopies}
+		Slots: slots}
 	db.upgrader = &major.Upgrader{Role: r, Server: s, Store: store, Archive: db.archive, Owner: db.owner, Peers: peers,
 		Chores: chores}
 

@@ -31,7 +31,7 @@ const (
 	nodeParameter             = "aiondb_ha.node"
 	reloadOrder, restartOrder = "reload", "restart"
 	recopyOrder               = "recopy"
-	// slotsOrder comes from a primary before it hands over.
+	// slotsOrder comes from a primary that has slots, and before it hands over.
 	slotsOrder = "slots"
 )
 
@@ -125,10 +125,10 @@ func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 	return err
 }
 
-// orderCopies has another node copy the slots of this primary now.
-func (db *DB) orderCopies(ctx context.Context, node protocol.NodeID) error {
-	return db.routeOrder(ctx, pgwire.NewStartup("user", process.ReplicationRole, "database", "postgres",
-		stream.OrderParameter, slotsOrder, nodeParameter, node.String()))
+// newOrder returns an order for routeOrder.
+func newOrder(order string, node protocol.NodeID) pgwire.Startup {
+	return pgwire.NewStartup("user", process.ReplicationRole, "database", "postgres", stream.OrderParameter, order,
+		nodeParameter, node.String())
 }
 
 // obey carries out an order for this node.

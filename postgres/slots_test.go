@@ -3,12 +3,14 @@ package postgres
 import (
 	"context"
 	"errors"
+	"net"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -155,4 +157,34 @@ func TestHandoverKeepsALogicalSlot(t *testing.T) {
 	}
 	c.must(1, "SELECT pg_drop_replication_slot('changes')")
 	check(t, c.nodes[0].PrepareHandover(c.within(), failover.Handover{To: 2, Progress: func(string) {}}))
+}
+
+// A replica asks a primary without slots once, and learns of the first slot from that primary.
+func TestReplicaAsksForSlotsOnlyWhileThereAreAny(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "")
+	db, logins := c.nodes[1], 0
+	peers := *db.peers
+	peers.DialNode = func(ctx context.Context, id protocol.NodeID) (net.Conn, error) {
+		logins++
+		return db.peers.DialNode(ctx, id)
+	}
+	untold := &primary.Slots{Role: db.role, Server: db.server, Chores: db.chores, Peers: &peers}
+	for _, slots := range []*primary.Slots{untold, db.owner.Slots, c.nodes[2].owner.Slots} {
+		c.until("the first look", func() error { return slots.CopyNow(c.within()) })
+	}
+	asked := logins
+
+	const restart = "SELECT max(restart_lsn) FROM pg_replication_slots WHERE slot_name = 'site'"
+	for _, change := range []string{"pg_create_physical_replication_slot('site', true)",
+		"pg_replication_slot_advance('site', pg_current_wal_flush_lsn())"} { // the second look comes a whole pause later
+		c.must(1, "INSERT INTO t VALUES (2)")
+		c.must(1, "SELECT "+change)
+		for _, id := range others(1) {
+			c.untilAnswer(id, restart, c.must(1, restart)[0][0])
+		}
+	}
+	if _, err := untold.Tend(c.within(), db.role.Look(), db.server.Current().Launch); err != nil || logins != asked {
+		t.Errorf("a replica that has seen no slot has logged in %d more times: %v", logins-asked, err)
+	}
 }

@@ -84,6 +84,7 @@ type Reviewer struct {
 	reviewed    protocol.LSN // the end of the WAL when the slots were last tended
 	differences []string
 	rival       string // see conf.DebianRival
+	ignored     string // see conf.IgnoredTarget
 }
 
 // Review looks after the log and the slots, and collects the warnings.
@@ -123,8 +124,11 @@ func (r *Reviewer) Review(ctx context.Context) {
 		r.Delayed.Store(!p.Launch.Undelayed &&
 			strings.ContainsAny(conf.Setting(text, "recovery_min_apply_delay"), "123456789"))
 	}
-	if ignored := conf.IgnoredTarget(s.Data()); ignored != "" {
-		warnings = append(warnings, ignored)
+	if !p.Ready() || r.reviews%compareEvery == 1 || r.ignored != "" {
+		r.ignored = conf.IgnoredTarget(s.Data())
+	}
+	if r.ignored != "" {
+		warnings = append(warnings, r.ignored)
 	}
 	r.Warnings.Set(warnings)
 }

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -48,6 +50,7 @@ type comparison struct {
 	target   context.Context
 	server   *process.Postmaster
 	due      time.Time // the next one
+	rests    bool      // there was nothing to copy, so the next one waits for Announce
 	answered bool
 	warnings []string
 	lacking  []string // logical slots
@@ -107,7 +110,7 @@ func planCopies(v slotView, originals map[string]slot, hasWAL func(protocol.LSN)
 			continue
 		} else if originals != nil {
 			p.statements = append(p.statements, dropSlot(s.name))
-		} else if s.restart != 0 && s.restart < v.floor() {
+		} else if s.restart != 0 && s.restart < v.floor() && !s.invalid {
 			p.statements = append(p.statements, advanceSlot(s.name, v.floor()))
 		}
 	}
@@ -348,6 +351,36 @@ func (sl *Slots) CopyNow(ctx context.Context) error {
 	return nil
 }
 
+// Announce tells the other nodes that this primary has physical slots, because a replica that has seen none does not
+// ask again. One goroutine calls it.
+func (sl *Slots) Announce(ctx context.Context) {
+	now := sl.Role.Look()
+	if now.Primacy == nil || !sl.hasOriginals.Load() {
+		sl.announceAt = time.Time{}
+		return
+	} else if time.Now().Before(sl.announceAt) {
+		return
+	}
+	var orders sync.WaitGroup
+	var missed atomic.Bool
+	for _, id := range slices.AppendSeq(slices.Clone(now.Quorum.Nodes), maps.Keys(now.Kept())) {
+		if id == sl.Server.Node {
+			continue
+		}
+		orders.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, sl.Server.Distances.To(id).Work())
+			defer cancel()
+			if sl.OrderCopies(ctx, id) != nil && ctx.Err() == nil { // for a timeout, see retryAfter
+				missed.Store(true)
+			}
+		})
+	}
+	orders.Wait()
+	if sl.announceAt = time.Now().Add(pace.PatienceLong); missed.Load() {
+		sl.announceAt = time.Now().Add(pace.Patience)
+	}
+}
+
 // awaitCopies has the successor of this primary copy the slots. It fails only for a logical slot, whose consumer would
 // have to load all data again.
 func (h *Handover) awaitCopies(ctx context.Context, plan failover.Handover) error {
@@ -357,7 +390,7 @@ func (h *Handover) awaitCopies(ctx context.Context, plan failover.Handover) erro
 		return nil //nolint:nilerr // a primary that answers no query has to hand over all the more
 	}
 	logical := p.Launch.SyncsSlots() && slices.ContainsFunc(v.slots, func(s slot) bool { return s.ofUser() && s.failover })
-	if !logical && !slices.ContainsFunc(v.slots, func(s slot) bool { return s.ofUser() && !s.logical }) {
+	if !logical && !slices.ContainsFunc(v.slots, slot.isOriginal) {
 		return nil
 	}
 	d := h.Server.Distances.To(plan.To)
@@ -373,7 +406,7 @@ func (h *Handover) awaitCopies(ctx context.Context, plan failover.Handover) erro
 	plan.Progress(fmt.Sprintf("waiting for node %d to copy the replication slots", plan.To))
 	lack := errors.New("it has not answered in time")
 	for pause := time.Duration(0); role.Sleep(ctx, pause) == nil; pause = min(pace.Retry.After(pause), pace.PollSlow) {
-		err := h.OrderCopies(ctx, plan.To)
+		err := h.Slots.OrderCopies(ctx, plan.To)
 		if err == nil {
 			return nil
 		} else if ctx.Err() == nil {

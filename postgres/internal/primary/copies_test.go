@@ -90,3 +90,14 @@ func TestRisksOfSlots(t *testing.T) {
 		}
 	}
 }
+
+// idle_replication_slot_timeout leaves a slot its position, and PostgreSQL refuses to advance it.
+func TestInvalidSlotIsNotAdvanced(t *testing.T) {
+	const member = "aiondb_ha_node2"
+	v := slotView{end: 0xA00, limit: 0x100, members: map[string]protocol.LSN{member: 0xA00}, copied: []string{"s"},
+		slots: []slot{{name: member, restart: 0x950, invalid: true}, {name: "s", restart: 1, invalid: true}}}
+	steps, _ := planSlots(v)
+	if steps = append(steps, planCopies(v, nil, nil).statements...); !slices.Equal(steps, []string{dropSlot(member)}) {
+		t.Errorf("the steps are %q", steps)
+	}
+}

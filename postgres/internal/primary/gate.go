@@ -24,8 +24,9 @@ const (
 	// that PostgreSQL waits for only when the quorum is beyond it.
 	seedSlot = "aiondb_ha_seed"
 
-	// askGate lists the end of the WAL, and the slots. The view pg_replication_slots would wait for a lock on pg_database.
-	askGate = `SELECT '', pg_current_wal_flush_lsn(), false, false;
+	// askGate lists the end of the WAL and whether that can be decoded, and then the slots. The view pg_replication_slots
+	// would wait for a lock on pg_database.
+	askGate = `SELECT '', pg_current_wal_flush_lsn(), current_setting('wal_level') = 'logical', false;
 	SELECT slot_name, CASE WHEN slot_type = 'physical' AND invalidation_reason IS NULL THEN restart_lsn END,
 	failover, active FROM pg_get_replication_slots()`
 )
@@ -43,6 +44,7 @@ type Gate struct {
 	Warnings role.Shared[[]string]
 
 	// Owned by Run:
+	plain   *process.Postmaster // its wal_level rules out logical slots
 	primacy *role.Primacy
 	first   protocol.LSN // the end of the WAL at the first look in that primacy
 	awaited []string     // the operator's own slots in synchronized_standby_slots
@@ -112,13 +114,17 @@ func (g *Gate) Run() {
 // round observes, and carries out planGate. obstacle names a slot of the operator that the gate waits for.
 func (g *Gate) round(ctx context.Context) (pause time.Duration, obstacle string, _ error) {
 	now, p := g.Role.Look(), g.Server.Current()
-	if now.Primacy == nil || now.Phase == role.Promoting || p == nil || !p.Launch.Gated() || !p.Ready() {
+	if now.Primacy == nil || now.Phase == role.Promoting || p == nil || p == g.plain || !p.Launch.Gated() || !p.Ready() {
 		g.refusal = ""
 		return pace.Poll, "", nil
 	}
 	rows, err := g.Quick.Query(ctx, pace.Patience, askGate)
 	if err != nil {
 		return pace.Poll, "", err
+	}
+	if rows[0][2] == "f" && p.Launch.Programs.Major <= 18 { // later versions may change the level without a restart
+		g.plain = p
+		return pace.Poll, "", nil
 	}
 	end, at, consumers, reading := wal.LSNOrZero(rows[0][1]), map[string]protocol.LSN{}, false, false
 	for _, r := range rows[1:] {

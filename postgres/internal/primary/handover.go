@@ -35,8 +35,6 @@ type Handover struct {
 	Owner         *Owner
 	Usher         *stream.Usher
 	Slots         *Slots
-	// OrderCopies returns the result of Slots.CopyNow on another node.
-	OrderCopies func(context.Context, protocol.NodeID) error
 }
 
 // Prepare makes the shutdown short. It fails if the server would not start again, because each handover would then

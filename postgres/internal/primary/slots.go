@@ -10,9 +10,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -39,6 +41,11 @@ type Slots struct {
 	Server *process.Server
 	Peers  *session.Peers
 	Chores *session.Session
+	// OrderCopies returns the result of CopyNow on another node.
+	OrderCopies func(context.Context, protocol.NodeID) error
+
+	hasOriginals atomic.Bool // this primary had a user's physical slot at the last look
+	announceAt   time.Time   // owned by Announce
 
 	tending  sync.Mutex // guards the rest, and the files with the names of slots
 	compared comparison
@@ -56,6 +63,9 @@ type slot struct {
 
 // ofUser reports whether a slot is neither a node's, nor one that ends with its session.
 func (s slot) ofUser() bool { return !s.temporary && !strings.HasPrefix(s.name, stream.MemberPrefix) }
+
+// isOriginal reports whether the nodes copy a slot of a primary.
+func (s slot) isOriginal() bool { return s.ofUser() && !s.logical }
 
 func dropSlot(name string) string { return "SELECT pg_drop_replication_slot('" + name + "')" }
 
@@ -103,7 +113,7 @@ func planSlots(v slotView) (statements, warnings []string) {
 		}
 		switch {
 		case s.active || s.temporary || slices.Contains(v.copied, s.name):
-		case member && (!wanted || s.restart == 0 || s.holds && s.restart < floor):
+		case member && (!wanted || s.invalid || s.restart == 0 || s.holds && s.restart < floor):
 			drop(s)
 		case member:
 			advance(s, max(reached, floor))
@@ -185,7 +195,7 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 	}
 	var originals map[string]slot
 	var logical [][]string
-	if follows && v.trusted && !time.Now().Before(sl.compared.due) {
+	if follows && v.trusted && !sl.compared.rests && !time.Now().Before(sl.compared.due) {
 		var err error
 		if originals, logical, err = sl.askOriginals(t, l); err != nil { // a primary that does not answer is another fault
 			sl.compared = comparison{target: t.Current, server: s.Current(), due: time.Now().Add(retryAfter(err)),
@@ -195,6 +205,7 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 	if err := askSlots(ctx, chores, &v); err != nil {
 		return nil, err
 	}
+	sl.hasOriginals.Store(v.primary && v.trusted && slices.ContainsFunc(v.slots, slot.isOriginal))
 	reached := func(protocol.NodeID) protocol.LSN { return v.end - min(v.end, replicaMargin) }
 	var copies copyPlan
 	var unsaved error // a full disk must not keep the node from releasing WAL
@@ -223,6 +234,7 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 	err := sl.carryOut(ctx, now, append(statements, copies.statements...), copies.placed)
 	if err == nil && originals != nil {
 		err = sl.noteComparison(t, l, logical, copies.warnings)
+		sl.compared.rests = len(originals)+len(v.copied) == 0 && !v.syncs
 	}
 	if unsaved != nil {
 		warnings = append(warnings, "this replica copies no slots, because it cannot record their names: "+unsaved.Error())
@@ -230,25 +242,29 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 	return append(warnings, sl.compared.warnings...), err
 }
 
-// carryOut runs statements and places slots, until the role of the server changes.
-func (sl *Slots) carryOut(ctx context.Context, now role.Standing, statements []string, placed []slot) error {
+// carryOut runs statements and places slots, until the role of the server changes. It goes on after a statement that
+// the server refuses, so that one slot cannot make the others keep WAL.
+func (sl *Slots) carryOut(ctx context.Context, now role.Standing, statements []string, placed []slot) (refusal error) {
 	for _, statement := range statements {
 		if sl.Role.Look().Primacy != now.Primacy {
 			return nil
 		}
-		if _, err := sl.Chores.Query(ctx, pace.Patience, statement); err != nil {
+		if _, err := sl.Chores.Query(ctx, pace.Patience, statement); pgwire.Code(err) != "" {
+			refusal = cmp.Or(refusal, err)
+		} else if err != nil {
 			return err
-		}
-		if strings.Contains(statement, "pg_drop") {
+		} else if strings.Contains(statement, "pg_drop") {
 			sl.Server.Log.Info("dropped a replication slot", "statement", statement)
 		}
 	}
 	for _, s := range placed {
-		if err := sl.place(now.Target.Current, s); err != nil {
+		if err := sl.place(now.Target.Current, s); pgwire.Code(err) != "" {
+			refusal = cmp.Or(refusal, err)
+		} else if err != nil {
 			return err
 		}
 	}
-	return nil
+	return refusal
 }
 
 // noteComparison completes a look at the primary's slots with the logical ones.
