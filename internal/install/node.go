@@ -194,7 +194,7 @@ func (m *Machine) write(inv Invitation, v values) (settings.Settings, error) {
 		err = m.placeForNode(aiondbFile, variables, os.Rename) // it has all that the old file has
 	}
 	if owner := m.serviceOwner(); err == nil && m.Service != nil && !exists(m.DataDir) { // also without systemd
-		err = errors.Join(os.Mkdir(m.DataDir, 0o700), os.Chown(m.DataDir, owner.UID, owner.GID))
+		err = errors.Join(os.Mkdir(m.DataDir, 0o700), os.Lchown(m.DataDir, owner.UID, owner.GID))
 	}
 	if err == nil {
 		err = m.create(ConfigFile, v.text())

@@ -131,7 +131,7 @@ func ownNames(dir string) (names []string) {
 
 // restore writes the files into another data directory. The caller syncs it.
 func (b Belongings) restore(dir string, owner files.Account) error {
-	root, err := os.OpenRoot(dir)
+	root, err := owner.OpenDir(dir)
 	if err != nil {
 		return err
 	}

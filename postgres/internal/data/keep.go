@@ -60,7 +60,7 @@ func (st *Store) copyData(ctx context.Context, dir string) error {
 	if err := owner.MakeDir(dir); err != nil {
 		return err
 	}
-	root, err := os.OpenRoot(dir) // this process may be root, and the server's user chooses the names
+	root, err := owner.OpenDir(dir) // this process may be root, and the server's user chooses the names
 	if err != nil {
 		return err
 	}

@@ -91,14 +91,6 @@ func (a Account) Credential() *syscall.Credential {
 	return &syscall.Credential{Uid: a.UID, Gid: a.GID, Groups: a.groups}
 }
 
-// Own makes the account the owner of a file.
-func (a Account) Own(path string) error {
-	if !a.Other {
-		return nil
-	}
-	return os.Chown(path, int(a.UID), int(a.GID))
-}
-
 // WriteFile replaces a file of the account, which alone can read it.
 func (a Account) WriteFile(path string, data []byte) error {
 	return a.writeFrom(path, bytes.NewReader(data))
@@ -106,30 +98,60 @@ func (a Account) WriteFile(path string, data []byte) error {
 
 // writeFrom is WriteFile for contents of any size.
 func (a Account) writeFrom(path string, data io.Reader) error {
-	temp := path + durable.TempSuffix
-	if err := a.write(temp, data, true); err != nil {
-		return err
-	}
-	return durable.Rename(temp, path)
+	return a.beside(path, func(dir *os.Root, name string) error {
+		if err := a.write(dir, name+durable.TempSuffix, data, true); err != nil {
+			return err
+		} else if err := dir.Rename(name+durable.TempSuffix, name); err != nil {
+			return err
+		}
+		return durable.Sync(filepath.Dir(path))
+	})
 }
 
-// write writes a file of the account in place. Unlike durable.Replace it follows no link, because this process may be
-// root.
-func (a Account) write(path string, data io.Reader, sync bool) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC|syscall.O_NOFOLLOW, 0o600)
+// write writes a new file of the account. It removes a regular file of that name, which may be another user's.
+func (a Account) write(dir *os.Root, name string, data io.Reader, sync bool) error {
+	if old, err := dir.Lstat(name); err == nil && old.Mode().IsRegular() {
+		if err := dir.Remove(name); err != nil {
+			return err
+		}
+	}
+	f, err := a.create(dir, name)
 	if err != nil {
 		return err
 	}
 	if _, err = io.Copy(f, data); err == nil && sync {
 		err = f.Sync()
 	}
-	return errors.Join(err, f.Close(), a.Own(path))
+	return errors.Join(err, f.Close())
+}
+
+// Create makes a file of the account that must not exist, and opens it for writing.
+func (a Account) Create(path string) (f *os.File, err error) {
+	err = a.beside(path, func(dir *os.Root, name string) error {
+		f, err = a.create(dir, name)
+		return err
+	})
+	return f, err
+}
+
+func (a Account) create(dir *os.Root, name string) (*os.File, error) {
+	f, err := dir.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil || !a.Other {
+		return f, err
+	}
+	if err := f.Chown(int(a.UID), int(a.GID)); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
 }
 
 // MakeDir makes a directory of the account unless it exists.
 func (a Account) MakeDir(path string) error {
-	if err := os.Mkdir(path, 0o700); err != nil && !os.IsExist(err) {
-		return err
+	if !Exists(path) {
+		err := a.beside(path, func(dir *os.Root, name string) error { return dir.Mkdir(name, 0o700) })
+		if err != nil && !errors.Is(err, fs.ErrExist) {
+			return err
+		}
 	}
 	return a.Own(path)
 }
@@ -149,7 +171,14 @@ func (a Account) KeepPrivate(path string) error {
 	if err := a.MakeDir(path); err != nil {
 		return err
 	}
-	return os.Chmod(path, 0o700) //nolint:gosec // a directory
+	if !a.Other { // the mode may keep this process from opening it
+		return os.Chmod(path, 0o700) //nolint:gosec // a directory
+	}
+	dir, err := a.OpenDir(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Chmod(".", 0o700), dir.Close())
 }
 
 // CanRead reports whether a file is the account's, and its mode lets the account read it.
@@ -217,21 +246,28 @@ func (a Account) ReadFile(path string) ([]byte, error) {
 }
 
 // Listen listens on a Unix socket that only the account and root can use, whatever the umask is.
-func (a Account) Listen(path string) (net.Listener, error) {
-	if err := os.Remove(path); err != nil && !os.IsNotExist(err) {
-		return nil, err
-	}
-	l, err := net.Listen("unix", path)
-	if err != nil {
-		return nil, err
-	}
-	if err := errors.Join(os.Chmod(path, 0o600), a.Own(path)); err != nil {
+func (a Account) Listen(path string) (l net.Listener, err error) {
+	err = a.beside(path, func(dir *os.Root, name string) error {
+		if err := dir.Remove(name); err != nil && !os.IsNotExist(err) {
+			return err
+		}
+		if l, err = net.Listen("unix", path); err != nil {
+			return err
+		}
+		if err = dir.Chmod(name, 0o600); err == nil && a.Other {
+			err = dir.Lchown(name, int(a.UID), int(a.GID))
+		}
+		return err
+	})
+	if err != nil && l != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	return l, nil
+	return l, err
 }
 
 // WriteUnsynced writes a file of the account that need not survive a crash. It follows no link.
 func (a Account) WriteUnsynced(path string, data []byte) error {
-	return a.write(path, bytes.NewReader(data), false)
+	return a.beside(path, func(dir *os.Root, name string) error {
+		return a.write(dir, name, bytes.NewReader(data), false)
+	})
 }

@@ -33,11 +33,11 @@ type tree struct {
 
 func openTree(home *process.Home) (_ *tree, err error) {
 	t := &tree{home: home, spaces: map[string]*os.Root{}}
-	if t.top, err = os.OpenRoot(home.Dir); err != nil {
+	if t.top, err = home.Account().OpenDir(home.Dir); err != nil {
 		return nil, err
 	}
 	for link, place := range tablespaces(home) {
-		root, err := os.OpenRoot(place)
+		root, err := home.Account().OpenDir(place)
 		if err != nil {
 			t.close()
 			return nil, err

@@ -88,7 +88,7 @@ func (w Dir) Reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch, er
 	}
 	for t := current + 1; t < epoch; t++ {
 		// A file of a real timeline stays.
-		f, err := os.OpenFile(w.HistoryFile(t), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		f, err := w.Owner.Create(w.HistoryFile(t))
 		if errors.Is(err, os.ErrExist) {
 			continue
 		}
@@ -96,7 +96,7 @@ func (w Dir) Reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch, er
 			return unused, err
 		}
 		_, err = f.WriteString(unusedEpoch)
-		if err = errors.Join(err, f.Close(), w.Owner.Own(f.Name())); err != nil {
+		if err = errors.Join(err, f.Close()); err != nil {
 			return unused, err
 		}
 		unused = append(unused, t)
