@@ -36,7 +36,8 @@ func TestPostgresUpgradedByHand(t *testing.T) {
 	var said string
 	c.until("the advice", func() bool {
 		said = cli(t, primary, "status").stdout
-		return strings.Contains(said, "no other node that answers has the cluster's data")
+		return strings.Contains(said, "no other node that answers has the cluster's data") &&
+			strings.Contains(said, "aiondb-ha postgres upgrade")
 	})
 	refusal := cli(t, primary, "failover", "--yes", "--to", primary.ID.String()).stderr
 	if strings.Contains(said+refusal, "discard") || !strings.Contains(refusal, "adopt") {

@@ -125,7 +125,8 @@ func (h *Home) CheckVersion(dir string) error {
 	}
 	if data := strings.TrimSpace(string(has)); data != strconv.Itoa(h.Programs().Major) {
 		return fmt.Errorf("the data has version %s, and the programs in %s have version %d: name those of the same "+
-			"version with --pg-bin", data, h.Programs().Bin, h.Programs().Major)
+			"version with --pg-bin. `aiondb-ha postgres upgrade` takes a running cluster to a later version",
+			data, h.Programs().Bin, h.Programs().Major)
 	}
 	return nil
 }
