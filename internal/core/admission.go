@@ -24,14 +24,10 @@ func admission(local protocol.NodeID, own introduction, others map[protocol.Node
 		}
 	}
 	if len(own.Nodes) == 0 {
-		if len(others) == 0 {
-			return nil, "no node of the cluster answers"
-		}
-		return nil, fmt.Sprintf("it is new: run `aiondb-ha node add %s` on a node of the cluster", own.Address)
+		return nil, whyNotAdded(local, own, others)
 	}
 	if len(own.Nodes) == 1 { // settleIdentity has not begun a cluster
-		return nil, fmt.Sprintf("a running cluster counts on node %s, and the state directory of this node is empty. "+
-			"If the directory is lost, run `aiondb-ha node replace %s` on another node", local, local)
+		return nil, whyCountedOn(local)
 	}
 	founders = map[protocol.NodeID]string{local: own.ID}
 	var missing []string
@@ -45,8 +41,7 @@ func admission(local protocol.NodeID, own introduction, others map[protocol.Node
 		case other.Founders[local] == own.ID && slices.Equal(other.Nodes, own.Nodes):
 			return maps.Clone(other.Founders), "" // that node has begun the cluster with this one
 		case other.Seats[local].Revision > 0 && other.Seats[local].Identity == "":
-			return nil, fmt.Sprintf("%v: give it an ID that no other node has had, and run `aiondb-ha node add %s` on "+
-				"another node", ErrRemoved, own.Address)
+			return nil, whyRemoved(own)
 		case other.used():
 			return nil, fmt.Sprintf("node %s belongs to a cluster, and the state directory of this node is empty. "+
 				"If the directory is lost, run `aiondb-ha node replace %s` on another node. If this node is new, give it an ID "+
@@ -62,4 +57,33 @@ func admission(local protocol.NodeID, own introduction, others map[protocol.Node
 		return nil, "a new cluster begins when all its nodes run: no answer from node " + strings.Join(missing, ", ")
 	}
 	return founders, ""
+}
+
+// whyNotAdded returns what a node waits for that is set to join a running cluster. `node add` takes only an ID that the
+// cluster has never had.
+func whyNotAdded(local protocol.NodeID, own introduction, others map[protocol.NodeID]introduction) string {
+	seats, member := map[protocol.NodeID]seat{}, false
+	for _, other := range others {
+		latest(seats, other.Seats)
+		member = member || slices.Contains(other.Listed, local) || other.Founders[local] != ""
+	}
+	switch last := seats[local]; {
+	case len(others) == 0:
+		return "no node of the cluster answers"
+	case last.Revision > 0 && last.Identity == "":
+		return whyRemoved(own)
+	case last.Revision > 0 || member:
+		return whyCountedOn(local)
+	}
+	return fmt.Sprintf("it is new: run `aiondb-ha node add %s` on a node of the cluster", own.Address)
+}
+
+func whyCountedOn(local protocol.NodeID) string {
+	return fmt.Sprintf("a running cluster counts on node %s, and the state directory of this node is empty. "+
+		"If the directory is lost, run `aiondb-ha node replace %s` on another node", local, local)
+}
+
+func whyRemoved(own introduction) string {
+	return fmt.Sprintf("%v: give it an ID that no other node has had, and run `aiondb-ha node add %s` on another node",
+		ErrRemoved, own.Address)
 }

@@ -51,3 +51,26 @@ func TestAdmission(t *testing.T) {
 		}
 	}
 }
+
+func TestAdviceForANodeThatJoins(t *testing.T) {
+	seated := func(identity string, revision uint64) introduction {
+		return introduction{Seats: map[protocol.NodeID]seat{2: {Identity: identity, Revision: revision}}}
+	}
+	founder := introduction{Identity: Identity{Founders: map[protocol.NodeID]string{1: "A", 2: "lost"}}}
+	for name, c := range map[string]struct {
+		one, three introduction
+		want       string
+	}{
+		"a new ID":                     {introduction{Listed: []protocol.NodeID{1, 3}}, introduction{}, "it is new"},
+		"a member":                     {introduction{Listed: []protocol.NodeID{1, 2}}, introduction{}, "node replace 2"},
+		"a founder, by an old release": {founder, introduction{}, "node replace 2"},
+		"one that was added":           {seated("lost", 5), introduction{}, "node replace 2"},
+		"and then removed":             {seated("lost", 5), seated("", 6), "an ID that no other node has had"},
+		"a removed founder":            {founder, seated("", 6), "an ID that no other node has had"},
+	} {
+		founders, why := admission(2, introduction{}, map[protocol.NodeID]introduction{1: c.one, 3: c.three})
+		if founders != nil || !strings.Contains(why, c.want) {
+			t.Errorf("%s: %v, %q", name, founders, why)
+		}
+	}
+}

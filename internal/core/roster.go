@@ -33,6 +33,8 @@ type introduction struct {
 	Nodes   []string `json:"nodes"`   // the configured ones
 	Address string   `json:"address"` // of this node's HA port
 	Witness bool     `json:"witness"` // it has no data
+	// Listed has the members of this node's cluster. It is nil in older versions.
+	Listed []protocol.NodeID `json:"listed,omitempty"`
 	// Seats has every node that was added, replaced or removed. It includes what this node has
 	// heard from others, so that all nodes of a cluster that was given up learn it from one.
 	Seats  map[protocol.NodeID]seat  `json:"seats,omitempty"`
@@ -84,7 +86,7 @@ func seats(s *fsm.State) map[protocol.NodeID]seat {
 func (r *Roster) introduction() introduction {
 	own := introduction{Nodes: r.cfg.Nodes, Address: r.cfg.Address, Seats: seats(r.state()),
 		Traces: r.traces(), Commands: append(command.Later(), upgradeGate), Priority: r.cfg.Priority, Moves: true}
-	own.Custody = r.ledger.report(r.dir.own())
+	own.Custody, own.Listed = r.ledger.report(r.dir.own()), r.listed()
 	_, own.Witness = r.cfg.Database.(failover.Witness)
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -67,6 +67,13 @@ func TestVerdictOnANodeThatWaitsToJoin(t *testing.T) {
 	}
 }
 
+func TestVerdictOfAReinstalledMember(t *testing.T) {
+	v := Judge(api.Status{Blocked: "it takes no part: its directory is empty. Run `aiondb-ha node replace 2`"}, nil, nil)
+	if !strings.Contains(v.Next, "node replace 2") || strings.Contains(v.Next, "node add") {
+		t.Errorf("the next step: %s", v.Next)
+	}
+}
+
 func TestNodesAgreeOnTheTimeline(t *testing.T) {
 	now := time.Unix(1000, 0)
 	nodes := []*history{newHistory(1, now), newHistory(2, now), newHistory(3, now)}

@@ -72,6 +72,9 @@ func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next s
 	case s.Halted != "":
 		return "This node has stopped applying commands",
 			"Use another node. Upgrade this one, or check it with `aiondb-ha log verify`."
+	case q.Voters == 0 && strings.Contains(s.Blocked, "`aiondb-ha node "): // the node knows which command works
+		_, why, _ := strings.Cut(s.Blocked, ": ")
+		return "This node is not in a cluster yet", "It waits, because " + why + "."
 	case q.Voters == 0:
 		return "This node is not in a cluster yet", "Start all nodes of a new cluster, or run `aiondb-ha node add`."
 	case q.Reachable < q.Needed:
@@ -114,7 +117,8 @@ func reasons(nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) []stri
 		texts, answered := warnings[n.NodeID]
 		if n.Alive && !answered && !n.Voter {
 			list = append(list, fmt.Sprintf("node %s runs, but has no vote and sends no report: if it is new, "+
-				"run `aiondb-ha node add %s`", n.NodeID, n.Address))
+				"run `aiondb-ha node add %s`; if it has lost its directory, `aiondb-ha node replace %[1]s`",
+				n.NodeID, n.Address))
 			continue
 		}
 		if !n.Alive || !answered {
