@@ -172,7 +172,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	starter := &data.Starter{Server: s, Store: store, Tenure: tenure, Configurer: db.configurer, Service: service,
 		Ushered: cfg.Listener != nil}
 	db.locator = &data.Locator{Role: r, Server: s, Store: store, Relay: relay, Quick: quick}
-	db.archive = &data.Archive{Server: s}
+	db.archive = &data.Archive{Server: s, Chores: chores}
 
 	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores,
 		OrderCopies: func(ctx context.Context, id protocol.NodeID) error {

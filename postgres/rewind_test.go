@@ -100,3 +100,29 @@ func TestRewindAfterARecovery(t *testing.T) {
 		return nil
 	})
 }
+
+// The archive of node 1 has a timeline that a lost site has begun, and refuses another file of that name. It still gets
+// the WAL and the other histories, and so does the archive of a replica.
+func TestArchiveAfterARecovery(t *testing.T) {
+	const epoch = 40
+	c := workingCluster(t, "archive_mode = always\narchive_command = 'test ! -f ../archive/%f && cp %p ../archive/%f'")
+	for _, db := range c.nodes {
+		check(t, errors.Join(db.server.Account().MakeDir(db.server.Path("archive")), db.Fence(c.within(), epoch)))
+	}
+	s := c.nodes[0].server
+	check(t, s.Account().WriteFile(s.Path("archive/00000003.history"), []byte("2\t0/3000000\tof the lost site\n")))
+	c.promote(epoch, 1)
+	for _, id := range others(1) {
+		c.demote(id, epoch, 1)
+	}
+	last := c.switchWAL(1)
+	for _, id := range []protocol.NodeID{1, 2} {
+		c.until("the archive", func() error {
+			c.must(id, "SELECT pg_reload_conf()") // wakes the archiver, which otherwise looks once a minute
+			_, history := os.Stat(c.nodes[id-1].server.Path("archive/00000004.history"))
+			_, segment := os.Stat(c.nodes[id-1].server.Path("archive/" + last))
+			return errors.Join(history, segment)
+		})
+	}
+	c.untilWarning(1, "00000003.history")
+}

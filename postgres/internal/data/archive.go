@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -28,8 +29,11 @@ const spoolDir = "unarchived"
 // Archive gives the operator's archive the WAL files that no server would send there.
 type Archive struct {
 	Server   *process.Server
+	Chores   *session.Session
 	Warnings role.Shared[[]string]
 
+	spooling  sync.Mutex
+	stoppedAt string     // the spooled file at which Send has last given up; owned by Send
 	restoring sync.Mutex // see RestorePartialFiles
 }
 
@@ -60,23 +64,54 @@ func (a *Archive) Unused(unused []protocol.Epoch) error {
 	return a.Server.WAL().Archive(unused)
 }
 
+// Unfetched is Unused for a replica that has written those files in place of its WAL receiver.
+func (a *Archive) Unfetched(unused []protocol.Epoch) error {
+	if p := a.Server.Current(); p == nil || p.Launch.Configured["archive_mode"] != "always" {
+		return nil
+	}
+	return a.Server.WAL().Archive(unused)
+}
+
 // Keep copies what waits for the archive, before a restartpoint or a rewind removes it. A failure
 // only warns, because commits may be waiting for this replica.
 func (a *Archive) Keep(ctx context.Context) {
 	orders, err := archiveOrders(a.Server.Data())
 	if err == nil && len(orders) > 0 {
-		err = a.spool(ctx, orders)
+		var mode string
+		if mode, err = conf.Show(ctx, a.Server.Home, "archive_mode"); mode == "on" { // with "always", replicas archive
+			err = a.spool(ctx, orders)
+		}
 	}
 	if err != nil && ctx.Err() == nil {
 		a.Server.Log.Error("cannot keep WAL for the archive, which will have a hole: take a new base backup", "error", err)
 	}
 }
 
-func (a *Archive) spool(ctx context.Context, orders []string) error {
-	mode, err := conf.Show(ctx, a.Server.Home, "archive_mode")
-	if err != nil || mode != "on" { // with "always", replicas archive
-		return err
+// takeRefused takes the file of an unused epoch from the server if the archive refuses it. The server would try for
+// ever, and archive no WAL. The archive has another file of that name if a primary has begun that timeline whose records
+// no remaining node has, as at a lost site.
+func (a *Archive) takeRefused(ctx context.Context) error {
+	if !a.archives() || !a.Server.Ready() {
+		return nil
 	}
+	orders, _ := files.List(a.Server.DataPath("pg_wal/archive_status"), "", ".history.ready") // the data may be replaced
+	if len(orders) == 0 {
+		return nil
+	}
+	rows, _ := a.Chores.Query(ctx, pace.PatienceBrief, "SELECT last_failed_wal FROM pg_stat_archiver") // the next call asks
+	for _, order := range orders {
+		name := strings.TrimSuffix(filepath.Base(order), ".ready")
+		if len(rows) > 0 && rows[0][0] == name && wal.IsUnused(filepath.Join(a.Server.WAL().Path, name)) {
+			return a.spool(ctx, []string{order})
+		}
+	}
+	return nil
+}
+
+// spool copies the files that some orders name to the spoolDir, and marks those orders as done.
+func (a *Archive) spool(ctx context.Context, orders []string) error {
+	a.spooling.Lock()
+	defer a.spooling.Unlock()
 	owner, spool := a.Server.Account(), a.Server.Path(spoolDir)
 	if err := owner.MakeDir(spool); err != nil {
 		return err
@@ -109,9 +144,12 @@ func (a *Archive) archiveSpool(ctx context.Context) error {
 		return errors.New("there is no archive_command")
 	}
 	// The archive may refuse the first file because it has it: the server was stopped before it noted that.
+	// It may also refuse several, so the next call begins behind them.
 	var failed error
-	for _, file := range spooled {
+	next := slices.Index(spooled, a.stoppedAt) + 1
+	for _, file := range slices.Concat(spooled[next:], spooled[:next]) {
 		if err := a.archiveFile(ctx, command, file); err != nil && failed != nil {
+			a.stoppedAt = file
 			break
 		} else if err != nil {
 			failed = err
@@ -151,10 +189,10 @@ func (a *Archive) RestorePartialFiles() error {
 	return wal.RestorePartials(a.Server.Data(), a.Server.Account())
 }
 
-// Send archives the files that Keep has copied, and warns while that fails.
+// Send archives the files in the spoolDir, and warns while that fails. Calls must not overlap.
 func (a *Archive) Send(ctx context.Context) {
 	var warnings []string
-	if err := a.archiveSpool(ctx); err != nil {
+	if err := errors.Join(a.takeRefused(ctx), a.archiveSpool(ctx)); err != nil {
 		warnings = []string{fmt.Sprintf("the archive may lack the WAL files in %s (%v): repair it, or archive and remove "+
 			"them yourself", a.Server.Path(spoolDir), err)}
 	}

@@ -37,7 +37,8 @@ func (f *Follower) act(next decide.Step, r Round) error {
 		if !r.Rejoining {
 			f.Archive.Keep(t.Current)
 		}
-		if err := f.Server.WAL().ReserveUnused(r.end.Timeline, t.Lineage); err != nil { // the receiver then fetches them
+		unused, err := f.Server.WAL().ReserveUnused(r.end.Timeline, t.Lineage)
+		if err := errors.Join(err, f.Archive.Unfetched(unused)); err != nil { // the receiver then fetches them
 			f.Server.Log.Warn("cannot write the history files of unused epochs", "error", err)
 		}
 		_ = f.RepairRelay() // a failover does not wait for the next review, which reports an error

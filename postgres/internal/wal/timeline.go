@@ -109,21 +109,23 @@ const manyUnused = 32
 
 // ReserveUnused writes the files of Reserve for a replica on timeline current that follows a lineage, where that skips
 // many epochs, as a recovery does. The WAL receiver would fetch and sync them one by one, with a round trip for each.
-func (w Dir) ReserveUnused(current protocol.Epoch, lineage protocol.Lineage) error {
+// It returns the epochs for which it has added one.
+func (w Dir) ReserveUnused(current protocol.Epoch, lineage protocol.Lineage) (unused []protocol.Epoch, _ error) {
 	for _, s := range lineage {
 		if current != 0 && s.Epoch > current+manyUnused {
-			if _, err := w.Reserve(current, s.Epoch); err != nil {
-				return err
+			added, err := w.Reserve(current, s.Epoch)
+			if unused = append(unused, added...); err != nil {
+				return unused, err
 			}
 			if err := durable.Sync(w.Path); err != nil { // PostgreSQL does not find its timeline behind a gap
-				return err
+				return unused, err
 			}
 		}
 		if current != 0 {
 			current = max(current, s.Epoch)
 		}
 	}
-	return nil
+	return unused, nil
 }
 
 // Archive tells PostgreSQL to archive the files of unused epochs. It archives those of its own
@@ -131,11 +133,20 @@ func (w Dir) ReserveUnused(current protocol.Epoch, lineage protocol.Lineage) err
 func (w Dir) Archive(unused []protocol.Epoch) error {
 	for _, t := range unused {
 		name := filepath.Join(w.Path, "archive_status", filepath.Base(w.HistoryFile(t))+".ready")
-		if err := w.Owner.WriteFile(name, nil); err != nil {
+		if err := w.Owner.WriteUnsynced(name, nil); err != nil { // a recovery leaves a thousand
 			return err
 		}
 	}
-	return nil
+	if len(unused) == 0 {
+		return nil
+	}
+	return durable.Sync(filepath.Join(w.Path, "archive_status"))
+}
+
+// IsUnused reports whether a file is one that Reserve has written.
+func IsUnused(path string) bool {
+	text, err := os.ReadFile(path)
+	return err == nil && string(text) == unusedEpoch
 }
 
 // DropReserved removes the files of reserve that are above every real timeline. A replica

@@ -104,8 +104,8 @@ func TestReserveUnused(t *testing.T) {
 	lineage := protocol.Lineage{{Epoch: 3, End: 100}, {Epoch: 5, End: 200}, {Epoch: 105, End: protocol.MaxLSN}}
 	for current, want := range map[protocol.Epoch]int{0: 0, 3: 99, 5: 99, 105: 0} {
 		w := Dir{Path: t.TempDir()}
-		if err := w.ReserveUnused(current, lineage); err != nil {
-			t.Fatal(err)
+		if unused, err := w.ReserveUnused(current, lineage); err != nil || len(unused) != want {
+			t.Fatal(len(unused), err)
 		}
 		written, _ := os.ReadDir(w.Path)
 		_, missing := os.Stat(w.HistoryFile(105))
