@@ -37,7 +37,8 @@ func (b backend) Recover(ctx context.Context, order api.Recover) (api.Recovery, 
 	}
 	log := done.Nodes[done.Author]
 	r := api.Recovery{Done: order.Confirm, Position: done.Position, Best: done.Best, RaftTerm: log.LogTerm,
-		RaftIndex: log.Index, Seen: done.Seen, Lost: append([]protocol.NodeID{}, done.Lost...), Shards: len(done.Shards)}
+		RaftIndex: log.Index, Seen: done.Seen, Lost: append([]protocol.NodeID{}, done.Lost...), Shards: len(done.Shards),
+		UndoneUpgrade: done.Undone}
 	for _, id := range done.Remaining() {
 		has := done.Nodes[id]
 		node := api.RemainingNode{NodeID: id, Voter: slices.Contains(done.Voters, id), Witness: has.Witness,

@@ -34,6 +34,8 @@ type Recovery struct {
 	Remaining   []RemainingNode   `json:"remaining"`
 	Lost        []protocol.NodeID `json:"lost"`
 	Shards      int               `json:"unassigned_shards,omitempty"` // how many the lost nodes had
+	// UndoneUpgrade is the major version of an upgrade that the recovery takes back, 0 if there is none.
+	UndoneUpgrade int `json:"undone_upgrade,omitempty"`
 }
 
 // RemainingNode is a node that goes on after a recovery.

@@ -167,6 +167,9 @@ func showRecovery(a *app, r api.Recovery) error {
 	if r.Shards > 0 {
 		row("shards", "%d of the lost nodes lose their assignment", r.Shards)
 	}
+	if r.UndoneUpgrade != 0 {
+		row("upgrade", "that to version %d is taken back, and the old version goes on", r.UndoneUpgrade)
+	}
 	command, needs := "aiondb-ha recover", fmt.Sprintf("a write needs %d of the %d voters", voters/2+1, voters)
 	if len(r.Lost) > 0 {
 		command += " --lost " + strings.ReplaceAll(lost, " ", "")

@@ -77,7 +77,7 @@ func TestRecoverNeedsTheOwner(t *testing.T) {
 // The plan says what is lost, and ends with the command that accepts exactly that.
 func TestRecoverShowsThePlan(t *testing.T) {
 	at := protocol.Position{Timeline: 3, LSN: 900}
-	plan := api.Recovery{Position: at, Best: 4, Seen: protocol.Position{Timeline: 3, LSN: 950},
+	plan := api.Recovery{Position: at, Best: 4, Seen: protocol.Position{Timeline: 3, LSN: 950}, UndoneUpgrade: 18,
 		Lost:      []protocol.NodeID{1, 2},
 		Remaining: []api.RemainingNode{{NodeID: 3, Witness: true}, {NodeID: 4, Position: at, Voter: true}}}
 	var stdout bytes.Buffer
@@ -85,7 +85,7 @@ func TestRecoverShowsThePlan(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"all writes after timeline 3, LSN 900", "at least timeline 3, LSN 950",
-		"a witness, without a vote", "no second copy", "Nothing was changed",
+		"a witness, without a vote", "no second copy", "Nothing was changed", "version 18 is taken back",
 		"aiondb-ha recover --lost 1,2 --alone --yes\n"} {
 		if !strings.Contains(stdout.String(), want) {
 			t.Errorf("want %q: %s", want, &stdout)

@@ -33,6 +33,7 @@ type Recoverer struct {
 	ledger   *ledger
 	roster   *Roster
 	proposer *proposer
+	upgrades *Upgrades
 
 	pledging sync.Mutex    // held while the pledge changes, and while the author relies on it
 	fault    shared[error] // why the last pledge is not stored
@@ -53,6 +54,7 @@ type Recovered struct {
 	Nodes  map[protocol.NodeID]custody.Remnant
 	Seen   protocol.Position // the highest that the author remembers of a lost node
 	Shards []fsm.Shard       // those of the lost nodes, which lose their assignment
+	Undone int               // the version of an upgrade that is taken back; 0: there is none
 }
 
 // recoveryStep is the payload of protocol.ForwardRecover. The answer to an order is a Recovered. That to all others is
@@ -135,8 +137,16 @@ func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, 
 	d := custody.Disaster{Facts: committedFacts(s.state, allEpochs, time.Now()), Author: r.cfg.Local,
 		Members: slices.Sorted(maps.Keys(s.members())), Voters: s.Voters, Nodes: nodes, MaxVoters: MaxVoters}
 	done := Recovered{Author: r.cfg.Local, Nodes: nodes}
-	if done.Plan, err = d.Plan(); err != nil {
+	done.Plan, err = d.Plan()
+	if former := s.formerDatabase(); errors.Is(err, custody.ErrNoDatabase) && former != nil {
+		d.Database, s.former = former, true // far replicas get a new version last
+		done.Plan, err = d.Plan()
+	}
+	if err != nil {
 		return done, s, refuse("%s", err)
+	}
+	if o, undone := lastUpgrade(s.state).AfterRecovery(s.former); undone {
+		done.Undone = o.Version
 	}
 	known, _, _ := r.ledger.facts(allEpochs)
 	for _, id := range done.Lost {
@@ -204,13 +214,16 @@ func (r *Recoverer) take(ctx context.Context, step recoveryStep) (custody.Remnan
 	if r.fault.store(err); err != nil {
 		return now, err
 	}
+	if err := r.upgrades.halt(ctx); err != nil {
+		return now, err
+	}
 	for unfenced != nil && pause(ctx, pace.Retry.First) {
 		unfenced = r.driver.Promise(ctx, p.Epoch)
 	}
 	if unfenced != nil {
 		return now, unfenced
 	}
-	return r.remnant()
+	return r.look(ctx) // a task of the upgrade may have ended after the fence
 }
 
 // found gives this node the state of the recovery to which nodes are pledged.

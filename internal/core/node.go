@@ -104,7 +104,7 @@ func Construct(cfg Config) *Parts {
 	if db, keeps := cfg.Database.(failover.LogKeeper); keeps {
 		db.KeepLogFor(n.Replicas.needs)
 	}
-	n.Recoverer = &Recoverer{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer}
+	n.Recoverer = &Recoverer{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer, upgrades: n.Upgrades}
 	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger, timing: n.Timing, recoverer: n.Recoverer}
 
 	now := cfg.timesFor(cfg.Identity.Timing)

@@ -47,7 +47,7 @@ func (r *Recoverer) remains() Remains {
 func (r *Recoverer) remnant() (custody.Remnant, error) {
 	own, stores := r.dir.own(), r.remains().Stores
 	is := custody.Remnant{Side: own.side(), Pledge: r.dir.pledge(), Identity: own.ID, Address: r.cfg.Address,
-		Priority: r.cfg.Priority}
+		Priority: r.cfg.Priority, Sealed: r.upgrades.sealed.load()}
 	_, is.Witness = r.cfg.Database.(failover.Witness)
 	term, index, err := stores.Progress()
 	if err != nil {

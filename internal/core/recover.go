@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -46,6 +47,16 @@ type Survey struct {
 	side    custody.Side
 	state   *fsm.State
 	servers []raft.Server
+	former  bool // the recovery goes on with the formerDatabase
+}
+
+// formerDatabase returns what the cluster's database was before the last upgrade, nil if no upgrade has made it.
+func (s Survey) formerDatabase() *custody.Database {
+	o, now := lastUpgrade(s.state), committedFacts(s.state, allEpochs, time.Now()).Database
+	if !o.Replaces() || now == nil || now.ID != o.New {
+		return nil
+	}
+	return &custody.Database{ID: o.Old, Since: now.Since}
 }
 
 // Survey reads the remains and changes nothing.
@@ -203,6 +214,8 @@ func (r Remains) Recover(s Survey, mark fsm.Mark) error {
 	}
 	recovery := custody.Recovery{Node: r.Local, At: mark.At, Epoch: protocol.Epoch(term),
 		Index: max(s.Index, r.Identity.Pledged.Index) + custody.RecoveryEntries}.After(s.side.Recovery)
+	// If the node has the new version after all, its promotion commits that.
+	s.former = s.formerDatabase() != nil && lastUpgrade(s.state).MayLack(r.Local, r.Position)
 	next, err := s.refound(recovery, fsm.Permit{NodeID: r.Local, Position: r.Position, Mark: mark}, changes)
 	if err != nil {
 		return err
@@ -242,6 +255,12 @@ func (s Survey) refound(recovery custody.Recovery, permit fsm.Permit, changes []
 	apply(factCommand(recoveryKey, recovery))
 	apply(fsm.EndMaintenanceCommand(permit.NodeID), nil)
 	apply(fsm.NoWriteSetCommand(), nil)
+	if o, undone := lastUpgrade(s.state).AfterRecovery(s.former); undone {
+		apply(factCommand(upgradeKey, o))
+	}
+	if s.former {
+		apply(factCommand(numberedKey(databasePrefix, s.Epoch), storedDatabase{*s.formerDatabase(), s.Epoch}))
+	}
 	if timing, revision := s.state.Timing(); revision != 0 { // a node that returns may have adopted a later revision
 		timing.Gentle, timing.Ordered = true, ordered(timing, revision)
 		apply(fsm.TimingCommand(timing))

@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -173,5 +174,98 @@ func TestLostNodeIsHeardWhenItHasReturned(t *testing.T) {
 			}
 			recovered(r.third)
 		}
+	})
+}
+
+// duringUpgrade loses all nodes but the third, which has a database, when an upgrade from "a" to "b" is in a phase.
+func (r *rig) duringUpgrade(phase upgrade.Phase, has string) RecoveryOrder {
+	for _, h := range r.hosts {
+		h.contents.Store(&failover.Contents{ID: "a"})
+	}
+	time.Sleep(time.Second)
+	r.must(r.primary.inspector.commitDatabase())
+	epoch := r.primary.Driver.Status().Epoch
+	r.commit(factCommand(upgradeKey, upgrade.Order{ID: 1, Request: upgrade.Request{Version: 18}, Phase: phase,
+		Source: r.primary.id, Epoch: epoch, Old: "a", New: "b", End: *r.end.Load()}))
+	if phase == upgrade.Done {
+		r.commit(factCommand(numberedKey(databasePrefix, epoch), storedDatabase{custody.Database{ID: "b"}, epoch}))
+	}
+	r.third.contents.Store(&failover.Contents{ID: has})
+	r.primary.stop()
+	r.replica.stop()
+	time.Sleep(5 * time.Second)
+	return RecoveryOrder{Confirm: true, Alone: true, Lost: ids{r.primary.id, r.replica.id}}
+}
+
+// Both forms of a recovery go on with the version that the remaining node has. No task of the upgrade is left that
+// would replace its data.
+func TestRecoveryDuringAnUpgrade(t *testing.T) {
+	for _, c := range []struct {
+		phase, want upgrade.Phase
+		has         string
+	}{
+		{upgrade.Rehearsing, upgrade.WentBack, "a"}, {upgrade.Converting, upgrade.WentBack, "a"},
+		{upgrade.Switched, upgrade.WentBack, "a"}, {upgrade.Done, upgrade.WentBack, "a"},
+		{upgrade.Switched, upgrade.Switched, "b"}, {upgrade.Done, upgrade.Done, "b"},
+	} {
+		for _, stopped := range []bool{false, true} {
+			inRig(t, func(r *rig) {
+				h, order := r.third, r.duringUpgrade(c.phase, c.has)
+				if c.has == "b" {
+					r.end.Store(&protocol.Position{Timeline: r.end.Load().Timeline, LSN: r.end.Load().LSN + 1})
+				}
+				if stopped {
+					remains := h.remains()
+					remains.Position = *r.end.Load()
+					s, err := remains.Survey()
+					r.must(err)
+					r.must(errors.Join(remains.Recover(s, fsm.Mark{At: time.Now()}), h.start()))
+				} else if done, err := h.Recoverer.Recover(r.Context(), order); err != nil ||
+					(done.Undone == 18) != (c.has == "a") {
+					r.Errorf("%+v: the recovery takes version %d back: %v", c, done.Undone, err)
+				}
+				time.Sleep(10 * time.Second)
+				f, _, _ := h.ledger.facts(allEpochs)
+				if phase, status := h.Upgrades.Last().Phase, h.Driver.Status(); phase != c.want || f.Database.ID != c.has ||
+					status.Role != protocol.RolePrimary {
+					r.Errorf("%+v, stopped: %v: the phase is %s, with %+v and %+v", c, stopped, phase, f.Database, status)
+				}
+			})
+		}
+	}
+}
+
+// tasks is an upgrade.Engine.
+type tasks func(context.Context)
+
+func (do tasks) Upgrade(ctx context.Context, _ upgrade.Task, _ upgrade.Order) (upgrade.Result, error) {
+	do(ctx)
+	return upgrade.Result{}, nil
+}
+
+// A recovery that has planned with the old version must not find the new one afterwards.
+func TestPledgeHaltsTheUpgrade(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h, order := r.third, r.duringUpgrade(upgrade.Switched, "a")
+		h.Upgrades.sealed.store(true)
+		_, err := h.Recoverer.Recover(r.Context(), order)
+		r.refused(err, "restart that node")
+		h.Upgrades.sealed.store(false)
+
+		h.Upgrades.db = tasks(func(ctx context.Context) {
+			<-ctx.Done()
+			time.Sleep(time.Second) // an exchange of directories cannot be interrupted
+			h.contents.Store(&failover.Contents{ID: "b"})
+		})
+		h.Upgrades.start(upgrade.Switch, h.Upgrades.Last())
+		time.Sleep(time.Second)
+		if done, err := h.Recoverer.Recover(r.Context(), order); err != nil || done.Undone != 0 {
+			r.Errorf("the node has the new version by now, and the recovery takes version %d back: %v", done.Undone, err)
+		}
+
+		h.Upgrades.db = tasks(func(context.Context) { r.Error("a pledged node has begun a task") })
+		h.env.dir.pledging.store(custody.Pledge{Epoch: 9999, Index: 1 << 40})
+		h.Upgrades.start(upgrade.Switch, h.Upgrades.Last())
+		<-h.Upgrades.job.done
 	})
 }

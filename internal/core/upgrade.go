@@ -49,6 +49,9 @@ type Upgrades struct {
 	members  *Members
 	db       upgrade.Engine // nil: the database cannot be upgraded
 
+	last   shared[*upgradeJob] // for halt
+	sealed shared[bool]        // the database is stopped until a later task, which needs a majority
+
 	// Owned by keep:
 	started time.Time // when the state was first known to be current
 	about   uint64    // the ID of the order that the rest is about
@@ -212,7 +215,7 @@ func (u *Upgrades) round() (rests bool, _ error) {
 		return false, u.tend(s, v)
 	case task == "":
 		return v.Ended(), nil
-	case time.Now().After(u.retryAt):
+	case time.Now().After(u.retryAt) && !u.pledged():
 		u.start(task, v.Order)
 	}
 	return false, nil
@@ -242,10 +245,28 @@ func (u *Upgrades) start(task upgrade.Task, o upgrade.Order) {
 		paused, resume := context.WithCancel(u.life)
 		u.resume, work = resume, u.sealing(paused)
 	}
+	u.last.store(j)
 	u.running.Go(func() {
 		defer close(j.done)
-		j.result, j.err = work(ctx, task, o)
+		if j.err = context.Canceled; !u.pledged() { // otherwise halt may have missed this job
+			j.result, j.err = work(ctx, task, o)
+		}
 	})
+}
+
+// halt ends the task of a node that has pledged itself to a recovery, so that its data keeps its version.
+func (u *Upgrades) halt(ctx context.Context) error {
+	j := u.last.load()
+	if j == nil {
+		return nil
+	}
+	j.cancel()
+	select {
+	case <-j.done:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("the task %q of the upgrade has not ended yet", j.task)
+	}
 }
 
 // tend commits the outcome of the job when there is one. It ends a job that the order has overtaken.
@@ -289,8 +310,10 @@ func (u *Upgrades) sealing(paused context.Context) func(context.Context, upgrade
 		act := func(ctx context.Context) error {
 			result, err := u.db.Upgrade(ctx, task, o)
 			if err == nil {
+				u.sealed.store(true)
 				sealed <- result
 				<-paused.Done()
+				u.sealed.store(false)
 				u.endEpoch(o.Epoch)
 			}
 			return err

@@ -19,6 +19,10 @@ const (
 	RecoveryEntries = 1 << 20
 )
 
+// ErrNoDatabase means that no remaining node has data with which the cluster could go on.
+var ErrNoDatabase = errors.New("no node that runs has the cluster's database: start one that has, and repeat the " +
+	"command")
+
 // Remnant is what a running node has after a disaster.
 type Remnant struct {
 	Side
@@ -31,6 +35,7 @@ type Remnant struct {
 	Leader   protocol.NodeID `json:"leader"`   // that it hears at present
 	Heard    time.Time       `json:"heard"`    // when it last heard a leader; zero: not since its start
 	Copy     *Copy           `json:"copy"`     // nil: the database does not answer
+	Sealed   bool            `json:"sealed"`   // an upgrade has stopped the database, which cannot be fenced then
 	Witness  bool            `json:"witness"`
 	Priority int             `json:"priority"`
 }
@@ -88,6 +93,9 @@ func (d Disaster) Plan() (p Plan, err error) {
 			return p, fmt.Errorf("node %s belongs to a later recovery than all nodes with data: start the nodes of that one", id)
 		case r.Witness:
 			p.Replicas = append(p.Replicas, id)
+		case r.Sealed:
+			return p, fmt.Errorf("node %s has stopped its database for an upgrade, which needs a majority to go on or back. "+
+				"If there is none, restart that node, which keeps its data, and repeat the command", id)
 		case r.Copy == nil:
 			return p, fmt.Errorf("the database of node %s does not say what it holds, and may have the most data: wait "+
 				"until it has started, or stop that node to go on without it", id)
@@ -146,7 +154,7 @@ func (d Disaster) choose(p *Plan) error {
 		}
 	}
 	if p.Best == protocol.NoNode || p.Position.LSN == 0 && d.Database != nil && d.Database.ID != "" {
-		return errors.New("no node that runs has the cluster's database: start one that has, and repeat the command")
+		return ErrNoDatabase
 	}
 	for i := len(p.Voters) - 1; i >= 0 && len(p.Voters) > d.MaxVoters; i-- {
 		if id := p.Voters[i]; id != p.Best && id != d.Author {

@@ -1,7 +1,9 @@
 package e2e
 
 import (
+	"cmp"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -36,7 +38,8 @@ type disaster struct {
 }
 
 // Ten times, the site with the votes is lost under load, and returns. Exactly the commits after the stated position are
-// missing, the old site has a copy of them, and no PostgreSQL server is copied over the link.
+// missing, the old site has a copy of them, and no PostgreSQL server is copied over the link. In the end the cluster
+// moves to the site that has returned last.
 func TestDisastersPostgres(t *testing.T) {
 	testDisasters(t, engines.Postgres, max(disasters*distancePercent(t)/100, 1))
 }
@@ -78,6 +81,10 @@ func testDisasters(t *testing.T, engine engines.Engine, times int) {
 			}
 			here, there = there, here
 		}
+		if r := s.command(here[0], "move", "--to", strings.ReplaceAll(protocol.ListNodes(there), " ", "")); r.code != 0 {
+			t.Fatalf("the move back has failed: %s", r.stderr)
+		}
+		s.must(s.load.WaitAcks(within(t, postgresPatience), doomedWrites))
 		s.must(s.load.Close())
 		data, _, err := s.DumpPrimary(within(t, postgresPatience), s.load.Epoch()-1)
 		s.must(err)
@@ -91,7 +98,7 @@ func testDisasters(t *testing.T, engine engines.Engine, times int) {
 }
 
 // loseSite cuts the link, lets the voters write on, and recovers the other site. Depending on the round, the voters
-// are then killed or run on, with or without another primary first.
+// are then killed or run on, with or without another primary first, and the other site restarts.
 func (s *twoSites) loseSite(here, there []protocol.NodeID, round int) (d disaster) {
 	t := s.t
 	s.must(s.load.WaitAcks(within(t, postgresPatience), doomedWrites))
@@ -122,6 +129,9 @@ func (s *twoSites) loseSite(here, there []protocol.NodeID, round int) (d disaste
 	for i := 0; round%2 == 0 && i < len(here); i++ { // the primary last, so that no other node takes over
 		others := slices.DeleteFunc(slices.Clone(here), func(id protocol.NodeID) bool { return id == d.last })
 		s.must(s.Kill(append(others, d.last)[i]))
+	}
+	for i := 0; round%3 == 2 && i < len(there); i++ { // they then know only what is on their disks
+		s.must(errors.Join(s.Kill(there[i]), s.Start(there[i])))
 	}
 	s.load.SetNodes(remaining)
 
@@ -233,8 +243,8 @@ func (s *twoSites) checkKept(d disaster, via protocol.NodeID, gone []localcluste
 		t.Errorf("the history of the primary lacks the stated position %q:\n%s", fork, history)
 	}
 
-	bin, err := postgres.FindBin()
-	s.must(err)
+	bin, _ := postgres.FindBin()
+	bin = cmp.Or(os.Getenv("AIONDB_TEST_PG_BIN"), bin)
 	kept := newest(t, filepath.Join(s.Node(d.last).PostgresDir(), "data.discarded-*"))
 	info, err := os.Stat(kept)
 	s.must(err)
@@ -252,7 +262,8 @@ func (s *twoSites) checkKept(d disaster, via protocol.NodeID, gone []localcluste
 		return string(out)
 	}
 	sockets := filepath.Dir(kept)
-	asOwner("pg_ctl", "-D", kept, "-l", "server.log", "-o", "-p 5433 -c archive_mode=off -h '' -k "+sockets, "start")
+	asOwner("pg_ctl", "-D", kept, "-l", "server.log", "-o",
+		"-p 5433 -c archive_mode=off -c restore_command= -h '' -k "+sockets, "start")
 	var lacks []localcluster.Op
 	holdsWithin(t, patience, func() bool { // it answers before it has replayed all
 		keys := asOwner("psql", "-XAt", "-h", sockets, "-p", "5433", "-U", "postgres", "-c", "SELECT key FROM demo")
@@ -266,5 +277,54 @@ func (s *twoSites) checkKept(d disaster, via protocol.NodeID, gone []localcluste
 	}
 	for _, id := range d.lost {
 		s.must(os.RemoveAll(newest(t, filepath.Join(s.Node(id).PostgresDir(), "data.discarded-*"))))
+	}
+}
+
+// The majority is lost while the primary converts the data. The remaining node goes on with the old version, and the
+// others return with all rows.
+func TestMajorRecovery(t *testing.T) {
+	if !*majorKills {
+		t.Skip("takes two minutes: make postgres-major")
+	}
+	for _, remains := range []string{"source", "replica"} {
+		t.Run(remains, func(t *testing.T) {
+			m := startMajor(t, 1)
+			want := m.inApp(m.whole(), contents)
+			u := m.begin(newServerRuns)
+			left := map[string]protocol.NodeID{"source": u.Source, "replica": u.Source%3 + 1}[remains]
+			lost := []protocol.NodeID{left%3 + 1, (left+1)%3 + 1}
+			m.must(errors.Join(m.Kill(lost[0]), m.Kill(lost[1])))
+			m.release()
+			var r result
+			order := []string{"recover", "--alone", "--yes", "--lost", lost[0].String() + "," + lost[1].String()}
+			if left == u.Source {
+				m.until("the advice", func() bool {
+					return strings.Contains(cli(t, m.Node(left), order...).stderr, "restart that node")
+				})
+				m.must(errors.Join(m.Kill(left), m.Start(left)))
+			}
+			m.until("the recovery", func() bool { r = cli(t, m.Node(left), order...); return r.code == 0 })
+			if t.Log(r.stdout); !strings.Contains(r.stdout, "is taken back") {
+				t.Error("the command does not mention the upgrade")
+			}
+			m.awaitWrites()
+			for _, id := range lost {
+				m.must(m.Start(id))
+			}
+			m.until("the others return", func() bool {
+				time.Sleep(100 * time.Millisecond) // a status takes the processor from the nodes
+				status, _ := m.API(left).Status(within(t, patience))
+				for _, id := range lost {
+					if strings.Contains(strings.Join(status.Warnings, "\n"), "node discard "+id.String()) {
+						cli(t, m.Node(left), "node", "discard", id.String())
+					}
+				}
+				return len(status.Replicas) == 2 && keepsUp(status.Replicas[0]) && keepsUp(status.Replicas[1])
+			})
+			if version := m.finished(u.ID); version != m.old {
+				t.Fatalf("the cluster has version %d", version)
+			}
+			m.verify(m.old, want)
+		})
 	}
 }

@@ -88,8 +88,8 @@ func (a *Archive) Keep(ctx context.Context) {
 }
 
 // takeRefused takes the file of an unused epoch from the server if the archive refuses it. The server would try for
-// ever, and archive no WAL. The archive has another file of that name if a primary has begun that timeline whose records
-// no remaining node has, as at a lost site.
+// ever, and archive no WAL. The archive has another file of that name if a primary has begun that timeline whose
+// records no remaining node has, as at a lost site.
 func (a *Archive) takeRefused(ctx context.Context) error {
 	if !a.archives() || !a.Server.Ready() {
 		return nil
@@ -98,7 +98,7 @@ func (a *Archive) takeRefused(ctx context.Context) error {
 	if len(orders) == 0 {
 		return nil
 	}
-	rows, _ := a.Chores.Query(ctx, pace.PatienceBrief, "SELECT last_failed_wal FROM pg_stat_archiver") // the next call asks
+	rows, _ := a.Chores.Query(ctx, pace.PatienceBrief, "SELECT last_failed_wal FROM pg_stat_archiver") // or later
 	for _, order := range orders {
 		name := strings.TrimSuffix(filepath.Base(order), ".ready")
 		if len(rows) > 0 && rows[0][0] == name && wal.IsUnused(filepath.Join(a.Server.WAL().Path, name)) {

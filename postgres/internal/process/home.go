@@ -124,9 +124,12 @@ func (h *Home) CheckVersion(dir string) error {
 		return fmt.Errorf("this is no data directory of PostgreSQL: %w", err)
 	}
 	if data := strings.TrimSpace(string(has)); data != strconv.Itoa(h.Programs().Major) {
-		return fmt.Errorf("the data has version %s, and the programs in %s have version %d: name those of the same "+
-			"version with --pg-bin. `aiondb-ha postgres upgrade` takes a running cluster to a later version",
-			data, h.Programs().Bin, h.Programs().Major)
+		advice := "name those of the same version with --pg-bin"
+		if BinOf(h.Dir, h.Bin) != h.Bin { // a recovery can take an upgrade back
+			advice += ", and remove " + h.Path(UpgradedFile) + ", which overrules that setting"
+		}
+		return fmt.Errorf("the data has version %s, and the programs in %s have version %d: %s. `aiondb-ha postgres "+
+			"upgrade` takes a running cluster to a later version", data, h.Programs().Bin, h.Programs().Major, advice)
 	}
 	return nil
 }
