@@ -67,7 +67,7 @@ type TimingStep struct {
 
 // Begin plans a round, whose steps Next returns.
 func (r *Rollout) Begin(v View, t Timings) {
-	if v.Epoch != r.epoch {
+	if v.Epoch != r.epoch || r.adopted == nil { // a node that has just started is in epoch 0
 		r.epoch, r.adopted = v.Epoch, map[protocol.NodeID]uint64{}
 	}
 	if t.Revision != r.revision { // not with each epoch, because a handover that fails can begin one

@@ -126,3 +126,15 @@ func TestRolloutCountsHandoversAcrossEpochs(t *testing.T) {
 		}
 	}
 }
+
+// A node that starts without a leader, as after a recovery, can adopt a timing before it knows of any epoch.
+func TestRolloutBeforeTheFirstEpoch(t *testing.T) {
+	var r Rollout
+	for _, want := range []bool{true, false} {
+		r.Begin(View{Local: 1}, Timings{Revision: 7, Automatic: true})
+		step, due := r.Next()
+		if r.Done(step); due != want {
+			t.Errorf("%+v is due: %v, want %v", step, due, want)
+		}
+	}
+}
