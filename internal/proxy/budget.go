@@ -15,13 +15,18 @@ type budget struct {
 }
 
 // take reports whether another chore may run now.
-func (b *budget) take(now time.Time) bool {
+func (b *budget) take(now time.Time) bool { return b.takeWithin(now, time.Second) }
+
+// takeSpare is take for a chore that leaves half of the budget to the others.
+func (b *budget) takeSpare(now time.Time) bool { return b.takeWithin(now, time.Second/2) }
+
+func (b *budget) takeWithin(now time.Time, credit time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.spent.Before(now) {
 		b.spent = now
 	}
-	if b.spent.Sub(now) >= time.Second {
+	if b.spent.Sub(now) >= credit {
 		return false
 	}
 	b.spent = b.spent.Add(time.Second / choresPerSecond)

@@ -90,7 +90,8 @@ func (s *session) adopt(ctx context.Context, l, old *link, state *snapshot) erro
 		return errLinkLost
 	}
 	s.link, s.gaps, l.gate = l, state.gaps(), &s.gate
-	if s.reserve = (reserve{state: state, of: version{l.report.changes, l.report.identity, 0}}); state.updated {
+	s.reserve = reserve{state: state}
+	if s.reserve.of = s.version(); state.updated {
 		s.snapshot = nil // a planned move reads a complete one
 	}
 	s.mu.Unlock()

@@ -18,22 +18,23 @@ const (
 // guardReport is what the guard has last said about a session between two transactions. It is zero without a guard.
 type guardReport struct {
 	changes  string // differs after the session has got state that only a snapshot shows
+	drops    string // differs after it may have dropped prepared statements
 	identity string
 	listing  string // of the settings
 }
 
 func parseGuardReport(text string) guardReport {
-	words := strings.SplitN(text, " ", 3)
-	if len(words) < 3 {
+	words := strings.SplitN(text, " ", 4)
+	if len(words) < 4 {
 		return guardReport{}
 	}
-	return guardReport{words[0], words[1], words[2]}
+	return guardReport{words[0], words[1], words[2], words[3]}
 }
 
 // version names the state of a session apart from its settings and its unnamed statement.
 type version struct {
-	changes, identity string
-	statements        uint64
+	changes, drops, identity string
+	statements               uint64
 }
 
 // reserve keeps the last snapshot of a session that has sent requests since. With the guard's report, that still
@@ -48,12 +49,32 @@ type reserve struct {
 	asked   *reply    // to the last part, until it is used
 	draft   *snapshot // from the first part
 	draftOf version
-	due     time.Time // no snapshot begins before
+	due     time.Time     // no snapshot begins before
+	pause   time.Duration // between the last snapshot and due
+}
+
+// describes reports whether the snapshot is that of a session with this version.
+func (r *reserve) describes(now version) bool {
+	if r.state == nil || r.state.obstacle != "" || now.changes == "" {
+		return false
+	}
+	if !slices.ContainsFunc(r.state.items, item.isStatement) {
+		now.drops = r.of.drops
+	}
+	return r.of == now
+}
+
+// postpone sets the time of the next snapshot. The pause doubles while each snapshot is outdated within it.
+func (r *reserve) postpone(now time.Time) {
+	if r.pause = min(2*r.pause, lingerLimit); now.Sub(r.due) > r.pause {
+		r.pause = idleDelay
+	}
+	r.due = now.Add(r.pause)
 }
 
 // version returns that of an idle session. The caller holds mu.
 func (s *session) version() version {
-	return version{s.link.report.changes, s.link.report.identity, s.reserve.statements}
+	return version{s.link.report.changes, s.link.report.drops, s.link.report.identity, s.reserve.statements}
 }
 
 // provide runs before the first message of a transaction is recorded. It returns messages of the proxy that have to
@@ -72,12 +93,11 @@ func (s *session) provide() (messages []byte) {
 	switch {
 	case r.draft != nil && r.draftOf == now && s.update(r.draft).obstacle == "": // see readStatements
 		messages = r.draft.describeMessages()
-	case r.state != nil && r.of == now && r.state.obstacle == "" || time.Now().Before(r.due):
+	case r.describes(now) || time.Now().Before(r.due) || !s.proxy.chores.takeSpare(time.Now()):
 		return nil
 	default:
-		if r.draft, r.draftOf, r.due = nil, now, time.Now().Add(idleDelay); !s.proxy.chores.take(time.Now()) {
-			return nil
-		}
+		r.draft, r.draftOf = nil, now
+		r.postpone(time.Now())
 		s.proxy.metrics.snapshots.Inc()
 		messages = itemMessages(nil)
 	}
@@ -133,7 +153,7 @@ func (s *session) update(old *snapshot) *snapshot {
 // mu.
 func (s *session) recall() *snapshot {
 	r := &s.reserve
-	if s.gather(); r.state == nil || r.of != s.version() || r.state.obstacle != "" {
+	if s.gather(); !r.describes(s.version()) {
 		return nil
 	}
 	return s.update(r.state)

@@ -60,7 +60,9 @@ func TestBusySessionOutlivesItsServer(t *testing.T) {
 		story{steps: "begin; set local role reader; set local app.a = 1; commit" + asked},
 		story{steps: "set app.a = 1\nrest\nreset all" + asked},
 		story{steps: "set app.a = 1; commit; begin; set app.a = 2\nrollback" + asked},
-		story{steps: "set app.a = '" + strings.Repeat("long", bufferBytes) + "'" + asked},
+		story{steps: "set app.a = '" + strings.Repeat("ab", bufferBytes) + "'" + asked},
+		story{steps: "begin\nset app.a = 1\ncommit and chain\nselect 1 / 0\nrollback" + asked},
+		story{steps: "set role reader; set app.a = 1\nbusy\ndiscard all\nbusy\nset app.c = 1\ndiscard all" + asked},
 		story{steps: "set client_encoding = latin1; set statement_timeout = '1h'" + asked},
 		story{steps: "begin; declare c cursor for select 1; select pg_advisory_xact_lock(1); commit" + asked},
 		story{steps: "set role reader\nbusy\nset app.a = 1" + asked + asked},
@@ -78,11 +80,14 @@ func TestSessionWhoseStateIsUnknownEndsWithItsServer(t *testing.T) {
 		"explain (analyze, timing off, summary off, buffers off) create temp table x as select 1",
 		"declare c cursor with hold for select 1",
 		"select pg_advisory_lock_shared(9)", "select pg_try_advisory_lock_shared(9, 9); select 1 / 0", "select USER.f(9)",
+		"begin\nselect pg_advisory_lock_shared(9)\nselect 1 / 0\nrollback",
+		"set role reader; commit; begin; select 1 / 0\nrollback",
 		"select pg_advisory_lock_shared(9)\nbusy", "listen news\nrest\nselect 1"} {
 		r.tell(story{before: alias, steps: step + asked, closed: unread})
 	}
 	r.tell(
 		story{steps: "select setseed(0.5)" + asked, closed: "a random seed"},
+		story{steps: "set app.a = '" + strings.Repeat("x", 40<<10) + "'" + asked, closed: "too long"},
 		story{steps: "parse _ select 1\ncrash\nrun _", closed: "that could not"},
 		story{steps: "select 1\nadmin alter role USER set app.a = 1" + asked, closed: "other defaults"},
 		story{steps: "parse s select date '1/2/2000'\nrest\nset datestyle = dmy" + asked, closed: "DateStyle"},
@@ -100,6 +105,26 @@ func TestSteadySessionNeedsNoFurtherSnapshot(t *testing.T) {
 	}
 }
 
+func TestSnapshotsOfABusySessionBecomeRare(t *testing.T) {
+	var r reserve
+	now := time.Now()
+	for _, want := range []time.Duration{1, 2, 4, 8, 16, 32, 50, 50} {
+		if r.postpone(now); r.due.Sub(now) != want*idleDelay {
+			t.Fatalf("the pause is %v, want %v", r.due.Sub(now), want*idleDelay)
+		}
+		now = r.due
+	}
+	if r.postpone(now.Add(time.Minute)); r.pause != idleDelay {
+		t.Errorf("after a steady minute the pause is %v", r.pause)
+	}
+	var chores budget
+	for chores.takeSpare(now) {
+	}
+	if !chores.take(now) {
+		t.Error("busy sessions leave no snapshot to an idle one")
+	}
+}
+
 func TestOnlyTheProxyGetsReports(t *testing.T) {
 	r := newGuardedRig(t)
 	for _, c := range []*client{r.direct(), r.connect("app")} {
@@ -113,8 +138,9 @@ func TestReportHasNoPrivilegedSetting(t *testing.T) {
 	r := newGuardedRig(t)
 	user := r.newUser()
 	r.admin.must("alter role " + user + " set dynamic_library_path = '/secret:$libdir'")
-	state := r.connect(user).must("show " + stateParameter)
-	if state == "" || strings.Contains(state, fmt.Sprintf("%x", "/secret")) {
+	r.connect(user)
+	_, l := r.only()
+	if state := l.login.listing; state == "" || strings.Contains(state, fmt.Sprintf("%x", "/secret")) {
 		t.Errorf("the report is %q", state)
 	}
 }

@@ -10,11 +10,23 @@
 #include "catalog/pg_language.h"
 #include "lib/stringinfo.h"
 #include "utils/acl.h"
+#include "utils/builtins.h"
 #include "utils/memutils.h"
 #include "utils/syscache.h"
 
 #define STATE_NAME		"aiondb_guard.state"
 #define COMPUTED_FLAGS	(GUC_NO_SHOW_ALL | GUC_NO_RESET_ALL | GUC_NOT_IN_SAMPLE | GUC_DISALLOW_IN_FILE)
+#define MAX_LISTING		(16 << 20)	/* bytes; the proxy moves no session with so many */
+#define MAX_REPORT		(64 << 10)	/* bytes; many transactions of a session compute one */
+
+/* Listing collects the settings of a session. */
+typedef struct Listing
+{
+	StringInfoData text;
+	size_t		limit;
+	bool		privileged;		/* it has the values that only privileged roles may read */
+	bool		full;
+} Listing;
 
 static char *session_listing = NULL;	/* never read: show_session computes the value */
 static bool has_loaded = false; /* this session has run LOAD */
@@ -25,24 +37,34 @@ static struct config_generic *state_setting = NULL;
 static char *last_state = NULL;
 static bool touched = true;		/* last_state may be outdated */
 static uint64 changes = 0;		/* how often the session may have got state that no listing has */
+static uint64 drops = 0;		/* how often it may have dropped prepared statements */
 static needs_fmgr_hook_type previous_needs_fmgr = NULL;
 
 /* append_hex appends a colon and a text in hexadecimal, which no client encoding changes. */
 static void
 append_hex(StringInfo to, const char *text)
 {
+	size_t		size = strlen(text);
+
 	appendStringInfoChar(to, ':');
-	for (const char *c = text; c != NULL && *c != '\0'; c++)
-		appendStringInfo(to, "%02x", (unsigned char) *c);
+	enlargeStringInfo(to, 2 * size);
+	to->len += hex_encode(text, size, to->data + to->len);
+	to->data[to->len] = '\0';
 }
 
-/* append_item appends an item to the listing of a session. */
+/* append_item appends an item to a listing, or marks that as full. */
 static void
-append_item(StringInfo to, char kind, const char *name, const char *value)
+append_item(Listing *to, char kind, const char *name, const char *value)
 {
-	appendStringInfo(to, " %c", kind);
-	append_hex(to, name);
-	append_hex(to, value);
+	value = value != NULL ? value : "";
+	if (to->full || to->text.len + 2 * (strnlen(name, to->limit) + strnlen(value, to->limit)) > to->limit)
+	{
+		to->full = true;
+		return;
+	}
+	appendStringInfo(&to->text, " %c", kind);
+	append_hex(&to->text, name);
+	append_hex(&to->text, value);
 }
 
 /* exact_value returns the value of a setting. Unlike SHOW, it does not round. */
@@ -78,12 +100,9 @@ is_unlisted(const char *name)
 	return false;
 }
 
-/*
- * append_setting lists a setting that belongs to this session. A value that only privileged roles
- * may read is listed only if privileged is set.
- */
+/* append_setting lists a setting that belongs to this session. */
 static void
-append_setting(StringInfo to, struct config_generic *setting, bool privileged)
+append_setting(Listing *to, struct config_generic *setting)
 {
 	bool		by_session = setting->source == PGC_S_SESSION;
 	bool		by_login = setting->source >= PGC_S_GLOBAL && setting->source <= PGC_S_CLIENT;
@@ -97,14 +116,14 @@ append_setting(StringInfo to, struct config_generic *setting, bool privileged)
 		return;
 	else if (strcmp(setting->name, "seed") == 0)
 		append_item(to, 'x', "a random seed", "");
-	else if ((setting->flags & GUC_SUPERUSER_ONLY) == 0 || privileged)
+	else if ((setting->flags & GUC_SUPERUSER_ONLY) == 0 || to->privileged)
 		append_item(to, by_session ? 's' : 'l', setting->name, exact_value(setting));
 	else if (by_session)
 		append_item(to, 'x', "a setting that its user may not read", "");
 }
 
 /*
- * append_listing appends the version of the format, and then items of the form KIND:NAME:VALUE with
+ * list_settings writes the version of the format, and then items of the form KIND:NAME:VALUE with
  * spaces between. It returns how many settings the server and its libraries have. The kinds are:
  *
  *  s  the session has set this variable
@@ -113,22 +132,29 @@ append_setting(StringInfo to, struct config_generic *setting, bool privileged)
  *  x  the session has state that cannot be listed; NAME describes it
  */
 static int
-append_listing(StringInfo to, bool privileged)
+list_settings(Listing *to)
 {
 	int			count;
 	int			defined = 0;
 	struct config_generic **settings = all_settings(&count);
 
-	appendStringInfoChar(to, '1');
+	initStringInfo(&to->text);
+	appendStringInfoChar(&to->text, '1');
 	for (int i = 0; i < count; i++)
 	{
-		append_setting(to, settings[i], privileged);
+		append_setting(to, settings[i]);
 		defined += (settings[i]->flags & GUC_CUSTOM_PLACEHOLDER) == 0;
 	}
 	if (has_loaded)
 		append_item(to, 'x', "a library from LOAD", "");
 	if (has_seeded)
 		append_item(to, 'x', "a random seed", "");
+	if (to->full)
+	{
+		appendStringInfoString(&to->text, " x");
+		append_hex(&to->text, "settings that are too long");
+		append_hex(&to->text, "");
+	}
 	return defined;
 }
 
@@ -136,41 +162,48 @@ append_listing(StringInfo to, bool privileged)
 static const char *
 show_session(void)
 {
-	StringInfoData listing;
+	Listing		listing = {.limit = MAX_LISTING};
 
 	if (!IsTransactionState())
 		return "";
-	initStringInfo(&listing);
-	(void) append_listing(&listing, has_privs_of_role(GetAuthenticatedUserId(), ROLE_PG_READ_ALL_SETTINGS));
-	return listing.data;
+	listing.privileged = has_privs_of_role(GetAuthenticatedUserId(), ROLE_PG_READ_ALL_SETTINGS);
+	(void) list_settings(&listing);
+	return listing.text.data;
 }
 
 /*
  * show_state returns the value of aiondb_guard.state, which describes the session between two
- * transactions: CHANGES/SETTINGS DATABASE/USER/ROLE LISTING. While the first two words stay the same,
- * only the listing and the statements of the extended protocol have changed. No catalog can be read
- * then, so the listing has no privileged value.
+ * transactions: CHANGES/SETTINGS DROPS DATABASE/USER/ROLE LISTING. While the first three words stay
+ * the same, only the listing and the statements of the extended protocol have changed. No catalog
+ * can be read then, so the listing has no privileged value. An empty value means that the state is
+ * unknown, because the next transaction has begun.
  */
 static const char *
 show_state(void)
 {
 	if (reports && touched && !IsTransactionOrTransactionBlock())
 	{
-		StringInfoData listing;
-		int			defined;
-		char	   *state;
+		Listing		listing = {.limit = MAX_REPORT, .privileged = false};
+		int			defined = list_settings(&listing);
+		char	   *state = MemoryContextStrdup(TopMemoryContext,
+												psprintf(UINT64_FORMAT "/%d " UINT64_FORMAT " %u/%u/%u %s", changes, defined,
+														 drops, MyDatabaseId, GetSessionUserId(), GetCurrentRoleId(),
+														 listing.text.data));
 
-		initStringInfo(&listing);
-		defined = append_listing(&listing, false);
-		state = MemoryContextStrdup(TopMemoryContext,
-									psprintf(UINT64_FORMAT "/%d %u/%u/%u %s", changes, defined, MyDatabaseId,
-											 GetSessionUserId(), GetCurrentRoleId(), listing.data));
 		if (last_state != NULL)
 			pfree(last_state);
 		last_state = state;
 		touched = false;
 	}
-	return last_state != NULL ? last_state : "";
+	return touched ? "" : last_state;
+}
+
+/* request_report makes the server call show_state before its next ReadyForQuery, and send a new value. */
+static void
+request_report(void)
+{
+	if (reports && touched)
+		SetConfigOption(STATE_NAME, "on", PGC_INTERNAL, PGC_S_OVERRIDE);
 }
 
 /* leaves_only_settings reports whether a statement adds nothing else to a session. Hooks see those that it runs. */
@@ -202,9 +235,16 @@ static void
 session_note_utility(const Node *statement)
 {
 	if (IsA(statement, TransactionStmt))
+	{
+		if (IsAbortedTransactionBlockState())	/* no callback follows the end of a failed block */
+			request_report();
 		return;
+	}
 	touched = true;
-	changes += !leaves_only_settings(statement);
+	if (IsA(statement, DiscardStmt) || IsA(statement, DeallocateStmt))
+		drops++;
+	else
+		changes += !leaves_only_settings(statement);
 	has_loaded |= IsA(statement, LoadStmt);
 }
 
@@ -259,12 +299,11 @@ on_function_lookup(Oid function)
 	return previous_needs_fmgr != NULL && previous_needs_fmgr(function);
 }
 
-/* on_session_transaction makes the server call show_state before its next ReadyForQuery, and send a new value. */
 static void
 on_session_transaction(XactEvent event, void *arg)
 {
-	if (reports && touched && (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE))
-		SetConfigOption(STATE_NAME, "on", PGC_INTERNAL, PGC_S_OVERRIDE);
+	if (event == XACT_EVENT_COMMIT || event == XACT_EVENT_ABORT || event == XACT_EVENT_PREPARE)
+		request_report();
 }
 
 /* assign_report turns the reports on. Other clients get none. */

@@ -309,6 +309,7 @@ func TestProxyReadsOfBusySessionsWhenAReplicaIsKilled(t *testing.T) {
 				}
 				if answer := new(pgconn.PgError); errors.As(err, &answer) && victim.Load() != 0 &&
 					servers[i].Load() == victim.Load() && answer.Code == "08007" {
+					t.Log("a request in flight has failed")
 					var next *pgx.Conn
 					if next, err = pgx.Connect(ctx, "postgres://app:secret@"+proxy.read+"/app"); err == nil {
 						conn, n = next, -1
