@@ -169,7 +169,7 @@ func (db *DB) CheckSetting(ctx context.Context, all map[string]string, name stri
 	if db.store.Look().State != data.HasData {
 		return errors.New("this node has no database yet on which it could try the value: ask another node")
 	}
-	return db.configurer.Check(ctx, all, name, value, len(db.role.Look().Quorum.Nodes))
+	return db.configurer.Check(ctx, all, name, value, db.role.Look().DataNodes(db.server.Node))
 }
 
 // UseSettings implements failover.Configurable.

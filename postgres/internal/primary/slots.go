@@ -131,7 +131,7 @@ func planSlots(v slotView) (statements, warnings []string) {
 		if i >= v.free-spareSlots {
 			return statements, append(warnings, "there is no slot to keep WAL for each member: raise max_replication_slots")
 		}
-		statements = append(statements, "SELECT pg_create_physical_replication_slot('"+name+"', true)")
+		statements = append(statements, createSlot(name))
 	}
 	return statements, warnings
 }
@@ -227,11 +227,15 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 			v.members[stream.MemberName(id)] = reached(id)
 		}
 	}
-	for id, has := range now.Kept() {
+	kept := now.Kept()
+	for id, has := range kept {
 		v.members[stream.MemberName(id)] = has
 	}
 	statements, warnings := planSlots(v)
 	err := sl.carryOut(ctx, now, append(statements, copies.statements...), copies.placed)
+	if err == nil {
+		err = sl.moveBack(ctx, v, kept, statements)
+	}
 	if err == nil && originals != nil {
 		err = sl.noteComparison(t, l, logical, copies.warnings)
 		sl.compared.rests = len(originals)+len(v.copied) == 0 && !v.syncs

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -134,6 +135,13 @@ func (now Standing) Kept() map[protocol.NodeID]protocol.LSN {
 		return nil
 	}
 	return now.KeptFor()
+}
+
+// DataNodes counts the nodes with data that the node local knows of, with or without a vote. Each needs a WAL sender.
+func (now Standing) DataNodes(local protocol.NodeID) int {
+	all := slices.AppendSeq(append(slices.Clone(now.Quorum.Nodes), local), maps.Keys(now.Kept()))
+	slices.Sort(all)
+	return len(slices.Compact(all))
 }
 
 // LeaseIsOver reports whether the server runs as the primary of an epoch that will never have a lease again. That lasts

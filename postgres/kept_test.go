@@ -1,0 +1,56 @@
+package postgres
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// A node makes its slots anew after a restart. They still keep the WAL for the replicas without a vote: for node 4 from
+// its position on, and for node 5, whose position is unknown, all that there is.
+func TestNewSlotKeepsOldWAL(t *testing.T) {
+	c := workingCluster(t, "wal_keep_size = 0")
+	c.switchWAL(1)
+	at := c.must(1, "SELECT pg_current_wal_flush_lsn()")[0][0]
+	keep := func(id protocol.NodeID) {
+		t.Helper()
+		db := c.nodes[id-1]
+		db.KeepLogFor(func() map[protocol.NodeID]protocol.LSN {
+			return map[protocol.NodeID]protocol.LSN{4: wal.LSNOrZero(at), 5: 0}
+		})
+		c.until("the slots", func() error {
+			_, err := db.owner.Slots.Tend(c.within(), db.role.Look(), db.server.Current().Launch)
+			return err
+		})
+		c.untilAnswer(id, "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = 'aiondb_ha_node4'", at)
+		c.untilAnswer(id, "SELECT restart_lsn FROM pg_replication_slots WHERE slot_name = 'aiondb_ha_node5'",
+			wal.FormatLSN(wal.Oldest(db.server.Data())))
+	}
+	keep(1)
+	keep(2)
+	if err := c.nodes[0].CheckSetting(c.within(), nil, "max_wal_senders", new("6")); err == nil ||
+		!strings.Contains(err.Error(), "at least 7") {
+		t.Errorf("the replicas without a vote need WAL senders too, but the check returns %v", err)
+	}
+	c.switchWAL(1)
+	c.must(1, "CHECKPOINT; INSERT INTO t VALUES (2)")
+	c.untilRows(2, "2")
+	c.must(2, "CHECKPOINT")
+
+	c.reopen(2)
+	c.demote(2, 2, 1)
+	c.untilRows(2, "2")
+	keep(2)
+	c.until("the primary to lose its slots", func() error {
+		_, err := c.query(1, "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name ~ '[45]'")
+		return err
+	})
+	keep(1)
+	for id := range protocol.NodeID(2) {
+		if c.must(id+1, "CHECKPOINT"); !wal.Has(c.nodes[id].server.Data(), wal.LSNOrZero(at)) {
+			t.Errorf("node %d has removed the WAL at %s", id+1, at)
+		}
+	}
+}
