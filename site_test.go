@@ -5,24 +5,27 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
-	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 func TestWarningsAndMetricsOfASecondSite(t *testing.T) {
-	s := Status{Primary: 1, Replicas: []api.Replica{{NodeID: 4, Connected: true, LossMS: new(int64(500))},
-		{NodeID: 5, Connected: true, LossMS: new(int64(31_000))}, {NodeID: 6}}}
-	got := siteWarnings(s)
-	if len(got) != 2 || !strings.HasPrefix(got[0], "node 5, a replica without a vote, is far behind") ||
-		!strings.HasPrefix(got[1], "node 6, a replica without a vote, is cut off") {
+	const near, far = time.Second / 2, 31 * time.Second
+	known := []core.Replica{{Node: 4, Loss: new(near), Behind: near}, {Node: 5, Loss: new(far), Behind: far},
+		{Node: 6, Cut: true}, {Node: 7, Behind: far}}
+	got := siteWarnings(Status{Primary: 1}, known)
+	if len(got) != 3 || !strings.HasPrefix(got[0], "node 5, a replica without a vote, is far behind") ||
+		!strings.HasPrefix(got[1], "node 6, a replica without a vote, is cut off") ||
+		!strings.HasPrefix(got[2], "node 7, a replica without a vote, is far behind") {
 		t.Errorf("%q", got)
 	}
 	var values []float64
-	for _, sample := range replicaMetrics(s.Replicas) {
+	for _, sample := range replicaMetrics(replicas(known)) {
 		values = append(values, sample.Value)
 	}
-	if want := []float64{1, 0.5, 1, 31, 0, math.Inf(1)}; !slices.Equal(values, want) {
+	if want := []float64{1, 0.5, 1, 31, 0, math.Inf(1), 1, math.Inf(1)}; !slices.Equal(values, want) {
 		t.Errorf("the metrics are %v, want %v", values, want)
 	}
 }

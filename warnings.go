@@ -74,7 +74,7 @@ var warnings = []struct {
 		func(n *Node, _ survey) []string { return n.core.Members.Pending() }},
 	{[]string{"the cluster moves to the nodes …", "node …, a replica without a vote, is cut off",
 		"node …, a replica without a vote, is far behind"},
-		func(_ *Node, s survey) []string { return siteWarnings(s.Status) }},
+		func(n *Node, s survey) []string { return siteWarnings(s.Status, n.core.Replicas.All()) }},
 	{[]string{"the upgrade to version … is not finished"},
 		func(n *Node, _ survey) []string { return some(n.core.Upgrades.Warning()) }},
 	{[]string{"node … belongs to another cluster", "node … keeps data that is not the cluster's", "node … lacks …",
@@ -212,16 +212,16 @@ func gossipWarnings(now time.Time, voters []protocol.NodeID, members []gossip.Me
 
 // siteWarnings describes a pending move, and the replicas without a vote that would not save the latest commits. The
 // texts have no figure that changes, so that the dashboard lists each once for all nodes.
-func siteWarnings(s Status) (warnings []string) {
+func siteWarnings(s Status, replicas []core.Replica) (warnings []string) {
 	if m := s.Move; m != nil {
 		warnings = append(warnings, fmt.Sprintf("the cluster moves to the nodes %s: %s", protocol.ListNodes(m.To), m.Step))
 	}
-	for _, r := range s.Replicas {
-		begin := fmt.Sprintf("node %s, a replica without a vote, is ", r.NodeID)
-		if !r.Connected {
+	for _, r := range replicas {
+		begin := fmt.Sprintf("node %s, a replica without a vote, is ", r.Node)
+		if r.Cut {
 			warnings = append(warnings, begin+"cut off, so a disaster would lose the commits since then: start it, or "+
 				"repair the link between the sites")
-		} else if r.LossMS != nil && *r.LossMS > pace.PatienceLong.Milliseconds() && s.Primary != protocol.NoNode {
+		} else if r.Behind > pace.PatienceLong && s.Primary != protocol.NoNode {
 			warnings = append(warnings, begin+fmt.Sprintf("far behind, so a disaster would lose over %v of commits: check "+
 				"its database, and the bandwidth of its link", pace.PatienceLong))
 		}

@@ -17,6 +17,8 @@ type Replica struct {
 	Cut bool
 	// Loss is the time whose commits the node may lack, up to now. It is nil if that is unknown.
 	Loss *time.Duration
+	// Behind is Loss if that is known, and otherwise a time whose commits the node certainly lacks.
+	Behind time.Duration
 
 	position protocol.Position // the last one that is known
 }
@@ -63,12 +65,12 @@ func (r *Replicas) watch() error {
 	r.observe(nodes)
 	all, now := make([]Replica, len(nodes)), time.Now()
 	for i, id := range nodes {
-		all[i] = Replica{Node: id, Cut: r.cut(id), position: r.positions[id]}
+		all[i] = Replica{Node: id, Cut: r.cut(id), Behind: r.losses.AtLeast(id, now), position: r.positions[id]}
 		if id == r.cfg.Local {
 			all[i].Cut = !slices.ContainsFunc(r.raft.Voters(), func(voter protocol.NodeID) bool { return !r.cut(voter) })
 		}
 		if loss, known := r.losses.Of(id, now, r.distance().Answer()); known {
-			all[i].Loss = &loss
+			all[i].Loss, all[i].Behind = &loss, loss
 		}
 	}
 	r.all.store(all)

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -16,6 +17,8 @@ const maxLossMarks = 256
 type Losses struct {
 	marks []copyMark // where the primary was, ascending in time and position
 	nodes map[protocol.NodeID]copyOf
+	// lacking has, for each replica that has reached no mark, the time of the first one that it was seen to lack.
+	lacking map[protocol.NodeID]time.Time
 }
 
 // Primary takes a position that the primary had at some time, or later.
@@ -42,8 +45,8 @@ func (l *Losses) Primary(at time.Time, position protocol.Position) {
 
 // Replicas takes the last known positions of all replicas, also of those that are silent now.
 func (l *Losses) Replicas(all Positions) {
-	before := l.nodes
-	l.nodes = map[protocol.NodeID]copyOf{}
+	before, lacked := l.nodes, l.lacking
+	l.nodes, l.lacking = map[protocol.NodeID]copyOf{}, map[protocol.NodeID]time.Time{}
 	for id, position := range all {
 		node := before[id]
 		if position.Compare(node.position) < 0 { // it has lost data
@@ -55,8 +58,19 @@ func (l *Losses) Replicas(all Positions) {
 			}
 		}
 		node.position = position
-		l.nodes[id] = node
+		if l.nodes[id] = node; node.reached.IsZero() && len(l.marks) > 0 {
+			l.lacking[id] = cmp.Or(lacked[id], l.marks[len(l.marks)-1].at)
+		}
 	}
+}
+
+// AtLeast returns the time whose commits a replica is known to lack, if Of knows no upper bound, and otherwise 0.
+// Of knows none for a replica that was behind when the observation began, and has not caught up to there.
+func (l *Losses) AtLeast(id protocol.NodeID, now time.Time) time.Duration {
+	if since, lacks := l.lacking[id]; lacks {
+		return now.Sub(since)
+	}
+	return 0
 }
 
 // Of returns the time whose commits a replica may lack, up to now, and false if that is unknown. The time is 0 if the

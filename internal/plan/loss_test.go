@@ -2,6 +2,7 @@ package plan
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -58,5 +59,21 @@ func TestLossesOfALongLag(t *testing.T) {
 		if want := time.Duration(seconds-has) * time.Second; got < want || got > want*11/10 || len(l.marks) > maxLossMarks {
 			t.Fatalf("a lag of %v is taken for %v, with %d marks", want, got, len(l.marks))
 		}
+	}
+}
+
+// An observer that starts while a replica is stuck knows no upper bound. It still notices that the replica is behind.
+func TestLossOfAReplicaThatWasAlwaysBehind(t *testing.T) {
+	var l Losses
+	began := time.Unix(1000, 0)
+	observe := func(second int, replica protocol.LSN) time.Duration {
+		now := began.Add(time.Duration(second) * time.Second)
+		l.Primary(now, protocol.Position{Timeline: 1, LSN: 100}) // it is idle
+		l.Replicas(Positions{4: {Timeline: 1, LSN: replica}})
+		return l.AtLeast(4, now)
+	}
+	got := []time.Duration{observe(0, 7), observe(40, 8), observe(41, 100), observe(50, 0), observe(52, 0)}
+	if want := []time.Duration{0, 40 * time.Second, 0, 0, 2 * time.Second}; !slices.Equal(got, want) {
+		t.Errorf("the replica lacks at least %v, want %v", got, want)
 	}
 }
