@@ -161,6 +161,7 @@ func TestModelOfMoves(t *testing.T) {
 		"a witness that stays":    {first: 0b100011, second: 0b111000, witnesses: 0b100000},
 		"a node in maintenance":   {first: 0b000111, second: 0b111000, drained: 0b001000},
 		"the primary's vote goes": {first: 0b011111, second: 0b011110},
+		"added voters leave":      {first: 0b011111, second: 0b000111},
 	} {
 		r.voters, r.up, r.calm, r.orders, r.faults = r.first, bothSites, true, 2, 2
 		var violation string

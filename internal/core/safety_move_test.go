@@ -1,0 +1,75 @@
+package core
+
+import (
+	"context"
+	"maps"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// idleUpgrader lets a node accept an order to upgrade. No rig carries one out.
+type idleUpgrader struct{}
+
+func (idleUpgrader) Upgrade(context.Context, upgrade.Task, upgrade.Order) (upgrade.Result, error) {
+	return upgrade.Result{}, errInjected
+}
+
+// An upgrade counts on the voters and the primary that it began with, and a move changes both.
+func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
+	inRig(t, func(r *rig) {
+		for _, h := range r.hosts {
+			h.contents.Store(&failover.Contents{ID: "a"})
+		}
+		time.Sleep(time.Second)
+		r.must(r.primary.inspector.commitDatabase())
+		h, ctx, request := r.replica, r.Context(), upgrade.Request{Version: 18}
+		h.Upgrades.db = idleUpgrader{}
+		h.Roster.introduce(ctx, time.Second)
+		staying, risky := ids{r.primary.id, h.id}, MemberOptions{AcceptRisk: true}
+
+		_, err := h.Upgrades.Begin(ctx, request)
+		r.must(err)
+		r.refused(h.Members.Move(ctx, staying, risky), "an upgrade of the database is under way")
+		r.refused(h.Members.Add(ctx, r.third.id, MemberOptions{Replica: true, AcceptRisk: true}), "an upgrade")
+		canceled, err := h.Upgrades.Cancel(ctx)
+		r.must(err)
+		canceled.Nodes = nil // all have finished
+		r.commit(factCommand(upgradeKey, canceled))
+
+		r.must(h.Members.Move(ctx, staying, risky))
+		_, err = h.Upgrades.Begin(ctx, request)
+		r.refused(err, "the cluster moves")
+		move := h.env.state().Move()
+		move.Done = true
+		r.commit(fsm.MoveCommand(move))
+		_, err = h.Upgrades.Begin(ctx, request)
+		r.must(err)
+	})
+}
+
+// All nodes keep all of their log for a node that a recovery has given up, until an operator removes it.
+func TestLogIsKeptForALostNode(t *testing.T) {
+	inRig(t, func(r *rig) {
+		keptFor := func(want map[protocol.NodeID]protocol.LSN) {
+			t.Helper()
+			for _, h := range []*host{r.primary, r.replica} {
+				r.must(h.Replicas.watch())
+				if got := h.Replicas.needs(); !maps.Equal(got, want) {
+					t.Errorf("node %d keeps the log for %v, want %v", h.id, got, want)
+				}
+			}
+		}
+		lost := fsm.MemberChange{NodeID: 9, Removed: true, Replica: true, Lost: 1004}
+		r.commit(fsm.MemberChangeCommand(lost))
+		keptFor(map[protocol.NodeID]protocol.LSN{9: 0})
+		r.must(r.primary.Members.order(r.Context(), plan.Order{Change: fsm.MemberChange{NodeID: 9}, Removes: true}))
+		time.Sleep(time.Second)
+		keptFor(nil)
+	})
+}
