@@ -160,6 +160,17 @@ func TestPledgedNodeTakesNoPart(t *testing.T) {
 	})
 }
 
+// The followers of a pledged leader may not have heard of the recovery. It must not keep them in the old cluster.
+func TestPledgedLeaderSendsNothing(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h := r.primary
+		r.must(h.Recoverer.storePledge(custody.Pledge{Epoch: 1004, Index: 9999}))
+		if h.Consensus.Raft().Barrier(time.Second).Error() == nil {
+			r.Error("a majority has got an entry of the pledged node")
+		}
+	})
+}
+
 // A snapshot can be older than the return of a node, which may lead by now.
 func TestLostNodeIsHeardWhenItHasReturned(t *testing.T) {
 	inRig(t, func(r *rig) {
