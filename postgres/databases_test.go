@@ -135,6 +135,26 @@ func TestPrimaryWithoutALibraryNamesABetterNode(t *testing.T) {
 	c.expectNoComplaint(2, "owner")
 }
 
+// From version 18 on, an extension whose functions name $libdir may be installed in dynamic_library_path.
+func TestExtensionInTheLibraryPath(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "")
+	library := filepath.Join(c.must(1, "SELECT setting FROM pg_config WHERE name = 'PKGLIBDIR'")[0][0], "plpgsql.so")
+	for _, db := range c.nodes {
+		c.configure(db.server.Node, "dynamic_library_path = '"+db.server.Dir+":$libdir'")
+	}
+	c.give(library, "apart.so", 1, 2)
+	c.untilAnswer(1, "SHOW dynamic_library_path", c.nodes[0].server.Dir+":$libdir")
+	c.must(1, `CREATE FUNCTION f() RETURNS language_handler AS 'apart', 'plpgsql_call_handler' LANGUAGE C;
+		UPDATE pg_proc SET probin = '$libdir/apart' WHERE proname = 'f'`)
+	if c.nodes[0].server.Programs().Major < 18 {
+		c.untilWarning(2, `cannot load the library "$libdir/apart"`)
+		return
+	}
+	c.untilFault(3, `cannot load the library "apart"`) // that is a fault only if another node does better
+	c.expectNoComplaint(2, "apart")
+}
+
 func TestWarningsAboutCollations(t *testing.T) {
 	c := withLocale(t, 1, 3)
 	c.must(1, `CREATE COLLATION public.rare (locale = 'xx_XX.utf8', version = '0.1');

@@ -23,7 +23,7 @@ postgres-versions: bin/testreport ## the same with each directory of programs in
 		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres ./internal/proxy || exit 1; done
 
 # The tests that depend most on the version.
-postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|CopiesSlots|OnlyPolls|MajorUpgrade|Differential|Snapshot
+postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|CopiesSlots|OnlyPolls|MajorUpgrade|Differential|Snapshot|LibraryPath
 postgres-short: postgres-versions
 
 PGMAJORS ?= 15 16 17 18
