@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -26,6 +27,7 @@ type jobCall struct {
 	node     protocol.NodeID
 	token    uint64
 	ctx      context.Context
+	began    time.Time
 	returned bool
 	overlaps bool // the previous call had not returned at its start
 }
@@ -54,7 +56,7 @@ func newJobCluster(t *testing.T, nodes int, change func(*Config), job func(conte
 func (c *jobCluster) open(cfg Config) {
 	node, err := Open(c.t.Context(), cfg, WhileLeading(func(ctx context.Context, token uint64) error {
 		c.mu.Lock()
-		i, call := len(c.calls), jobCall{node: cfg.NodeID, token: token, ctx: ctx}
+		i, call := len(c.calls), jobCall{node: cfg.NodeID, token: token, ctx: ctx, began: time.Now()}
 		if i > 0 {
 			last := c.calls[i-1]
 			if call.overlaps = !last.returned; last.token >= token || last.ctx.Err() == nil {
@@ -94,22 +96,37 @@ func (c *jobCluster) running(after uint64) (last jobCall) {
 }
 
 func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
-	c := newJobCluster(t, 3, nil, func(ctx context.Context) error {
-		<-ctx.Done()
-		time.Sleep(300 * time.Millisecond) // its last work takes longer than a handover
-		return ctx.Err()
-	})
-	first := c.running(0)
-	to := first.node%3 + 1
-	if err := c.nodes[first.node].Switchover(c.context(), to); err != nil {
-		t.Fatal(err)
+	finish := make(chan struct{})
+	defer close(finish)
+	c := newJobCluster(t, 3, func(cfg *Config) { cfg.DrainTimeout = MaxDrainTimeout },
+		func(ctx context.Context) error { <-ctx.Done(); <-finish; return ctx.Err() })
+	// end lets a job work on after its context has ended, for more commits than a handover takes.
+	end := func(call jobCall, how func(*Node) error) jobCall {
+		t.Helper()
+		node, ended := c.nodes[call.node], make(chan error, 1)
+		go func() { ended <- how(node) }()
+		await(t, "the end of the job's context", func() bool { return call.ctx.Err() != nil })
+		for range 10 {
+			if _, err := c.nodes[call.node%3+1].Propose(c.context(), command.Noop{}); err != nil {
+				t.Fatal(err)
+			}
+			if step := node.core.Driver.Status().Handover; !strings.Contains(step, "draining") {
+				t.Fatalf("the handover does not wait for the job: %q", step)
+			}
+		}
+		finish <- struct{}{}
+		if err := <-ended; err != nil {
+			t.Fatal(err)
+		}
+		return c.running(call.token)
 	}
-	second := c.running(first.token)
+	first := c.running(0)
+	to, ctx := first.node%3+1, c.context()
+	second := end(first, func(n *Node) error { return n.Switchover(ctx, to) })
 	if second.node != to || second.overlaps {
 		t.Errorf("after the switchover to node %d: %+v", to, second)
 	}
-	c.stop(second.node)
-	if third := c.running(second.token); third.overlaps {
+	if third := end(second, (*Node).Close); third.overlaps {
 		t.Errorf("after Close: %+v", third)
 	}
 }
@@ -141,14 +158,16 @@ func TestStuckJobMakesWay(t *testing.T) {
 
 func TestFailingJobMovesOnAndBacksOff(t *testing.T) {
 	c := newJobCluster(t, 3, nil, func(context.Context) error { return errors.New("no luck") })
-	await(t, "a call on another node", func() bool {
-		calls := c.history()
-		return slices.ContainsFunc(calls, func(call jobCall) bool { return call.node != calls[0].node })
-	})
-	time.Sleep(2 * time.Second) // a node waits longer after its second failure
-	calls := c.history()
-	if len(calls) > 9 {
-		t.Errorf("the job was called %d times", len(calls))
+	await(t, "a third call on some node", func() bool { return len(c.history()) > 2*len(c.nodes) })
+	calls, began := c.history(), map[protocol.NodeID][]time.Time{}
+	for _, call := range calls {
+		if before := began[call.node]; len(before) >= 2 && call.began.Sub(before[len(before)-1]) < 2*time.Second {
+			t.Errorf("node %d has not waited after its second failure: %v, then %v", call.node, before, call.began)
+		}
+		began[call.node] = append(began[call.node], call.began)
+	}
+	if len(began) == 1 {
+		t.Errorf("only node %d has called the job", calls[0].node)
 	}
 	var journal string
 	for _, r := range c.nodes[calls[0].node].Journal(0) {

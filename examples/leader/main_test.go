@@ -7,9 +7,11 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"math/rand/v2"
+	"io/fs"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -142,6 +144,38 @@ func (c *copies) next(after time.Time, above uint64) step {
 	}
 }
 
+var storedTerm = regexp.MustCompile(`term": ?(\d+)`)
+
+// termIn returns the highest term in the files with a name.
+func (c *copies) termIn(name string) (highest int) {
+	c.must(filepath.WalkDir(c.dir, func(path string, _ fs.DirEntry, _ error) error {
+		if filepath.Base(path) == name {
+			text, _ := os.ReadFile(path) // it may be being replaced
+			for _, found := range storedTerm.FindAllSubmatch(text, -1) {
+				term, _ := strconv.Atoi(string(found[1]))
+				highest = max(highest, term)
+			}
+		}
+		return nil
+	}))
+	return highest
+}
+
+// freezeUntilTermIn freezes the leader until another copy has stored a later term in a file.
+func (c *copies) freezeUntilTermIn(name string) {
+	c.t.Helper()
+	leader, before := c.processes[c.next(time.Now(), 0).node].Process, c.termIn(name)
+	c.must(leader.Signal(syscall.SIGSTOP))
+	for limit, tick := time.After(patience), time.Tick(time.Millisecond); c.termIn(name) <= before; {
+		select {
+		case <-tick:
+		case <-limit:
+			c.t.Fatalf("no %s has had a term above %d for %v", name, before, patience)
+		}
+	}
+	c.must(leader.Signal(syscall.SIGCONT))
+}
+
 // judge returns an error unless the tokens rise with the time, and each belongs to one node.
 func judge(steps []step) error {
 	steps = slices.SortedFunc(slices.Values(steps), func(a, b step) int { return a.at.Compare(b.at) })
@@ -168,7 +202,7 @@ func TestJudgeFindsTwoLeaders(t *testing.T) {
 }
 
 // The leader of three copies is killed and frozen in turn. A frozen one wakes when its successor works, and must
-// not take another step. Further freezes last about as long as a lease.
+// not take another step. Further freezes end during the election, at about the end of the lease.
 func TestOneJobThroughKillsAndFreezes(t *testing.T) {
 	faults, err := strconv.Atoi(cmp.Or(os.Getenv(faultsEnv), "4"))
 	if err != nil || faults < 2 {
@@ -185,14 +219,11 @@ func TestOneJobThroughKillsAndFreezes(t *testing.T) {
 	for id := range 3 {
 		c.start(id + 1)
 	}
-	random := rand.New(rand.NewPCG(1, 2))
 	gaps := map[syscall.Signal][]time.Duration{}
 	for i := range faults {
 		if i%4 == 3 {
-			leader := c.processes[c.next(time.Now(), 0).node].Process
-			c.must(leader.Signal(syscall.SIGSTOP))
-			time.Sleep(time.Duration(120+random.IntN(180)) * time.Millisecond)
-			c.must(leader.Signal(syscall.SIGCONT))
+			c.freezeUntilTermIn("raft_state.json") // an election begins
+			c.freezeUntilTermIn("raft_log.jsonl")  // it is won, and the winner waits for the end of the lease
 		}
 		old, fault := c.next(time.Now(), 0), []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP}[i%2]
 		leader, began := c.processes[old.node].Process, time.Now()
