@@ -100,4 +100,7 @@ func TestInvalidSlotIsNotAdvanced(t *testing.T) {
 	if steps = append(steps, planCopies(v, nil, nil).statements...); !slices.Equal(steps, []string{dropSlot(member)}) {
 		t.Errorf("the steps are %q", steps)
 	}
+	if v.primary = true; !strings.Contains(v.risk(v.slots[1]), "invalidated") {
+		t.Errorf("a primary says of a user's slot: %q", v.risk(v.slots[1]))
+	}
 }

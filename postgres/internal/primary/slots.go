@@ -136,10 +136,13 @@ func planSlots(v slotView) (statements, warnings []string) {
 	return statements, warnings
 }
 
-// risk returns what a failover would do to the consumer of a primary's slot, or "".
+// risk returns what threatens the consumer of a primary's slot, now or in a failover, or "".
 func (v slotView) risk(s slot) string {
 	switch {
 	case !v.primary || !s.ofUser():
+	case s.invalid:
+		return "PostgreSQL has invalidated the slot " + s.name + ", so it keeps no WAL for its consumer: drop it, and set " +
+			"the consumer up again; the server's log has the cause"
 	case s.logical && (!s.failover || !v.syncs):
 		return "the logical slot " + s.name + " is lost in a failover: to keep it takes PostgreSQL 17 or later, a slot " +
 			"with the option failover, and sync_replication_slots = on"
