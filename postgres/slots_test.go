@@ -100,6 +100,9 @@ func syncingCluster(t *testing.T, settings string) *cluster {
 	}
 	c := workingCluster(t, "wal_level = logical\nsync_replication_slots = on\nautovacuum = off\n"+settings)
 	c.must(1, "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)")
+	// PostgreSQL cannot copy a slot whose position is that of a snapshot in the WAL, which a checkpoint may write now.
+	inCommit := c.must(1, "SELECT pg_logical_emit_message(true, '', '')")[0][0]
+	c.must(1, "SELECT pg_replication_slot_advance('changes', '"+inCommit+"')")
 	return c
 }
 
