@@ -15,6 +15,7 @@ import (
 // The operator runs pg_upgrade on the primary's data, and empties the replicas. The status advises an adoption, not to
 // give that data up, and the advice works.
 func TestPostgresUpgradedByHand(t *testing.T) {
+	slow(t)
 	bin, err := postgres.FindBin()
 	if err != nil {
 		t.Skip(err)
