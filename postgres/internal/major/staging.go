@@ -175,7 +175,7 @@ func findPrograms(home *process.Home, o upgrade.Order) (process.Programs, error)
 	for _, bin := range candidates {
 		bin = filepath.Clean(bin)
 		var in process.Programs
-		err := process.CheckTrusted(bin)
+		err := process.CheckTrusted(bin, o.Programs != "")
 		if err == nil {
 			in, err = process.Find(bin)
 		}

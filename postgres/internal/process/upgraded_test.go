@@ -34,3 +34,27 @@ func TestUpgradeReplacesOnlyTheProgramsThatItKnew(t *testing.T) {
 		t.Errorf("the node uses programs that are gone: %v", err)
 	}
 }
+
+func TestProgramsOfOtherUsersAreRefused(t *testing.T) {
+	open := func(path string, mode os.FileMode) error { return os.Chmod(path, mode|0o777) }
+	for name, spoil := range map[string]func(top string) error{
+		"nothing":            func(string) error { return nil },
+		"the server":         func(top string) error { return open(top+"/real/postgres", 0) },
+		"another program":    func(top string) error { return open(top+"/bin/pg_upgrade", 0) },
+		"a sticky directory": func(top string) error { return open(top+"/bin", os.ModeSticky) },
+		"a link on the way":  func(top string) error { return open(top+"/between", 0) },
+		"the last directory": func(top string) error { return open(top+"/real", 0) },
+	} {
+		top := t.TempDir()
+		err := errors.Join(os.Chmod(top, 0o755), os.Mkdir(top+"/bin", 0o755), os.Mkdir(top+"/between", 0o755),
+			os.Mkdir(top+"/real", 0o755), os.WriteFile(top+"/real/postgres", nil, 0o700),
+			os.WriteFile(top+"/bin/pg_upgrade", nil, 0o700), os.Symlink("../between/link", top+"/bin/postgres"),
+			os.Symlink(top+"/real/postgres", top+"/between/link"), spoil(top))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := CheckTrusted(top+"/bin", true); (err == nil) != (name == "nothing") {
+			t.Errorf("others can change %s, and the check says: %v", name, err)
+		}
+	}
+}
