@@ -9,12 +9,17 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+// outdated reports whether a copy has the version of the database that an upgrade has replaced.
+func (f Facts) outdated(c Copy) bool {
+	return c.Database == f.Former && f.Another(c) && c.Refusal == ""
+}
+
 // Foreign returns an error if following the last primary would destroy data that only an operator may give up.
 func (f Facts) Foreign(id protocol.NodeID, c Copy) error {
 	why := f.foreign(c)
 	if why == "" {
 		return nil
-	} else if c.Database == f.Former && f.Another(c) && c.Refusal == "" {
+	} else if f.outdated(c) {
 		return fmt.Errorf("node %s lacks the new version of the database, and gets it by itself: see "+
 			"`aiondb-ha postgres upgrade`", id)
 	}
@@ -144,8 +149,8 @@ func (f Facts) Kept(id protocol.NodeID, c Copy) error {
 		return fmt.Errorf("node %s keeps data that is not the cluster's in a copy, and is being rewound", id)
 	}
 	err := f.Excluded(id, c)
-	if err == nil {
-		return nil
+	if err == nil || f.outdated(c) {
+		return err
 	}
 	why := f.lastCopy(id, c, f.Others, "")
 	if why == "" && f.Permit == nil && !f.hasSource() {
