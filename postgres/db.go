@@ -206,7 +206,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Remind: streams.Remind, Distances: &s.Distances,
 		Promoting: func() bool { now := r.Look(); return now.Primacy != nil && now.Phase == role.Promoting },
 		Starting:  func() bool { now := r.Look(); return now.Primacy != nil && now.Phase != role.HandingOver },
-		Sealed:    func() bool { return r.Look().Sealed.LSN != 0 },
+		Sealed:    db.upgrader.Sealed,
 		Logger:    s.Log}
 	if cfg.TrustListener {
 		host.Obey, host.Parcel = db.obey, db.upgrader.Manifest

@@ -129,8 +129,9 @@ func (u *Upgrader) fetch(ctx context.Context, o upgrade.Order) (*os.File, error)
 		return nil, err
 	}
 	var failures error
+	lost := false // a node that has had the manifest lacks it now
 	asked := map[protocol.NodeID]bool{home.Node: true}
-	for _, n := range append([]upgrade.Node{{ID: o.Source}}, o.Nodes...) {
+	for _, n := range append([]upgrade.Node{{ID: o.Source, Stage: upgrade.Ready}}, o.Nodes...) {
 		if asked[n.ID] || u.Peers.DialNode == nil {
 			continue
 		}
@@ -139,9 +140,10 @@ func (u *Upgrader) fetch(ctx context.Context, o upgrade.Order) (*os.File, error)
 			return file, nil
 		}
 		failures = errors.Join(failures, fmt.Errorf("node %s: %w", n.ID, err))
+		lost = lost || errors.Is(err, stream.ErrNoParcel) && (n.Stage == upgrade.Ready || n.Stage == upgrade.Finished)
 	}
 	err = fmt.Errorf("no node sends the list of the new files: %s", strings.ReplaceAll(fmt.Sprint(failures), "\n", "; "))
-	if errors.Is(failures, stream.ErrNoParcel) || failures == nil {
+	if lost || failures == nil {
 		err = fmt.Errorf("%w: %w", errStale, err)
 	}
 	return nil, errors.Join(err, file.Close())

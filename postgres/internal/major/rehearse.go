@@ -4,7 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -15,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
@@ -39,17 +42,44 @@ func (u *Upgrader) rehearse(ctx context.Context, o upgrade.Order) (notes []strin
 		return nil, err
 	}
 	// If the node's server is down at this moment, pg_upgrade must not start one on its data.
-	if err := b.pgUpgrade(ctx, u.Server.Port, []string{"max_connections", "0"}, "--check"); err != nil {
+	if err := b.pgUpgrade(ctx, u.Server.Port, []string{"max_connections", "0"}, "--check", "--retain"); err != nil {
+		if b.superuser != process.AdminRole && strings.Contains(err.Error(), "FATAL") { // the node has no rule for it
+			err = fmt.Errorf("%w. It must log in at the node's private socket as %q, who has created the database: "+
+				"`aiondb-ha postgres set pg_hba.0-upgrade='local all ROLE trust'` allows that", err, b.superuser)
+		}
 		return nil, err
 	}
 	if o.Source != home.Node {
 		return nil, clearData(home)
 	}
-	err = b.serve(ctx, func() (err error) { notes, err = u.restoreSchema(ctx, b); return err })
-	if err != nil || o.OnlyRehearse {
-		return notes, err
+	found := map[string][]string{"unicode": b.affectedByUnicode()}
+	if err := b.serve(ctx, func() error { return u.restoreSchema(ctx, b, found) }); err != nil {
+		return nil, err
 	}
+	notes = notesFor(b, u.Server.Port, found)
+	if o.OnlyRehearse {
+		return notes, nil
+	}
+	u.Role.Update(func(cur *role.Standing) { cur.Upgrading = true })
 	return notes, b.create(ctx)
+}
+
+// affectedByUnicode returns the relations of which the checks of pg_upgrade have only warned, and keeps that report.
+func (b *bench) affectedByUnicode() (names []string) {
+	reports, _ := fs.Glob(os.DirFS(b.dir), outputDir+"/*/unicode_dependent_rels.txt") // the pattern is valid
+	for _, report := range reports {
+		text, _ := b.in.Account.ReadFile(filepath.Join(b.dir, report))
+		var database string
+		for line := range strings.Lines(string(text)) {
+			if name, is := strings.CutPrefix(line, "In database: "); is {
+				database = strings.TrimSpace(name)
+			} else if _, name, is := strings.Cut(line, ") "); is { // after its OID
+				names = append(names, fmt.Sprintf("%q in %q", strings.TrimSpace(name), database))
+			}
+		}
+		_ = os.Rename(filepath.Join(b.dir, outputDir), b.home.Path(logDir)) // the note still has the first names
+	}
+	return names
 }
 
 // prepareBench removes what an earlier attempt has left, and makes an empty database of the new version.
@@ -102,8 +132,8 @@ func (b *bench) tryStart(ctx context.Context) error {
 }
 
 // restoreSchema does to the private server what pg_upgrade will do, with the schema of the node's running one. The
-// checks of pg_upgrade pass for some schemas that cannot be restored. It returns the notes for the operator.
-func (u *Upgrader) restoreSchema(ctx context.Context, b *bench) ([]string, error) {
+// checks of pg_upgrade pass for some schemas that cannot be restored. It adds names for the notes to found.
+func (u *Upgrader) restoreSchema(ctx context.Context, b *bench, found map[string][]string) error {
 	began, dump := time.Now(), b.home.Path(workDir+"/schema")
 	live := func(database string) string {
 		return session.Conninfo("host", u.Server.Dir, "port", strconv.Itoa(u.Server.Port), "user", b.superuser,
@@ -115,16 +145,15 @@ func (u *Upgrader) restoreSchema(ctx context.Context, b *bench) ([]string, error
 	options := []string{"--binary-upgrade", "--quote-all-identifiers", "--no-sync", "--no-tablespaces", "-f", dump,
 		"--lock-wait-timeout=" + strconv.FormatInt(pace.PatienceLong.Milliseconds(), 10)}
 	if err := b.run(ctx, "pg_dumpall", append(options, "--globals-only", "-d", live("postgres"))...); err != nil {
-		return nil, err
+		return err
 	}
 	if err := b.run(ctx, "psql", "-Xq", "-v", "ON_ERROR_STOP=1", "-f", dump, "-d", private("template1")); err != nil {
-		return nil, err
+		return err
 	}
 	databases, err := u.ask(ctx, "SELECT datname FROM pg_database WHERE datallowconn ORDER BY oid")
 	if err != nil {
-		return nil, err
+		return err
 	}
-	found := map[string][]string{}
 	for _, name := range slices.Concat(databases...) {
 		restore := []string{"--create", "--exit-on-error", "--no-tablespaces", "-d", private("template1")}
 		switch name { // initdb has made these two
@@ -142,7 +171,7 @@ func (u *Upgrader) restoreSchema(ctx context.Context, b *bench) ([]string, error
 			rows, err = b.query(ctx, name, askDatabase)
 		}
 		if err != nil {
-			return nil, fmt.Errorf("the schema of the database %q cannot be restored: %w", name, err)
+			return fmt.Errorf("the schema of the database %q cannot be restored: %w", name, err)
 		}
 		for _, row := range rows {
 			found[row[0]] = append(found[row[0]], fmt.Sprintf("%q in %q", row[1], name))
@@ -153,7 +182,7 @@ func (u *Upgrader) restoreSchema(ctx context.Context, b *bench) ([]string, error
 	for _, row := range rows {
 		found[row[0]] = append(found[row[0]], row[1])
 	}
-	return notesFor(b.home.Programs().Major, b.in, found), errors.Join(err, files.Remove(dump))
+	return errors.Join(err, files.Remove(dump))
 }
 
 // ask runs a query on the node's server, without a conversion of names.
@@ -170,6 +199,9 @@ func (u *Upgrader) ask(ctx context.Context, sql string) ([][]string, error) {
 const (
 	askDatabase = `SELECT 'extension', name FROM pg_available_extensions WHERE installed_version <> default_version;
 	SELECT 'unlogged', oid::regclass FROM pg_class WHERE relpersistence = 'u' AND relkind = 'r';
+	SELECT DISTINCT 'search', indexrelid::regclass FROM pg_index JOIN pg_opclass c ON c.oid = ANY (indclass), pg_database
+		WHERE datname = current_database() AND datlocprovider <> 'c'
+		AND (opcname LIKE '%trgm%' OR opcintype = 'tsvector'::regtype);
 	SELECT 'subscription', subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 		WHERE datname = current_database()`
 	askServer = `SELECT slot_type, slot_name FROM pg_replication_slots
@@ -180,14 +212,19 @@ const (
 // maxNamed bounds the names in a note.
 const maxNamed = 10
 
-// notesFor returns what an operator has to do after an upgrade from a version. found has names by their subject.
-func notesFor(from int, to process.Programs, found map[string][]string) []string {
-	analyze := "--analyze-in-stages"
-	if to.Major >= 18 { // it keeps most of them
+// notesFor returns what an operator has to do after an upgrade. found has names by their subject.
+func notesFor(b *bench, port int, found map[string][]string) []string {
+	from, analyze, search := b.home.Programs().Major, "--analyze-in-stages", ""
+	if b.in.Major >= 18 { // it keeps most of them
 		analyze += " --missing-stats-only"
 	}
-	all := []string{fmt.Sprintf("statistics are missing, so queries may be slow: on the primary, run %s --all %s",
-		files.ShellWord(to.Bin+"/vacuumdb"), analyze)}
+	if from < 18 && b.in.Major >= 18 {
+		search = "text search and pg_trgm now follow the locale provider of the database, so these indexes can miss " +
+			"rows with letters beyond ASCII: %s. Run REINDEX for all indexes of those kinds"
+	}
+	all := []string{fmt.Sprintf("statistics are missing, so queries may be slow: on the primary, as the user %s, run "+
+		"%s -h %s -p %d -U %s --all %s", b.in.Account.Name, files.ShellWord(b.in.Bin+"/vacuumdb"),
+		files.ShellWord(b.home.Dir), port, process.AdminRole, analyze)}
 	logical, subscription := "these logical slots are lost: %s. Create them again, and let their consumers start anew",
 		"these subscriptions are disabled, and have lost their tables and positions: %s. Create them again"
 	if from >= 17 {
@@ -196,6 +233,10 @@ func notesFor(from int, to process.Programs, found map[string][]string) []string
 	}
 	for _, note := range [][2]string{
 		{"extension", "these extensions have newer versions: %s. Run ALTER EXTENSION with UPDATE for each"},
+		{"search", search},
+		{"unicode", "the new version of Unicode can change the case and class of letters in the expressions of these " +
+			"relations: %s. Rebuild the indexes and views, and check the constraints and partitions. " +
+			strings.ReplaceAll(b.home.Path(logDir), "%", "%%") + " has the list"},
 		{"archive", "no older backup can replay the new WAL%s: take a base backup. If the archive accepts only one " +
 			"database, tell it first, as with `pgbackrest stanza-upgrade`"},
 		{"logical", logical},

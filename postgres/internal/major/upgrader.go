@@ -83,8 +83,15 @@ func (u *Upgrader) seal(ctx context.Context, o upgrade.Order) (end protocol.Posi
 	return end, nil
 }
 
+// Sealed reports whether other nodes must get no WAL from this one. That also holds for a source that was restarted:
+// pg_upgrade has written WAL after the stop, and a replica that had this could no longer be linked.
+func (u *Upgrader) Sealed() bool {
+	now := u.Role.Look()
+	return now.Sealed.LSN != 0 || now.Primacy == nil && files.Exists(u.Server.Path(stagingFile))
+}
+
 func (u *Upgrader) unseal() {
-	u.Role.Update(func(cur *role.Standing) { cur.Sealed = protocol.Position{} })
+	u.Role.Update(func(cur *role.Standing) { cur.Upgrading, cur.Sealed = false, protocol.Position{} })
 	u.Role.Wake.Ring()
 }
 

@@ -114,7 +114,8 @@ func (g *Gate) Run() {
 // round observes, and carries out planGate. obstacle names a slot of the operator that the gate waits for.
 func (g *Gate) round(ctx context.Context) (pause time.Duration, obstacle string, _ error) {
 	now, p := g.Role.Look(), g.Server.Current()
-	if now.Primacy == nil || now.Phase == role.Promoting || p == nil || p == g.plain || !p.Launch.Gated() || !p.Ready() {
+	if now.Primacy == nil || now.Phase == role.Promoting || p == nil || p == g.plain || !p.Launch.Gated() ||
+		!p.Ready() && !now.Upgrading { // see awaitDecoding
 		g.refusal = ""
 		return pace.Poll, "", nil
 	}

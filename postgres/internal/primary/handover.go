@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
+	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -90,10 +92,15 @@ func (h *Handover) StopWrites(ctx context.Context) error {
 	})
 	h.Usher.AwaitHandover(ctx, now.Primacy.Epoch, now.Planned.To) // clients go on meanwhile
 	senders := drainer{h.Quick}.endSessions(ctx, now.Primacy.Quorum, now.Planned.DrainEnds)
+	limit := decide.Flow(StopWritesLimit, h.Server.Distances.To())
+	if now.Upgrading {
+		h.awaitDecoding(ctx)
+		limit += h.Server.Distances.To().Work()
+	}
 	watching, stop := context.WithCancel(h.Role.Life)
 	var watcher sync.WaitGroup
 	watcher.Go(func() { h.hurryShutdown(watching, now, senders) })
-	inTime := h.Server.Stop(process.FastShutdown, decide.Flow(StopWritesLimit, h.Server.Distances.To()))
+	inTime := h.Server.Stop(process.FastShutdown, limit)
 	stop()
 	if watcher.Wait(); !inTime {
 		h.Server.Log.Warn("PostgreSQL did not shut down in time for the switchover, and was stopped at once")
@@ -104,25 +111,54 @@ func (h *Handover) StopWrites(ctx context.Context) error {
 	return nil
 }
 
-// hurryShutdown keeps a shutdown from waiting for a receiver of WAL or an archive that has stalled, until ctx ends.
-func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders []backend) {
-	s, began := h.Server, time.Now()
-	var consumers []*os.Process // unlike an ID, a Process never means a later process
-	for _, b := range senders {
-		if s.Names().Node(now.Primacy.Quorum, b.name) != protocol.NoNode {
-			continue
+// askDecoding has a row for each logical consumer that is connected: whether it was sent all WAL.
+const askDecoding = `SELECT s.sent_lsn >= pg_current_wal_flush_lsn() FROM pg_stat_get_wal_senders() s
+	JOIN pg_get_replication_slots() r ON r.active_pid = s.pid WHERE r.slot_type = 'logical' AND NOT r.temporary`
+
+// awaitDecoding waits until the logical consumers were sent all WAL, because pg_upgrade carries no other slot over. The
+// shutdown asks them to confirm it, but it also ends the Gate, which is always a little behind.
+func (h *Handover) awaitDecoding(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, h.Server.Distances.To().Work())
+	defer cancel()
+	rows, _ := h.Quick.Query(ctx, session.Forever, askDecoding) // after any error, pg_upgrade decides
+	if len(rows) == 0 || h.Server.Programs().Major < 17 {
+		return
+	}
+	_, err := h.Quick.Query(ctx, session.Forever, "CHECKPOINT") // it flushes the aborts of the drain
+	for err == nil {
+		if rows, err = h.Quick.Query(ctx, session.Forever, askDecoding); err != nil ||
+			!slices.ContainsFunc(rows, func(r []string) bool { return r[0] != "t" }) {
+			return
 		}
-		if p, err := os.FindProcess(b.pid); err == nil {
+		err = role.Sleep(ctx, pace.PollBusy)
+	}
+}
+
+// hurryShutdown keeps a shutdown from waiting for a receiver of WAL or an archive that has stalled, until ctx ends.
+// Before an upgrade it lets the shutdown wait for all nodes, because one that lacks the last record needs a full copy.
+func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders []backend) {
+	s, began, grace := h.Server, time.Now(), pace.PatienceBrief
+	if now.Upgrading {
+		grace = decide.Flow(pace.PatienceShort, s.Distances.To())
+	}
+	var consumers, awaited []*os.Process // unlike an ID, a Process never means a later process
+	for _, b := range senders {
+		switch p, err := os.FindProcess(b.pid); {
+		case err != nil:
+		case now.Upgrading && strings.HasPrefix(b.name, stream.MemberPrefix):
+			awaited = append(awaited, p)
+		case s.Names().Node(now.Primacy.Quorum, b.name) == protocol.NoNode:
 			consumers = append(consumers, p)
 		}
 	}
+	runs := func(p *os.Process) bool { return p.Signal(syscall.Signal(0)) == nil }
 	for sent, flowed := h.Usher.Taken(), began; role.Sleep(ctx, pace.Tick) == nil; {
-		if time.Since(began) >= pace.PatienceBrief { // for backups, logical consumers and other standbys
+		if time.Since(began) >= grace { // for backups, logical consumers and other standbys
 			for _, p := range consumers { // again and again, because its farewell can block on the same full socket
 				_, _ = p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT) // an error means that it has ended
 			}
 		}
-		if more := h.Usher.Taken(); more != sent {
+		if more := h.Usher.Taken(); more != sent || slices.ContainsFunc(awaited, runs) {
 			sent, flowed = more, time.Now()
 		}
 		// A server that starts again as primary waits for its checkpoint, because a recovery would take longer.

@@ -77,6 +77,8 @@ type Standing struct {
 	Foreign string         // why following target would destroy data that the cluster has not written
 	Trouble error          // of the follower's last step
 
+	// Upgrading means that this primary has rehearsed an upgrade, after which nobody can get the rest of its WAL.
+	Upgrading bool
 	// Sealed is where an upgrade has stopped this primary, or zero. Nobody starts the server meanwhile.
 	Sealed protocol.Position
 }
