@@ -78,9 +78,11 @@ postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint;
 MAJOR_MB ?= 1000,5000
 
 .PHONY: postgres-major
-postgres-major: $(call pgbin,18)postgres ## upgrade to PostgreSQL 18 with MAJOR_MB=1000,5000 of data, and with a kill at each step
+postgres-major: $(call pgbin,18)postgres $(call pgbin,17)postgres ## upgrade to PostgreSQL 18 with MAJOR_MB=1000,5000 of data, and with a kill at each step
 	AIONDB_E2E_SLOW=1 AIONDB_TEST_PG_NEXT=$(<D) $(GO) test -count=1 -timeout 3h -v -run '^TestMajor' ./internal/lab/e2e \
 		-major-mb=$(MAJOR_MB) -major-kills $(TESTFLAGS)
+	AIONDB_TEST_PG_BIN=$(call pgbin,17) AIONDB_TEST_PG_NEXT=$(<D) $(GO) test -count=1 -v -run '^TestMajorSlots$$' \
+		./internal/lab/e2e -major-kills
 
 .PHONY: bench-postgres
 bench-postgres: build ## measure with pgbench what a node costs PostgreSQL; BENCHFLAGS=-proxy: what the proxy costs

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -20,6 +21,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres"
@@ -33,6 +35,13 @@ var (
 	majorSizes = flag.String("major-mb", "", "two sizes of the database for TestMajorPause, in MB, such as 1000,5000")
 	majorKills = flag.Bool("major-kills", false, "run TestMajorKills")
 )
+
+// beyondCI skips a test unless one of those flags is given.
+func beyondCI(t *testing.T) {
+	if *majorSizes == "" && !*majorKills {
+		t.Skip("takes a minute: make postgres-major")
+	}
+}
 
 // gateScript stands in for a program of the new version. It waits while its command line matches the pattern in a file.
 const gateScript = `#!/bin/sh
@@ -67,6 +76,11 @@ func majorOf(t *testing.T, bin string) int {
 }
 
 func startMajor(t *testing.T, megabytes int, settings ...string) *majorCluster {
+	return prepareMajor(t, localcluster.Config{}, megabytes, settings...).withClients()
+}
+
+// prepareMajor returns the cluster without clients. Each spare machine has a replica without a vote.
+func prepareMajor(t *testing.T, cfg localcluster.Config, megabytes int, settings ...string) *majorCluster {
 	installed, _ := postgres.FindBin()
 	installed, later := cmp.Or(os.Getenv("AIONDB_TEST_PG_BIN"), installed), os.Getenv(nextBinEnv)
 	if installed == "" || later == "" || majorOf(t, installed) >= majorOf(t, later) {
@@ -84,9 +98,16 @@ func startMajor(t *testing.T, megabytes int, settings ...string) *majorCluster {
 		script := fmt.Sprintf(gateScript, m.home+"/gate", filepath.Join(later, name))
 		m.must(errors.Join(os.Remove(m.newBin+"/"+name), os.WriteFile(m.newBin+"/"+name, []byte(script), 0o755)))
 	}
-	m.Cluster = newClusterWith(t, localcluster.Config{Engine: engines.Postgres, Dir: filepath.Join(m.home, "c"),
-		Env: append(slices.Clone(patient), "AIONDB_HA_PG_BIN="+m.bin)})
+	cfg.Engine, cfg.Dir, cfg.OwnSessions = engines.Postgres, filepath.Join(m.home, "c"), true
+	cfg.Env = append(slices.Clone(patient), "AIONDB_HA_PG_BIN="+m.bin)
+	m.Cluster = newClusterWith(t, cfg)
 	m.must(m.StartAll())
+	for range cfg.Spares {
+		m.whole()
+		n, err := m.Join()
+		m.must(err)
+		m.until("the replica joins", func() bool { return cli(t, m.Node(1), "node", "add", "--replica", n.Addr).code == 0 })
+	}
 	m.sql(`create role app login password 'secret'`)
 	m.sql(`create database app owner app`)
 	for _, setting := range append(settings, "archive_mode=on") {
@@ -105,13 +126,19 @@ func startMajor(t *testing.T, megabytes int, settings ...string) *majorCluster {
 		m.inApp(m.whole(), fmt.Sprintf("insert into bulk select g, repeat(md5(g::text), 31) from generate_series(%d, %d) g",
 			at*rowsInMB+1, min(at+batch, megabytes)*rowsInMB))
 	}
+	return m
+}
+
+// withClients starts the proxy, an idle session and a writer, which end with the present test.
+func (m *majorCluster) withClients() *majorCluster {
+	t := m.t
 	m.address = startProxy(t, m.Cluster, "--wait", "2m")
 	conn, err := pgx.Connect(within(t, time.Minute), m.connString("pgx", true))
 	m.must(err)
 	t.Cleanup(func() { conn.PgConn().Conn().Close() })
 	_, err = conn.Exec(t.Context(), "set app.tenant = 'a'")
 	m.must(err)
-	m.idle, m.writers = []*pgx.Conn{conn}, []*rowWriter{startPgxWriter(t, "pgx", m.connString("pgx", true))}
+	m.idle, m.writers = []*pgx.Conn{conn}, []*rowWriter{startPgxWriter(t, t.Name(), m.connString("pgx", true))}
 	m.awaitWrites()
 	return m
 }
@@ -123,26 +150,70 @@ func (m *majorCluster) addTablespace() {
 	m.query(conn, "set allow_in_place_tablespaces = on")
 	m.query(conn, "create tablespace space owner app location ''")
 	link := "pg_tblspc/" + m.query(conn, "select oid from pg_tablespace where spcname = 'space'")[0][0]
-	for _, n := range m.Nodes() {
+	nodes := m.DataNodes()
+	for _, n := range nodes {
 		m.until("each node has the tablespace and the settings", func() bool {
 			found, _ := filepath.Glob(filepath.Join(n.PostgresDir(), "data", link, "PG_*"))
-			return len(found) > 0 && len(m.sqlOn(n.ID, "select from pg_file_settings where name = 'archive_command'")) > 0
+			set, _ := m.ask(n.ID, "select 1 from pg_file_settings where name = 'archive_command'")
+			return len(found) > 0 && len(set) > 0
 		})
 		m.sqlOn(n.ID, "alter system set allow_in_place_tablespaces = on") // the primary restarts when it hands over
 	}
-	for _, n := range m.Nodes() {
-		_, err := m.Terminate(n.ID, time.Minute)
-		m.must(err)
-	}
+	m.stop()
 	move := func(n localcluster.Node, name, place string) {
 		path := filepath.Join(n.PostgresDir(), "data", name)
 		m.must(errors.Join(os.Rename(path, place), os.Symlink(place, path)))
 	}
-	for _, n := range m.Nodes() {
+	for _, n := range nodes {
 		move(n, link, fmt.Sprint(m.home, "/space", n.ID))
 	}
-	move(m.Node(3), "pg_wal", m.home+"/wal3")
+	move(nodes[len(nodes)-1], "pg_wal", m.home+"/wal")
 	m.must(m.StartAll())
+}
+
+// stop ends all nodes, and the primary last, so that nobody takes over.
+func (m *majorCluster) stop() {
+	primary, count := m.whole(), protocol.NodeID(len(m.Nodes()))
+	for i := range count {
+		_, err := m.Terminate((primary+i)%count+1, time.Minute)
+		m.must(err)
+	}
+}
+
+// keep copies the files of all nodes and the archive. The function that it returns starts the cluster anew from them.
+func (m *majorCluster) keep() (restore func()) {
+	m.stop()
+	kept := postgresHome(m.t)
+	paths, _ := filepath.Glob(m.home + "/space*")
+	paths = append(paths, m.home+"/wal", m.home+"/archive")
+	for _, n := range m.Nodes() {
+		paths = append(paths, n.DataDir)
+	}
+	clone := func(from, to string) {
+		if out, err := exec.Command("cp", "-a", from, to).CombinedOutput(); err != nil {
+			m.t.Fatalf("cp: %v: %s", err, out)
+		}
+	}
+	for _, path := range paths {
+		clone(path, kept)
+	}
+	return func() {
+		for _, n := range m.Nodes() {
+			if m.Running(n.ID) {
+				m.must(m.Kill(n.ID))
+			}
+		}
+		m.until("the servers end", func() bool {
+			running, _ := filepath.Glob(m.Dir() + "/*/postgres/data/postmaster.pid")
+			return len(running) == 0
+		})
+		for _, path := range paths {
+			m.must(os.RemoveAll(path))
+			clone(filepath.Join(kept, filepath.Base(path)), path)
+		}
+		m.must(m.StartAll())
+		m.whole()
+	}
 }
 
 func (m *majorCluster) inApp(id protocol.NodeID, query string) [][]string {
@@ -246,7 +317,7 @@ func (m *majorCluster) verify(version int, want [][]string) {
 	}
 	bin := map[int]string{m.old: m.bin, m.next: m.newBin}[version]
 	end := m.sql("select pg_current_wal_flush_lsn()")[0][0]
-	for _, n := range m.Nodes() {
+	for _, n := range m.DataNodes() {
 		m.until(fmt.Sprint("node ", n.ID, " replays all"), func() bool {
 			conn, err := n.ConnectPostgres(m.t.Context())
 			if err != nil {
@@ -258,7 +329,8 @@ func (m *majorCluster) verify(version int, want [][]string) {
 		})
 		state := m.inApp(n.ID, `select current_setting('server_version_num')::int / 10000, current_setting('archive_mode'),
 			current_setting('ssl'), current_setting('aiondb_guard.lease_file') <> '', count(*)
-			from (select unnest('{`+strings.Join(acked, ",")+`}'::int[]) except select n from written) lost`)
+			from (select unnest('{`+strings.Join(acked, ",")+`}'::int[])
+			except select n from written where client = '`+w.name+`') lost`)
 		if got, want := strings.Join(state[0], " "), fmt.Sprint(version, " on on t 0"); got != want {
 			m.t.Errorf("node %d has the version, archive, TLS, guard and lost rows %q, want %q", n.ID, got, want)
 		}
@@ -285,8 +357,13 @@ func (m *majorCluster) logged(id protocol.NodeID, text string) int {
 // upgrade runs the command, checks that it disturbs no session and copies no node, and returns the client's pause.
 func (m *majorCluster) upgrade() (time.Duration, result) {
 	m.t.Helper()
-	const copied = "copied the data of the primary"
-	copies := m.logged(1, copied) + m.logged(2, copied) + m.logged(3, copied)
+	copied := func() (count int) {
+		for _, n := range m.Nodes() {
+			count += m.logged(n.ID, "copied the data of the primary")
+		}
+		return count
+	}
+	copies := copied()
 	m.writers[0].takePause()
 	r := m.command(0, "postgres", "upgrade", strconv.Itoa(m.next))
 	m.awaitWrites()
@@ -297,7 +374,7 @@ func (m *majorCluster) upgrade() (time.Duration, result) {
 	if err := m.idle[0].QueryRow(within(m.t, time.Minute), "show app.tenant").Scan(&tenant); tenant != "a" {
 		m.t.Errorf("the idle session has the tenant %q: %v", tenant, err)
 	}
-	if m.logged(1, copied)+m.logged(2, copied)+m.logged(3, copied) > copies || strings.Contains(r.stdout, "copies") {
+	if copied() > copies || strings.Contains(r.stdout, "copies") {
 		m.t.Errorf("a node has copied the data:\n%s", r.stdout)
 	}
 	pause := m.writers[0].takePause()
@@ -308,7 +385,7 @@ func (m *majorCluster) upgrade() (time.Duration, result) {
 // A rehearsal finds what would fail, a cancel brings the old version back, and the upgrade then keeps rows, settings,
 // certificates and sessions. The new version fails over, rewinds, restarts and archives.
 func TestMajorVersion(t *testing.T) {
-	slow(t)
+	beyondCI(t)
 	m := startMajor(t, 2)
 	want, version := m.inApp(m.whole(), contents), strconv.Itoa(m.next)
 	key := filepath.Join(m.Node(2).PostgresDir(), "data", "operator.key")
@@ -341,6 +418,11 @@ func TestMajorVersion(t *testing.T) {
 	for _, topic := range []string{"no return", "vacuumdb", "amcheck", "base backup", "loose", "rm -r", "pg_bin"} {
 		if !strings.Contains(r.stderr+r.stdout, topic) {
 			t.Errorf("the command says nothing of %q", topic)
+		}
+	}
+	if advice := regexp.MustCompile(`run (\S+vacuumdb .*) \(node`).FindStringSubmatch(r.stdout); advice != nil {
+		if out, err := exec.Command("sh", "-c", advice[1]).CombinedOutput(); err != nil {
+			t.Errorf("%s: %v: %s", advice[1], err, out)
 		}
 	}
 	var again api.Upgrade
@@ -393,27 +475,102 @@ func TestMajorStaleReplica(t *testing.T) {
 	m.verify(m.next, want)
 }
 
-// A logical slot continues if pg_upgrade can carry it over. The command names each slot.
+// The command names each slot. From version 17 on, the consumer of a failover slot misses nothing, although clients
+// write until the stop, and the command names the indexes that depend on the builtin locale provider.
 func TestMajorSlots(t *testing.T) {
-	slow(t)
-	m := startMajor(t, 1, "wal_level=logical")
-	want, failover := m.inApp(m.whole(), contents), ""
-	if m.old >= 17 {
-		failover = ", failover => true"
+	beyondCI(t)
+	settings, failover := []string{"wal_level=logical"}, ""
+	if old := os.Getenv("AIONDB_TEST_PG_BIN"); old != "" && majorOf(t, old) >= 17 {
+		settings, failover = append(settings, "hot_standby_feedback=on", "sync_replication_slots=on"), ", failover => true"
 	}
-	m.sql("create table decoded (n int)")
+	m := prepareMajor(t, localcluster.Config{}, 1, settings...)
+	want, named := m.inApp(m.whole(), contents), []string{": backup", ": changes"}
+	m.inApp(m.whole(), "create index lowered on spaced (lower(t))")
 	m.sql("select pg_create_physical_replication_slot('backup', true)")
-	m.sql("select pg_create_logical_replication_slot('changes', 'test_decoding'" + failover + ")")
-	if _, r := m.upgrade(); !strings.Contains(r.stdout, ": backup") || !strings.Contains(r.stdout, ": changes") {
-		t.Error("the command does not name the slots")
+	m.inApp(m.whole(), "select pg_create_logical_replication_slot('changes', 'test_decoding'"+failover+")")
+	var hosts, ports []string
+	for _, n := range m.Nodes() {
+		hosts, ports = append(hosts, n.PostgresDir()), append(ports, strconv.Itoa(n.PostgresPort()))
+	}
+	consumer := exec.CommandContext(t.Context(), m.newBin+"/pg_recvlogical", "-S", "changes", "--start",
+		"-f", m.home+"/changes", "-d", "user=postgres dbname=app target_session_attrs=primary host="+
+			strings.Join(hosts, ",")+" port="+strings.Join(ports, ","))
+	m.must(consumer.Start())
+	t.Cleanup(func() { _ = consumer.Wait() })
+	if m.old == 17 {
+		named = append(named, `"public.lowered" in "app"`, `"public.spaced_t_idx" in "app"`)
+	}
+	direct := startPgxWriter(t, "direct", m.connString("pgx", false)) // the proxy holds its clients before the stop
+	_, r := m.withClients().upgrade()
+	direct.stop()
+	for _, name := range named {
+		if !strings.Contains(r.stdout, name) {
+			t.Errorf("the command does not name %s", name)
+		}
 	}
 	if m.old >= 17 {
-		m.sql("insert into decoded values (7)")
-		got := m.sql(`select data from pg_replication_slots, pg_logical_slot_get_changes(slot_name, null, null)
-			where slot_name = 'changes' and failover and data like 'table%'`)
-		if len(got) != 1 || got[0][0] != "table public.decoded: INSERT: n[integer]:7" {
-			t.Errorf("the slot sends %q", got)
+		m.handOver(m.whole())
+	}
+	if m.verify(m.next, want); m.old < 17 {
+		return
+	}
+	rows := m.inApp(m.whole(), "select quote_literal(client) || ' n[integer]:' || n from written")
+	m.until("the consumer has each row", func() bool {
+		text, _ := os.ReadFile(m.home + "/changes")
+		got := map[string]bool{}
+		for _, found := range regexp.MustCompile(`client\[text]:(.*)\n`).FindAllSubmatch(text, -1) {
+			got[string(found[1])] = true
 		}
+		return !slices.ContainsFunc(rows, func(row []string) bool { return !got[row[0]] })
+	})
+}
+
+// A replica without a vote is linked, although the last WAL takes two seconds to reach it. Failover is paused.
+func TestMajorFarReplica(t *testing.T) {
+	beyondCI(t)
+	m := prepareMajor(t, localcluster.Config{Spares: 1}, 1).withClients()
+	m.command(0, "pause")
+	want, source := m.inApp(m.whole(), contents), m.Node(m.whole())
+	u := m.begin(inRehearsal)
+	m.until("the replica has rehearsed", func() bool { return m.progress().Nodes[3].Stage == api.StageChecked })
+	pid, err := strconv.Atoi(m.sql("select pid from pg_stat_replication where application_name like '%node4'")[0][0])
+	m.must(err)
+	sender, err := os.FindProcess(pid)
+	m.must(err)
+	m.release()
+	m.until("the primary stops", func() bool {
+		text, err := os.ReadFile(source.PostgresDir() + "/data/postmaster.pid")
+		return err != nil || strings.Contains(string(text), "stopping")
+	})
+	if err := sender.Signal(syscall.SIGSTOP); err != nil {
+		t.Logf("the sender could not be held: %v", err)
+	}
+	time.AfterFunc(2*time.Second, func() { _ = sender.Signal(syscall.SIGCONT) })
+	if m.finished(u.ID) != m.next || m.logged(4, "linked the data") == 0 {
+		t.Fatalf("the replica was not linked: %+v", m.progress())
+	}
+	m.verify(m.next, want)
+}
+
+// With a witness, the only replica takes over when the source dies in the conversion. A second attempt succeeds.
+func TestMajorWitness(t *testing.T) {
+	beyondCI(t)
+	m := prepareMajor(t, localcluster.Config{Layout: layout.Layout{Witness: 3}}, 1).withClients()
+	want, u := m.inApp(m.whole(), contents), m.begin(afterLinks)
+	m.must(m.Kill(u.Source))
+	m.release()
+	m.awaitWrites()
+	m.must(m.Start(u.Source))
+	if m.finished(u.ID) != m.old {
+		t.Fatal("the upgrade has not gone back")
+	}
+	m.until("a write needs both copies again", func() bool {
+		counts, _ := m.ask(m.whole(), "select 1 from pg_stat_replication where sync_state <> 'async'")
+		return len(counts) > 0
+	})
+	m.awaitWrites()
+	if m.finished(m.begin("").ID) != m.next {
+		t.Fatal("the upgrade has gone back")
 	}
 	m.verify(m.next, want)
 }
@@ -440,10 +597,10 @@ func TestMajorPause(t *testing.T) {
 }
 
 // A node is killed at a step, and returns at once or when the others have gone on. The cluster ends with one version
-// and all rows.
+// and all rows. After an upgrade that has gone back, the next kill meets the same cluster.
 func TestMajorKills(t *testing.T) {
 	if !*majorKills {
-		t.Skip("takes half an hour: make postgres-major")
+		t.Skip("takes a quarter of an hour: make postgres-major")
 	}
 	staged := func(u api.Upgrade) bool { return u.Nodes[u.Source-1].Stage == api.StageReady }
 	steps := []struct {
@@ -457,12 +614,15 @@ func TestMajorKills(t *testing.T) {
 		{"switch", "", func(u api.Upgrade) bool { return u.Phase == api.UpgradeSwitched }},
 		{"done", "", func(u api.Upgrade) bool { return u.Phase == api.UpgradeDone }},
 	}
-	for _, step := range steps {
+	m := prepareMajor(t, localcluster.Config{}, 1)
+	want, restore, version := m.inApp(m.whole(), contents), m.keep(), 0
+	for i, step := range steps {
 		for _, who := range []string{"source", "source-away", "replica", "replica-away", "all"} {
-			t.Run(step.name+"/"+who, func(t *testing.T) {
-				m := startMajor(t, 1)
-				want := m.inApp(m.whole(), contents)
-				u := m.begin(step.at)
+			passed := t.Run(step.name+"/"+who, func(t *testing.T) {
+				if m.t = t; version != m.old {
+					restore()
+				}
+				u := m.withClients().begin(step.at)
 				m.until("the upgrade gets to its step", func() bool {
 					now := m.progress()
 					return step.when == nil || now.ID == u.ID && (step.when(now) || now.Phase == api.UpgradeDone)
@@ -481,8 +641,17 @@ func TestMajorKills(t *testing.T) {
 				for _, id := range victims {
 					m.must(m.Start(id))
 				}
-				m.verify(m.finished(u.ID), want)
+				version = m.finished(u.ID)
+				// From the stop on, each replica has the last checkpoint.
+				aside, _ := filepath.Glob(m.Dir() + "/*/postgres/data.discarded-*")
+				if i > 1 && (len(aside) > 0 || strings.Contains(m.progress().Failure, "its WAL ends at")) {
+					t.Errorf("a replica could not be linked: %v", aside)
+				}
+				m.verify(version, want)
 			})
+			if !passed {
+				return // the logs of the nodes end with the failure
+			}
 		}
 	}
 }
