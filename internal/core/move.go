@@ -99,6 +99,9 @@ func (m *Members) advanceMove() error {
 	case !p.Primary:
 		m.moveStep.store("")
 		return nil
+	case !lastUpgrade(m.state()).Ended(): // both were ordered in the same moment
+		m.moveStep.store("the move waits for the end of the upgrade of the database")
+		return nil
 	case !slices.Equal(m.driver.ConfirmedVoters(), p.Voters):
 		if m.moveStep.store(""); m.aim.epoch != p.Epoch { // otherwise the epoch is about to end
 			m.moveStep.store(fmt.Sprintf("the database of node %s waits for its first write quorum", p.Local))

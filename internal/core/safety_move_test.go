@@ -3,6 +3,7 @@ package core
 import (
 	"context"
 	"maps"
+	"strings"
 	"testing"
 	"time"
 
@@ -50,6 +51,13 @@ func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 		r.commit(fsm.MoveCommand(move))
 		_, err = h.Upgrades.Begin(ctx, request)
 		r.must(err)
+
+		move.Done = false // as if both were ordered in the same moment
+		r.commit(fsm.MoveCommand(move))
+		r.must(r.primary.Members.advanceMove())
+		if step := r.primary.Members.moveStep.load(); !strings.Contains(step, "the end of the upgrade") {
+			t.Errorf("the move goes on with the step %q", step)
+		}
 	})
 }
 

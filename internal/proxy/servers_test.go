@@ -73,7 +73,8 @@ func startServers() (pair serverPair, err error) {
 	cleanups = append(cleanups, func() { os.RemoveAll(home) })
 	if mutant := os.Getenv("MUTANT_OF_session.h"); mutant != "" { // the compiler's last argument is beside that file
 		script := "for last; do :; done; cp '" + mutant + `' "${last%/*}/session.h" && exec cc "$@"`
-		if err := errors.Join(os.WriteFile(home+"/cc", []byte(script), 0o600), os.Setenv("CC", "sh "+home+"/cc")); err != nil {
+		err := errors.Join(os.WriteFile(home+"/cc", []byte(script), 0o600), os.Setenv("CC", "sh "+home+"/cc"))
+		if err != nil {
 			return pair, err
 		}
 	}
