@@ -137,7 +137,10 @@ func (s *twoSites) loseSite(here, there []protocol.NodeID, round int) (d disaste
 
 	via := there[round%len(there)]
 	var plan result
-	await(t, "the plan", func() bool { plan = s.command(via, "recover"); return plan.code == 0 })
+	await(t, "the plan", func() bool { // a node that is still starting counts as lost
+		plan = s.command(via, "recover")
+		return plan.code == 0 && strings.Contains(plan.stdout, "nodes "+protocol.ListNodes(here)+"\n")
+	})
 	_, advice, _ := strings.Cut(plan.stdout, "with: aiondb-ha ")
 	epoch, began := s.load.Epoch(), time.Now()
 	r := s.command(via, append(strings.Fields(advice), "--json")...)
