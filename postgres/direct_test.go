@@ -203,7 +203,14 @@ func TestReasonsForTheRelay(t *testing.T) {
 	c.configure(3, "ssl = on")
 	c.must(1, "ALTER ROLE "+process.ReplicationRole+" PASSWORD 'it''s a secret'")
 	probe(c.addrs[2], "hot standby")
-	if now := c.must(2, receiverPID)[0][0]; now != receiver && !c.nodes[1].relay.Progress().Direct {
+	var rows [][]string
+	c.until("a receiver", func() error { // the stream may be moving, since nothing keeps it on the relay now
+		if rows = c.must(2, receiverPID); len(rows) == 0 {
+			return errors.New("there is none")
+		}
+		return nil
+	})
+	if now := rows[0][0]; now != receiver && !c.nodes[1].relay.Progress().Direct {
 		t.Errorf("the receiver %s has been replaced by %s", receiver, now)
 	}
 }
