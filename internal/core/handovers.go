@@ -13,8 +13,9 @@ import (
 // resignTimeout bounds how long Close prepares a handover, and how long it waits for another node to take over.
 const resignTimeout = 3 * pace.PollSlow
 
-// Handovers starts every handover that a node asks of its driver: for an operator, for a change of the timing, and at
-// the shutdown. The driver itself starts those that its planner decides, and drains for a new write quorum.
+// Handovers starts every handover that a node asks of its driver: for an operator, for a change of the timing, for a
+// major upgrade, and at the shutdown. The driver itself starts those that its planner decides, and drains for a new
+// write quorum.
 type Handovers struct{ *env }
 
 // start hands the primacy of this node over. While another handover runs, the error is failover.ErrBusy.
@@ -35,11 +36,19 @@ func (h *Handovers) Switchover(ctx context.Context, to protocol.NodeID) error {
 
 func (h *Handovers) resign() { h.driver.Resign(context.Background()) }
 
+// giveUp ends the primacy of this node in an epoch, without a successor.
+func (h *Handovers) giveUp(epoch protocol.Epoch, why error) { h.driver.GiveUp(epoch, why) }
+
+// afterDrain is like interrupt, but act does not run without a drain.
+func (h *Handovers) afterDrain(ctx context.Context, why string, act func(context.Context) error) error {
+	return h.driver.Interrupt(ctx, why, act)
+}
+
 // interrupt runs act, which ends the primacy of this node, after a drain. act also runs if there can be no drain,
 // unless another handover is in progress.
 func (h *Handovers) interrupt(ctx context.Context, why string, act func(context.Context) error) error {
 	ran := false
-	err := h.driver.Interrupt(ctx, why, func(ctx context.Context) error {
+	err := h.afterDrain(ctx, why, func(ctx context.Context) error {
 		ran = true
 		return act(ctx)
 	})

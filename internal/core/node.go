@@ -98,7 +98,8 @@ func Construct(cfg Config) *Parts {
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, reports: n.Reports, disk: n.Disk,
 		changes: make(chan func(context.Context))}
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer, timing: n.Timing}
-	n.Upgrades = &Upgrades{env: e, proposer: n.proposer, roster: n.Roster, reports: n.Reports, members: n.Members}
+	n.Upgrades = &Upgrades{env: e, proposer: n.proposer, roster: n.Roster, reports: n.Reports, members: n.Members,
+		handovers: n.Handovers}
 	n.Upgrades.db, _ = cfg.Database.(upgrade.Engine)
 	n.Replicas = &Replicas{env: e, roster: n.Roster, ledger: n.ledger}
 	if db, keeps := cfg.Database.(failover.LogKeeper); keeps {

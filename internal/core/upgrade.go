@@ -43,11 +43,12 @@ func heldByUpgrade(s *fsm.State) error {
 // concurrent use.
 type Upgrades struct {
 	*env
-	proposer *proposer
-	roster   *Roster
-	reports  *Reports
-	members  *Members
-	db       upgrade.Engine // nil: the database cannot be upgraded
+	proposer  *proposer
+	roster    *Roster
+	reports   *Reports
+	handovers *Handovers
+	members   *Members
+	db        upgrade.Engine // nil: the database cannot be upgraded
 
 	last   shared[*upgradeJob] // for halt
 	sealed shared[bool]        // the database is stopped until a later task, which needs a majority
@@ -321,7 +322,7 @@ func (u *Upgrades) sealing(paused context.Context) func(context.Context, upgrade
 		u.running.Go(func() {
 			err := failover.ErrBusy
 			for errors.Is(err, failover.ErrBusy) && pause(ctx, pace.PollBusy) {
-				err = u.driver.Interrupt(ctx, fmt.Sprint("the upgrade to version ", o.Version), act)
+				err = u.handovers.afterDrain(ctx, fmt.Sprint("the upgrade to version ", o.Version), act)
 			}
 			failed <- err
 		})
@@ -350,7 +351,7 @@ func (u *Upgrades) endEpoch(epoch protocol.Epoch) {
 		}
 	}
 	if u.serves(epoch) {
-		u.driver.GiveUp(epoch, errors.New("the upgrade has stopped its database"))
+		u.handovers.giveUp(epoch, errors.New("the upgrade has stopped its database"))
 	}
 }
 
