@@ -83,7 +83,7 @@ func (u *Upgrader) seal(ctx context.Context, o upgrade.Order) (end protocol.Posi
 	return end, nil
 }
 
-// Sealed reports whether other nodes must get no WAL from this one. That also holds for a source that was restarted:
+// Sealed reports whether other nodes must get no WAL from this one. That includes a source that was restarted:
 // pg_upgrade has written WAL after the stop, and a replica that had this could no longer be linked.
 func (u *Upgrader) Sealed() bool {
 	now := u.Role.Look()
