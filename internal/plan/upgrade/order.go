@@ -138,7 +138,7 @@ const (
 	Seal Task = "seal"
 	// Convert builds the new data on a sealed source, and returns New.
 	Convert Task = "convert"
-	// CatchUp waits until Order.Links holds for a replica, and fails if it never will.
+	// CatchUp waits until Order.Links accepts a replica, and fails if it never will.
 	CatchUp Task = "catch up"
 	// Link is CatchUp, and then builds the new data from the replica's own files and what a node that is Ready sends.
 	Link Task = "link"
