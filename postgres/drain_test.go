@@ -183,6 +183,29 @@ func stalledReceiversAreNotAwaited(c *cluster) {
 	}
 }
 
+// A change of the voters can take away a replica that the old write quorum needs, while another one is down.
+func TestStopWaitsForNoCommitWithoutAQuorum(t *testing.T) {
+	c := workingCluster(t, "")
+	db := c.nodes[0]
+	db.server.Distances.Use(func(protocol.NodeID) time.Duration { return time.Hour }) // so no wait ends by its limit
+	c.kill(2)
+	c.kill(3)
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "0")
+	conn, ctx, answer := c.client(), c.within(), make(chan error, 1)
+	go func() {
+		_, err := conn.Query(ctx, "INSERT INTO t VALUES (2)")
+		answer <- err
+	}()
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep'", "1")
+	check(t, db.PrepareHandover(ctx, failover.Handover{Progress: func(string) {}}))
+	if err := db.StopWrites(ctx); err != nil || ctx.Err() != nil {
+		t.Errorf("the stop has waited for the commit: %v, %v", err, ctx.Err())
+	}
+	if <-answer == nil {
+		t.Error("the commit was acknowledged")
+	}
+}
+
 // A server that archives completes its WAL file at the shutdown. Its last checkpoint must not remove that file while
 // the replicas still read it, also on a primary that has not made their slots yet.
 func TestHandoverKeepsTheLastWAL(t *testing.T) {

@@ -153,6 +153,9 @@ func (d drainer) endSessions(ctx context.Context, q protocol.WriteQuorum, drainE
 		} else if time.Until(limit) > commitLimit {
 			limit = time.Now().Add(commitLimit)
 		}
+		if d.hopeless(q, clients, senders) {
+			due, limit = clients, time.Now()
+		}
 		for _, pid := range d.endCertain(ctx, q, due, limit) {
 			ended[pid] = true
 		}
@@ -165,6 +168,18 @@ func (d drainer) endSessions(ctx context.Context, q protocol.WriteQuorum, drainE
 			return senders
 		}
 	}
+}
+
+// hopeless reports whether a commit waits for more nodes than are connected. A server that refuses new sessions also
+// refuses replicas, so a wait for that commit would only prolong the outage.
+func (d drainer) hopeless(q protocol.WriteQuorum, clients, senders []backend) bool {
+	s := d.quick.Server
+	connected := map[protocol.NodeID]bool{s.Node: true}
+	for _, b := range senders {
+		connected[s.Names().Node(q, b.name)] = true
+	}
+	delete(connected, protocol.NoNode)
+	return len(connected) < q.Copies && slices.ContainsFunc(clients, func(b backend) bool { return b.wait == "SyncRep" })
 }
 
 // endCertain ends those of the sessions whose verdict is certain, and returns their process IDs. It suspends them for
