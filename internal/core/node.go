@@ -102,9 +102,6 @@ func Construct(cfg Config) *Parts {
 		handovers: n.Handovers}
 	n.Upgrades.db, _ = cfg.Database.(upgrade.Engine)
 	n.Replicas = &Replicas{env: e, roster: n.Roster, ledger: n.ledger}
-	if db, keeps := cfg.Database.(failover.LogKeeper); keeps {
-		db.KeepLogFor(n.Replicas.needs)
-	}
 	n.Recoverer = &Recoverer{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer, upgrades: n.Upgrades}
 	n.membership = &membership{env: e, roster: n.Roster, ledger: n.ledger, timing: n.Timing, recoverer: n.Recoverer}
 
@@ -169,6 +166,9 @@ func (p *Parts) Connect() (*Node, error) {
 			driver.ClusterChanged()
 		}
 	})
+	if db, keeps := n.env.cfg.Database.(failover.LogKeeper); keeps { // last, because the database may ask at once
+		db.KeepLogFor(n.Replicas.needs)
+	}
 	return n, nil
 }
 

@@ -61,6 +61,28 @@ func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 	})
 }
 
+// eagerKeeper asks at once, as a database may whose own goroutines run before its node starts.
+type eagerKeeper struct {
+	failover.Database
+	asked *bool
+}
+
+func (db eagerKeeper) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LSN) {
+	*db.asked = len(replicas()) == 0
+}
+
+func TestDatabaseMayAskForItsReplicasAtOnce(t *testing.T) {
+	inRig(t, func(r *rig) {
+		cfg, asked := r.third.env.cfg, false
+		cfg.Database = eagerKeeper{cfg.Database, &asked}
+		n, err := New(cfg)
+		r.must(err)
+		if n.end(); !asked {
+			t.Error("the database has got no empty answer")
+		}
+	})
+}
+
 // All nodes keep all of their log for a node that a recovery has given up, until an operator removes it.
 func TestLogIsKeptForALostNode(t *testing.T) {
 	inRig(t, func(r *rig) {
