@@ -247,7 +247,9 @@ func (db *DB) Close() (err error) {
 		}
 		db.quick.Close()
 		db.chores.Close()
-		err = data.RemoveMemberSlots(db.server.Home)
+		if err = db.server.StopLeftover(); err == nil { // a backend outlives a killed postmaster, and may make a slot
+			err = data.RemoveMemberSlots(db.server.Home)
+		}
 	})
 	return err
 }

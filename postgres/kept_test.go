@@ -1,9 +1,12 @@
 package postgres
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -52,5 +55,32 @@ func TestNewSlotKeepsOldWAL(t *testing.T) {
 		if c.must(id+1, "CHECKPOINT"); !wal.Has(c.nodes[id].server.Data(), wal.LSNOrZero(at)) {
 			t.Errorf("node %d has removed the WAL at %s", id+1, at)
 		}
+	}
+}
+
+// A busy backend outlives a killed postmaster, and may be in the middle of making a slot when the node stops.
+func TestCloseEndsOrphansBeforeItRemovesSlots(t *testing.T) {
+	c := workingCluster(t, "")
+	data := c.nodes[1].server.Data()
+	conn, ended := c.hold(2, "SELECT 1"), make(chan struct{})
+	go func() {
+		defer close(ended)
+		_, _ = conn.Query(c.within(), "DO $$ BEGIN LOOP PERFORM pg_create_physical_replication_slot('aiondb_ha_node9'); "+
+			"PERFORM pg_drop_replication_slot('aiondb_ha_node9'); END LOOP; END $$")
+	}()
+	c.untilAnswer(2, "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO %' AND state = 'active'", "1")
+	defer func() {
+		check(t, c.nodes[1].server.StopLeftover())
+		<-ended
+	}()
+	for _, name := range []string{"aiondb_ha_node8", "aiondb_ha_node8.tmp"} { // a drop was cut short
+		check(t, os.MkdirAll(filepath.Join(data, "pg_replslot", name, "state"), 0o700))
+	}
+	c.kill(2)
+	if left := process.OfServer(data); len(left) > 0 {
+		t.Errorf("the processes %v outlive the node", left)
+	}
+	if slots, _ := filepath.Glob(filepath.Join(data, "pg_replslot", "*")); len(slots) > 0 {
+		t.Errorf("the slots %q outlive the node", slots)
 	}
 }

@@ -202,11 +202,14 @@ func physicalSlots(data string) []string {
 
 func removeSlots(paths []string) (err error) {
 	for _, path := range paths {
-		gone := path + ".tmp" // PostgreSQL removes such a directory, and does not start with half a slot
-		if failed := files.Rename(path, gone); failed != nil {
-			return failed
+		// PostgreSQL removes such a directory, and does not start with half a slot. A crash may have left one.
+		gone := strings.TrimSuffix(path, ".tmp") + ".tmp"
+		if err = errors.Join(err, os.RemoveAll(gone)); path != gone {
+			if failed := files.Rename(path, gone); failed != nil {
+				return errors.Join(err, failed)
+			}
+			err = errors.Join(err, os.RemoveAll(gone))
 		}
-		err = errors.Join(err, os.RemoveAll(gone))
 	}
 	return err
 }
