@@ -186,6 +186,9 @@ func (d disaster) judge(t *testing.T, engine engines.Engine, data map[string]str
 	return gone
 }
 
+// statusPace is the time between two requests for the status of a whole cluster.
+const statusPace = 200 * time.Millisecond
+
 // returnSite repairs the link, starts the lost nodes, and follows the advice of the status at via.
 func (s *twoSites) returnSite(d disaster, via protocol.NodeID) {
 	t, began := s.t, time.Now()
@@ -197,8 +200,7 @@ func (s *twoSites) returnSite(d disaster, via protocol.NodeID) {
 	}
 	for _, id := range d.lost {
 		var last api.Status
-		if !holdsWithin(t, postgresPatience, func() bool {
-			time.Sleep(100 * time.Millisecond) // a status of six nodes takes the processor from them
+		if !holdsAtPace(t, postgresPatience, statusPace, func() bool {
 			last, _ = s.API(via).Status(within(t, patience))
 			return slices.ContainsFunc(last.Warnings, func(w string) bool {
 				return strings.Contains(w, "its log ends at") && strings.Contains(w, "node discard "+id.String())
@@ -314,8 +316,7 @@ func TestMajorRecovery(t *testing.T) {
 			for _, id := range lost {
 				m.must(m.Start(id))
 			}
-			m.until("the others return", func() bool {
-				time.Sleep(100 * time.Millisecond) // a status takes the processor from the nodes
+			if !holdsAtPace(t, postgresPatience, statusPace, func() bool {
 				status, _ := m.API(left).Status(within(t, patience))
 				for _, id := range lost {
 					if strings.Contains(strings.Join(status.Warnings, "\n"), "node discard "+id.String()) {
@@ -323,7 +324,9 @@ func TestMajorRecovery(t *testing.T) {
 					}
 				}
 				return len(status.Replicas) == 2 && keepsUp(status.Replicas[0]) && keepsUp(status.Replicas[1])
-			})
+			}) {
+				t.Fatalf("the others do not return; the upgrade is %+v", m.progress())
+			}
 			if version := m.finished(u.ID); version != m.old {
 				t.Fatalf("the cluster has version %d", version)
 			}

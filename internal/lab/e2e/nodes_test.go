@@ -104,9 +104,15 @@ func await(t *testing.T, what string, condition func() bool) {
 // holdsWithin reports whether a condition becomes true within d.
 func holdsWithin(t *testing.T, d time.Duration, condition func() bool) bool {
 	t.Helper()
+	return holdsAtPace(t, d, pollEvery, condition)
+}
+
+// holdsAtPace is holdsWithin for a condition whose evaluation takes the processor from the nodes.
+func holdsAtPace(t *testing.T, d, every time.Duration, condition func() bool) bool {
+	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
-	for tick := time.Tick(pollEvery); !condition(); {
+	for tick := time.Tick(every); !condition(); {
 		select {
 		case <-tick:
 		case <-ctx.Done():
