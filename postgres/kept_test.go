@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -69,6 +70,10 @@ func TestCloseEndsOrphansBeforeItRemovesSlots(t *testing.T) {
 			"PERFORM pg_drop_replication_slot('aiondb_ha_node9'); END LOOP; END $$")
 	}()
 	c.untilAnswer(2, "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO %' AND state = 'active'", "1")
+	// The busy backend may notice the death of its postmaster in time. A suspended one cannot.
+	pid, err := c.hold(2, "SELECT 1").Query(c.within(), "SELECT pg_backend_pid()")
+	check(t, err)
+	check(t, syscall.Kill(process.Number(pid[0][0]), syscall.SIGSTOP))
 	defer func() {
 		check(t, c.nodes[1].server.StopLeftover())
 		<-ended
