@@ -6,7 +6,9 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/internal/durable"
 )
@@ -38,16 +40,30 @@ func Rename(from, to string) error {
 // List returns the paths in dir whose names have a prefix and a suffix, sorted. A missing directory is
 // empty. Unlike filepath.Glob, it works for any name of dir.
 func List(dir, prefix, suffix string) (paths []string, err error) {
-	entries, err := os.ReadDir(dir)
+	names, err := Names(dir, func(name string) bool {
+		return strings.HasPrefix(name, prefix) && strings.HasSuffix(name, suffix)
+	})
 	if errors.Is(err, os.ErrNotExist) {
 		return nil, nil
 	}
-	for _, e := range entries {
-		if strings.HasPrefix(e.Name(), prefix) && strings.HasSuffix(e.Name(), suffix) {
-			paths = append(paths, filepath.Join(dir, e.Name()))
-		}
+	for _, name := range names {
+		paths = append(paths, filepath.Join(dir, name))
 	}
 	return paths, err
+}
+
+// Names returns the wanted names in dir, sorted. The others cost little, which matters in pg_wal: it may have tens of
+// thousands of files, and a failover reads it often.
+func Names(dir string, wanted func(name string) bool) ([]string, error) {
+	f, err := os.OpenFile(dir, os.O_RDONLY|syscall.O_DIRECTORY, 0)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	names, err := f.Readdirnames(0)
+	names = slices.DeleteFunc(names, func(name string) bool { return !wanted(name) })
+	slices.Sort(names)
+	return names, err
 }
 
 // Head returns the first size bytes of a file.

@@ -59,12 +59,10 @@ func Open(data string) (Dir, error) {
 
 // timelines returns the timelines that have WAL files, ascending.
 func (w Dir) timelines() (found []protocol.Epoch, err error) {
-	entries, err := os.ReadDir(w.Path)
-	for _, e := range entries { // sorted by name, and the timeline comes first
-		if segmentName.MatchString(e.Name()) {
-			t, _ := strconv.ParseUint(e.Name()[:8], 16, 32) // it has matched
-			found = append(found, protocol.Epoch(t))
-		}
+	names, err := files.Names(w.Path, segmentName.MatchString)
+	for _, name := range names { // sorted, and the timeline comes first
+		t, _ := strconv.ParseUint(name[:8], 16, 32) // it has matched
+		found = append(found, protocol.Epoch(t))
 	}
 	return slices.Compact(found), err
 }
@@ -256,23 +254,29 @@ func (w Dir) File(timeline protocol.Epoch, lsn protocol.LSN) string {
 // TimelinesAfter returns the timelines after t that have a history file with contents,
 // ascending.
 func (w Dir) TimelinesAfter(t protocol.Epoch) ([]protocol.Epoch, error) {
-	names, err := files.List(w.Path, "", ".history")
-	if err != nil {
+	names, err := files.Names(w.Path, func(name string) bool { return timelineOfHistory(name) > t })
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
 	var found []protocol.Epoch
 	for _, name := range names {
-		id, err := strconv.ParseUint(strings.TrimSuffix(filepath.Base(name), ".history"), 16, 32)
-		if err != nil || protocol.Epoch(id) <= t {
-			continue
-		}
-		if used, err := hasHistory(name); err != nil {
+		if used, err := hasHistory(filepath.Join(w.Path, name)); err != nil {
 			return nil, err
 		} else if used {
-			found = append(found, protocol.Epoch(id))
+			found = append(found, timelineOfHistory(name))
 		}
 	}
 	return found, nil
+}
+
+// timelineOfHistory returns the timeline in the name of a history file, or 0 for any other name.
+func timelineOfHistory(name string) protocol.Epoch {
+	if digits, is := strings.CutSuffix(name, ".history"); is {
+		if id, err := strconv.ParseUint(digits, 16, 32); err == nil {
+			return protocol.Epoch(id)
+		}
+	}
+	return 0
 }
 
 // remove removes the files of timelines.
