@@ -70,7 +70,7 @@ func (t *Tracker) End() (End, error) {
 	if err != nil {
 		return End{}, err
 	}
-	found, err := t.search(max(control.Checkpoint, t.last.start)+1, protocol.MaxLSN)
+	found, timelines, err := t.search(max(control.Checkpoint, t.last.start)+1, protocol.MaxLSN)
 	if err != nil {
 		return End{}, err
 	}
@@ -78,7 +78,7 @@ func (t *Tracker) End() (End, error) {
 		return End{}, fmt.Errorf("the WAL in %s ends before the last checkpoint at %s", t.dir.Path,
 			FormatLSN(control.Checkpoint))
 	}
-	if err := t.dir.checkSizes(found); err != nil {
+	if err := t.dir.checkSizes(found, timelines); err != nil {
 		return End{}, err
 	}
 	t.last = found
@@ -87,9 +87,17 @@ func (t *Tracker) End() (End, error) {
 
 // checkSizes fails if the WAL seems to end because a file is cut short. PostgreSQL gives each file its full size before
 // it uses it, so such a file may have had records that this node has confirmed.
-func (w Dir) checkSizes(end End) error {
-	later, err := w.TimelinesAfter(end.Timeline)
-	for _, timeline := range append(later, end.Timeline) {
+func (w Dir) checkSizes(end End, timelines []protocol.Epoch) error {
+	for _, timeline := range timelines {
+		if timeline < end.Timeline {
+			continue
+		} else if timeline > end.Timeline {
+			if used, err := hasHistory(w.HistoryFile(timeline)); err != nil && !errors.Is(err, os.ErrNotExist) {
+				return err
+			} else if !used {
+				continue
+			}
+		}
 		for _, lsn := range []protocol.LSN{end.LSN - 1, end.LSN - 1 + protocol.LSN(w.SegmentSize)} {
 			name := w.File(timeline, lsn)
 			if info, err := os.Stat(name); err == nil && info.Size() < int64(w.SegmentSize) { //nolint:gosec // at most 1 GB
@@ -97,7 +105,7 @@ func (w Dir) checkSizes(end End) error {
 			}
 		}
 	}
-	return err
+	return nil
 }
 
 // Flushed returns the end of the last whole record up to lsn, which the server has flushed in an epoch.
@@ -113,7 +121,7 @@ func (t *Tracker) Flushed(epoch protocol.Epoch, lsn protocol.LSN) (found End, er
 	case epoch == t.last.Timeline:
 		found, err = t.read(t.last.Lineage, lsn, lsn)
 	default:
-		found, err = t.search(lsn, lsn)
+		found, _, err = t.search(lsn, lsn)
 	}
 	if err == nil && found.Compare(t.last.Position) > 0 {
 		t.last = found
@@ -135,17 +143,16 @@ func (t *Tracker) Unchanged(epoch protocol.Epoch) (End, bool) {
 	return t.last, r.load(t.last.LSN-1) && r.read(t.last.LSN, t.last.start).end == 0 && r.err == nil
 }
 
-// search returns the latest end of all timelines. The newest one need not have it: a replica that
-// changes its timeline receives its last segment again from the start.
-func (t *Tracker) search(reached, limit protocol.LSN) (best End, err error) {
+// search returns the timelines that have WAL files, and the latest end of all. The newest one need not have it: a
+// replica that changes its timeline receives its last segment again from the start.
+func (t *Tracker) search(reached, limit protocol.LSN) (best End, timelines []protocol.Epoch, err error) {
 	if t.dir.SegmentSize == 0 {
 		if t.dir, err = Open(t.data); err != nil {
-			return best, err
+			return best, nil, err
 		}
 	}
-	timelines, err := t.dir.timelines()
-	if err != nil {
-		return best, err
+	if timelines, err = t.dir.timelines(); err != nil {
+		return best, nil, err
 	}
 	for _, timeline := range slices.Backward(timelines) {
 		if timeline < best.Timeline {
@@ -155,17 +162,17 @@ func (t *Tracker) search(reached, limit protocol.LSN) (best End, err error) {
 		if errors.Is(err, os.ErrNotExist) { // to PostgreSQL, such a timeline has no parents
 			lineage = protocol.Lineage{{Epoch: timeline, End: protocol.MaxLSN}}
 		} else if err != nil {
-			return best, err
+			return best, nil, err
 		}
 		found, err := t.read(lineage, reached, limit)
 		if err != nil {
-			return best, err
+			return best, nil, err
 		}
 		if found.Compare(best.Position) > 0 {
 			best = found
 		}
 	}
-	return best, nil
+	return best, timelines, nil
 }
 
 // read returns the end of one lineage. Without a limit, nobody has said that it is flushed.

@@ -1,10 +1,8 @@
 package wal
 
 import (
-	"path/filepath"
 	"strconv"
 
-	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -15,13 +13,11 @@ func Oldest(data string) protocol.LSN {
 	if err != nil {
 		return oldest
 	}
-	paths, _ := files.List(w.Path, "", "") // after an error there are none
-	for _, path := range paths {
-		if name := filepath.Base(path); segmentName.MatchString(name) {
-			high, _ := strconv.ParseUint(name[8:16], 16, 32) // the name has only digits
-			low, _ := strconv.ParseUint(name[16:], 16, 32)
-			oldest = min(oldest, protocol.LSN(high<<32+low*w.SegmentSize))
-		}
+	names, _ := w.segments() // after an error there are none
+	for _, name := range names {
+		high, _ := strconv.ParseUint(name[8:16], 16, 32) // the name has only digits
+		low, _ := strconv.ParseUint(name[16:], 16, 32)
+		oldest = min(oldest, protocol.LSN(high<<32+low*w.SegmentSize))
 	}
 	return oldest
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
@@ -129,6 +130,22 @@ func TestRecycledFilesOfAnAbandonedTimelineAreNoWAL(t *testing.T) {
 		if got, err := NewTracker(data).End(); err != nil || got.Timeline != 3 || int(got.LSN) != end {
 			t.Errorf("seed %d: %v, %v; want 3/%d", seed, got.Position, err, end)
 		}
+	}
+}
+
+// A recovery leaves a thousand history files, and a failover asks for the end every few milliseconds.
+func TestEndReadsOnlyTheHistoriesOfTimelinesWithFiles(t *testing.T) {
+	data := t.TempDir()
+	wal, ends := writeWAL(rand.New(rand.NewPCG(1, 0)))
+	w, end := storeWAL(t, data, 1, wal[:ends[1]], testSegment), protocol.LSN(ends[1])
+	check(t, os.Mkdir(w.HistoryFile(2), 0o700)) // nobody can read that
+	check(t, os.WriteFile(w.File(3, end-1), nil, 0o600))
+	if got, err := NewTracker(data).End(); err != nil || got.LSN != end {
+		t.Errorf("with a file that PostgreSQL ignores: %v, %v; want %d", got.Position, err, end)
+	}
+	check(t, os.WriteFile(w.HistoryFile(3), []byte("1\t"+FormatLSN(end)+"\n"), 0o600))
+	if _, err := NewTracker(data).End(); err == nil || !strings.Contains(err.Error(), "has only 0 of") {
+		t.Errorf("with a short file of the next timeline: %v", err)
 	}
 }
 

@@ -37,15 +37,12 @@ type Dir struct {
 // Open learns the size of the WAL files of a database, which it keeps for ever, from their headers.
 func Open(data string) (Dir, error) {
 	w := Dir{Path: filepath.Join(data, "pg_wal")}
-	names, err := files.List(w.Path, "", "")
-	if err != nil {
+	names, err := w.segments()
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return w, err
 	}
 	for _, name := range names {
-		if !segmentName.MatchString(filepath.Base(name)) {
-			continue
-		}
-		head, err := files.Head(name, longPageHeader)
+		head, err := files.Head(filepath.Join(w.Path, name), longPageHeader)
 		if err != nil || binary.NativeEndian.Uint32(head[pageSizeAt:]) != PageSize {
 			continue // not used yet, or just recycled
 		}
@@ -57,9 +54,12 @@ func Open(data string) (Dir, error) {
 	return w, fmt.Errorf("%s has no WAL file with pages of %d bytes", w.Path, PageSize)
 }
 
+// segments returns the names of the WAL files, sorted.
+func (w Dir) segments() ([]string, error) { return files.Names(w.Path, segmentName.MatchString) }
+
 // timelines returns the timelines that have WAL files, ascending.
 func (w Dir) timelines() (found []protocol.Epoch, err error) {
-	names, err := files.Names(w.Path, segmentName.MatchString)
+	names, err := w.segments()
 	for _, name := range names { // sorted, and the timeline comes first
 		t, _ := strconv.ParseUint(name[:8], 16, 32) // it has matched
 		found = append(found, protocol.Epoch(t))
