@@ -364,6 +364,7 @@ func (m *majorCluster) upgrade() (time.Duration, result) {
 		return count
 	}
 	copies := copied()
+	m.awaitWrites() // the first read of a table puts all its pages into the WAL, and commits wait behind them
 	m.writers[0].takePause()
 	r := m.command(0, "postgres", "upgrade", strconv.Itoa(m.next))
 	m.awaitWrites()
