@@ -36,8 +36,9 @@ const (
 	// maxMissedPings is how many of them in a row a postmaster may leave unanswered: about ten seconds. They
 	// are counted, not timed, because a node that was suspended has not asked.
 	maxMissedPings = int32(2 * pace.Patience / (faultAfter - faultAfter%PingEvery + PingEvery))
-	// maxLockedOut is how many samples may find that commits wait while a lock holds up logins: about five seconds.
-	maxLockedOut = int(pace.Patience / pace.Poll)
+	// lockoutAfter is how long commits may wait while a lock holds up logins. Like the wait of any primary that cannot
+	// commit, it grows with distance. It is counted in samples, so that a pause of the machine does not use it up.
+	lockoutAfter = pace.PatienceShort
 
 	// TryLoginLocks fails with LockNotAvailable if new sessions would wait. The planner locks the indexes too.
 	TryLoginLocks = "SET LOCAL lock_timeout = 1; SELECT FROM pg_authid LIMIT 0; SELECT FROM pg_database LIMIT 0; " +
@@ -77,7 +78,7 @@ type Monitor struct {
 	confirmed protocol.LSN
 	received  protocol.LSN
 	way       string
-	lockedOut int // see maxLockedOut
+	lockedOut int // see lockoutAfter
 	flush     flushWatch
 	advance   advanceWatch
 	replay    ReplayWatch
@@ -232,7 +233,7 @@ func (m *Monitor) Sample(ctx context.Context) {
 	if err == nil && !rests {
 		_, err = m.Quick.Query(ctx, pace.Poll, TryLoginLocks)
 	}
-	m.breakLockout(now.Primacy, flows || fed.After(m.flowed), err)
+	m.breakLockout(now.Primacy, flows || fed.After(m.flowed), err, v.distance)
 	at := time.Now()
 	if flows || !v.ready { // a new role starts no new period of grace
 		m.flowed, m.counted = at, at
@@ -262,12 +263,13 @@ func (m *Monitor) Sample(ctx context.Context) {
 // breakLockout ends a primacy whose replicas cannot log in because of a lock. A commit keeps its locks while it
 // waits for those replicas, and PostgreSQL does not see that deadlock. Cancelling the commit would show it to
 // clients without a quorum.
-func (m *Monitor) breakLockout(p *role.Primacy, flows bool, login error) {
+func (m *Monitor) breakLockout(p *role.Primacy, flows bool, login error, d pace.Distance) {
 	switch {
 	case p == nil || flows || login == nil:
 		m.lockedOut = 0
 	case pgwire.Code(login) == LockNotAvailable:
-		if m.lockedOut++; m.lockedOut == maxLockedOut {
+		if m.lockedOut++; m.lockedOut >= int(decide.Flow(lockoutAfter, d)/pace.Poll) {
+			m.lockedOut = 0
 			p.Fail(errors.New("commits wait for replicas, and a lock on a system catalog keeps those from logging in"))
 		}
 	}
