@@ -133,10 +133,10 @@ func (c *cluster) crowd(m *host, perCore int, rng *rand.Rand) {
 // are not the product's, so they must not be what fails.
 const farPatience = 5 * time.Second
 
-// patience returns how long a client or the model database waits, if near is enough without a layout.
+// patience returns how long a client or the model database waits, if near is enough without a layout or a lag.
 func (c *cluster) patience(near time.Duration) time.Duration {
 	if c.links == nil {
-		return near
+		return near + c.net.lagTrip()
 	}
 	return max(near, farPatience)
 }
