@@ -77,7 +77,7 @@ type Outcome struct {
 	FloorNode protocol.NodeID
 	// PassedOver is the voter in Config.PassedOver with the best position above the
 	// candidate's, NoNode if there is none. If no quorum grants without it, only
-	// this voter can win.
+	// this voter or another of Ballot.Ahead can win.
 	PassedOver protocol.NodeID
 	Granted    []protocol.NodeID // sorted, including the candidate
 	Answered   int               // voters that have reported their position, including the candidate
@@ -167,6 +167,17 @@ func (e *Ballot) Unreachable(now time.Time, id protocol.NodeID) {
 
 // Tick evaluates the ballot at now. Call it at the latest at Deadline.
 func (e *Ballot) Tick(now time.Time) { e.evaluate(now) }
+
+// Ahead returns the voters that have answered with a better position than the candidate's, ascending.
+func (e *Ballot) Ahead() (ahead []protocol.NodeID) {
+	for id, v := range e.voters {
+		if v.standing == better {
+			ahead = append(ahead, id)
+		}
+	}
+	slices.Sort(ahead)
+	return ahead
+}
 
 // Deadline returns when the next Tick is due: at the end of the grace once a quorum
 // has answered, otherwise at the end of the ballot.

@@ -137,8 +137,9 @@ func (o *Orchestrator) judgeBallot() {
 		o.ballot = nil
 		o.ballotLost(outcome)
 	default: // Timeout, InsufficientNodes: the epoch is not spent
+		needed := o.nextInTurn(outcome.PassedOver, o.ballot.Ahead())
 		o.ballot = nil
-		o.noQuorum(outcome)
+		o.noQuorum(outcome, needed)
 	}
 }
 
@@ -157,13 +158,26 @@ func (o *Orchestrator) ballotLost(outcome election.Outcome) {
 	o.offer(better, fmt.Sprintf("node %d is ahead", better))
 }
 
-func (o *Orchestrator) noQuorum(outcome election.Outcome) {
+// nextInTurn returns which of the passed-over voters that are ahead gets the next offer: the one whose last offer is
+// oldest, and among equals the best. The best may be unable to commit, while another has every acknowledged write too.
+func (o *Orchestrator) nextInTurn(best protocol.NodeID, ahead []protocol.NodeID) protocol.NodeID {
+	next, unfit := best, append(o.rules.NeverPrimary(), o.prepared.Unelectable...)
+	for _, id := range ahead {
+		_, own := o.memory.Offers(o.now, id)
+		_, other := o.memory.Offers(o.now, next)
+		if best != protocol.NoNode && !slices.Contains(unfit, id) && own.Before(other) {
+			next = id
+		}
+	}
+	return next
+}
+
+func (o *Orchestrator) noQuorum(outcome election.Outcome, needed protocol.NodeID) {
 	o.failedBallots++
 	granted := fmt.Sprintf("%d of %d needed votes, from %s",
 		len(outcome.Granted), outcome.Needed, listed(outcome.Granted))
 	o.emit(Event{Name: EventElectionFailed, Epoch: o.epoch,
 		Detail: fmt.Sprintf("not promoted: %s; %v", granted, outcome.Result)})
-	needed := outcome.PassedOver
 	switch {
 	case needed == protocol.NoNode:
 		o.rest(o.backoff(o.failedBallots), "no quorum: "+granted+"; asking again", plan{do: resumePrepare})

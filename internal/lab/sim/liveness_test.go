@@ -157,6 +157,8 @@ func TestStalledNodeMakesWay(t *testing.T) {
 			"8.333s isolate p 146ms; 9.6145s ail p 2 forever; 12.8835s ail 3 1 forever",
 		"the best successor is slow to take over": "nodes=3 seed=1798301146361 snapshots limited replog joining; " +
 			"3.305s cut 3 1 1.348s; 3.473s crash f 6.916s; 5.425s crash g 11ms; 5.609s deaf 1 2 forever",
+		"a round trip is longer than a near client's patience": "nodes=3 seed=1798645532740 witness joining; " +
+			"998.5ms lag 1 300ms forever",
 		"a shutdown with a hung database": "nodes=5 seed=1798355982737 rates=881,1119,1000,1000,1119 snapshots joining; " +
 			"1.024s crash p 3.395s; 2.288s switch 5; 2.648s isolate p 311ms; 3.384s pause 4 2.7s; 3.875s stop p 0s; " +
 			"4.1555s ail p 2 forever",
@@ -343,5 +345,19 @@ func TestMistakenFounderStops(t *testing.T) {
 				t.Errorf("claims ignored: %v; node 1 acknowledges: %v, and says %q", ignored, acknowledges, alone.Waiting())
 			}
 		})
+	}
+}
+
+// The primary has the best position, and cannot commit. Node 1 has every acknowledged write, but misses its first offer
+// because it needs a snapshot. Node 2 is behind both, and alone hears both.
+func TestPassedOverVotersTakeTurns(t *testing.T) {
+	withoutRaceDetector(t)
+	s, err := ParseScript("nodes=3 seed=1798645532033 snapshots replog joining; 1s cutone 2 3 3.9s; " +
+		"3.341s deaf p 2 forever; 5.071s cut p 1 forever")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > DefaultBound/2 {
+		t.Errorf("%+v: %v", r.Liveness, r)
 	}
 }
