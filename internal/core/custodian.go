@@ -78,6 +78,11 @@ func (c *Custodian) Trouble(id protocol.NodeID) string {
 	if c.driver.Status().Primary == id {
 		return "" // the last judgement may be older than the promotion
 	}
+	if id == c.cfg.Local && c.lacksLog.Load() {
+		if leader, _ := c.raft.Leader(); leader == id {
+			return "" // or older than the election: a leader has all committed entries
+		}
+	}
 	switch other := c.roster.last(id); {
 	case id == c.cfg.Local:
 		return c.ledger.ownTrouble()

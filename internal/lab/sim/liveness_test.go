@@ -159,6 +159,8 @@ func TestStalledNodeMakesWay(t *testing.T) {
 			"3.305s cut 3 1 1.348s; 3.473s crash f 6.916s; 5.425s crash g 11ms; 5.609s deaf 1 2 forever",
 		"a round trip is longer than a near client's patience": "nodes=3 seed=1798645532740 witness joining; " +
 			"998.5ms lag 1 300ms forever",
+		"a node is elected just after its snapshot": "nodes=3 seed=1798645532033 snapshots limited replog joining; " +
+			"6.02s cutone 2 3 3.912s; 8.361s deaf p 2 forever; 10.091s cut p 1 forever",
 		"a shutdown with a hung database": "nodes=5 seed=1798355982737 rates=881,1119,1000,1000,1119 snapshots joining; " +
 			"1.024s crash p 3.395s; 2.288s switch 5; 2.648s isolate p 311ms; 3.384s pause 4 2.7s; 3.875s stop p 0s; " +
 			"4.1555s ail p 2 forever",
