@@ -53,8 +53,8 @@ func (o *Orchestrator) offerFailed(reason string) {
 }
 
 // offerAgain offers leadership to a node that was passed over, because it did not take
-// over before. Without its grant there is no quorum, and it will not grant, so this
-// node cannot win (I6).
+// over before. Without its grant there is no quorum, and it will not grant, so the
+// local node cannot win (I6).
 func (o *Orchestrator) offerAgain(to protocol.NodeID, why string) {
 	if offers, _ := o.memory.Offers(o.now, to); offers > 1 {
 		o.rest(o.backoff(offers-1), why, plan{resumeOffer, to, why})

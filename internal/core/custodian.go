@@ -80,7 +80,7 @@ func (c *Custodian) Trouble(id protocol.NodeID) string {
 	}
 	if id == c.cfg.Local && c.lacksLog.Load() {
 		if leader, _ := c.raft.Leader(); leader == id {
-			return "" // or older than the election: a leader has all committed entries
+			return "" // a leader has all committed entries, so the judgement is older than its election
 		}
 	}
 	switch other := c.roster.last(id); {
