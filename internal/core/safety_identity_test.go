@@ -30,6 +30,9 @@ func TestOutsidersGetNoAnswers(t *testing.T) {
 		r.commit(fsm.MemberChangeCommand(fsm.MemberChange{NodeID: r.third.id, Removed: true}))
 		_, err = r.third.Call(r.Context(), r.replica.id, r.third.Driver.Heartbeat())
 		r.refused(err, "does not take part")
+		_, err = r.third.Call(r.Context(), r.replica.id,
+			protocol.ForwardRequest{Kind: protocol.ForwardRecover, Payload: []byte("{}")})
+		r.refused(err, "does not take part")
 		r.refused(r.replica.heartbeat(r.third), "removed")
 	})
 }
