@@ -61,7 +61,7 @@ func (c *cluster) suspend(id protocol.NodeID, condition string) (resume func()) 
 
 // TestHandover has its cases share one cluster, because that takes most of the time.
 func TestHandover(t *testing.T) {
-	c := workingCluster(t, "")
+	c := workingCluster(t, "wal_level = logical")
 	for _, test := range []struct {
 		name string
 		run  func(*cluster)
@@ -163,10 +163,32 @@ func slowCheckpointDisturbsNobody(c *cluster) {
 	check(c.t, c.nodes[0].PrepareHandover(c.within(), h))
 }
 
-// stalledReceiversAreNotAwaited stalls a backup, which keeps the checkpoint from beginning, and the third node.
+// stallBackup begins a backup of node 1 whose client reads nothing.
+func (c *cluster) stallBackup() {
+	c.t.Helper()
+	conn := c.client("replication", "true", "application_name", "backup")
+	_, err := conn.NetConn().Write(pgwire.Message('Q', []byte("BASE_BACKUP (CHECKPOINT 'fast')\x00")))
+	check(c.t, err)
+	c.untilAnswer(1, "SELECT wait_event FROM pg_stat_activity WHERE application_name = 'backup'", "ClientWrite")
+}
+
+// stallConsumer connects a logical consumer to node 1 that confirms nothing. It keeps the checkpoint of a shutdown from
+// beginning.
+func (c *cluster) stallConsumer() {
+	c.t.Helper()
+	c.must(1, "CREATE PUBLICATION news")
+	conn := c.client("replication", "database", "application_name", "consumer")
+	_, err := conn.Query(c.within(), "CREATE_REPLICATION_SLOT consumer TEMPORARY LOGICAL pgoutput")
+	check(c.t, err)
+	_, err = conn.NetConn().Write(pgwire.Message('Q',
+		[]byte("START_REPLICATION SLOT consumer LOGICAL 0/0 (proto_version '1', publication_names 'news')\x00")))
+	check(c.t, err)
+	c.untilAnswer(1, "SELECT state FROM pg_stat_replication WHERE application_name = 'consumer'", "streaming")
+}
+
+// stalledReceiversAreNotAwaited stalls a backup, first with the third node, and then with a logical consumer.
 func stalledReceiversAreNotAwaited(c *cluster) {
-	c.client("replication", "true", "application_name", "backup")
-	c.suspend(1, "application_name = 'backup'")
+	c.stallBackup()
 	c.untilWay(3, decide.DirectWay, "") // it has no receiver while it moves
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
 	if took := c.handOver(primary.LastGrace); took >= primary.StopWritesLimit {
@@ -175,11 +197,11 @@ func stalledReceiversAreNotAwaited(c *cluster) {
 	c.untilLevel(2)
 	resume()
 	c.resume()
-	c.client("replication", "true", "application_name", "backup")
-	c.suspend(1, "application_name = 'backup'")
+	c.stallBackup()
+	c.stallConsumer()
 	c.handOver(primary.LastGrace)
 	if control, err := wal.ReadControlHead(c.nodes[0].server.Data()); err != nil || !control.Clean() {
-		c.t.Errorf("a backup has prevented a clean shutdown: %+v, %v", control, err)
+		c.t.Errorf("a receiver has prevented a clean shutdown: %+v, %v", control, err)
 	}
 }
 

@@ -116,6 +116,20 @@ func TestHopelessCandidateRenewsNoClaim(t *testing.T) {
 	})
 }
 
+// The claim of a later candidate does not hold against an earlier one, so the first of all can always find a quorum.
+func TestFirstCandidateIsNeverKeptOut(t *testing.T) {
+	var c campaigns
+	first, second, third := rankOf(1, preVoteOf("1", 7, 9)), rankOf(2, preVoteOf("2", 7, 9)),
+		rankOf(3, preVoteOf("3", 7, 9))
+	c.favor(second, 7)
+	if c.favorsOther(first, time.Hour) {
+		t.Error("the claim of the second candidate keeps the first out")
+	}
+	if !c.favorsOther(third, time.Hour) {
+		t.Error("the claim of the second candidate does not keep the third out")
+	}
+}
+
 // An election waits for the nodes that it needs: not for the silent leader, nor for those beyond a quorum.
 func TestPatienceFollowsTheNearestQuorum(t *testing.T) {
 	inCluster(t, 5, func(t *testing.T, all []*member) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -34,6 +35,29 @@ func TestOnlyTheLatestPrimaryChangesTheWriteSet(t *testing.T) {
 		r.refused(p.writeSets().replace(stale, p.alone()), "changed meanwhile")
 		r.refused(p.writeSets().replace(other, r.replica.alone()), "was promoted")
 		r.must(p.writeSets().replace(now, p.alone()))
+	})
+}
+
+func TestPrimaryWithoutLeaseKeepsTheWriteSet(t *testing.T) {
+	inRig(t, func(r *rig) {
+		p := r.primary
+		r.commit(fsm.WitnessCommand(fsm.NodeMark{NodeID: r.third.id}))
+		r.replica.hangs.Store(true)
+		changesWith := func(guard *fencing.Guard) bool {
+			w, before := p.writeSets(), p.env.rules().WriteSet
+			w.env = &env{raft: p.Consensus, fsm: p.FSM, driver: p.Driver, life: p.env.life, cfg: p.env.cfg, guard: guard}
+			for range 10 {
+				r.must(w.adjust())
+				<-time.After(time.Second)
+			}
+			return !p.env.rules().WriteSet.Equal(before)
+		}
+		if changesWith(fencing.NewGuard(p.config.Clock)) {
+			r.Fatal("the write set has changed without a lease")
+		}
+		if !changesWith(p.Guard) {
+			r.Error("the write set has not changed with a lease")
+		}
 	})
 }
 

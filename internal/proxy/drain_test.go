@@ -204,20 +204,21 @@ func TestCopyInTheExtendedProtocol(t *testing.T) {
 // The request waits for the gate, as it does behind a snapshot or a move.
 func TestHeldRequestIsCheckedBeforeItIsSent(t *testing.T) {
 	r := newRig(t)
-	c := r.connect("app")
+	table := r.table("id int")
+	c := r.connect("app", "application_name="+table)
 	s := r.sessions.all()[0]
 	s.gate.Lock()
-	c.exchange(0, &pgproto3.Query{String: "select 1"})
+	c.exchange(0, &pgproto3.Query{String: "insert into " + table + " values (1)"})
 	r.until("held", 1, isHeld)
 	c.Conn().Close()
 	eventually(t, "the client has left", func() bool { return hungUp(s.socket) })
 	s.gate.Unlock()
 	r.until("open", 0, func(*session) bool { return true })
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.snapshot == nil || !s.snapshot.fresh {
-		t.Error("the request was sent")
-	}
+	admin := r.direct()
+	eventually(t, "its backend has ended", func() bool {
+		return admin.must("select count(*) from pg_stat_activity where application_name = '"+table+"'") == "0"
+	})
+	admin.expect("select count(*) from "+table, "0")
 }
 
 // The outcome of a request on the link to a former primary would be unknown.
