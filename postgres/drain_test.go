@@ -2,7 +2,9 @@ package postgres
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -49,14 +51,42 @@ func (c *cluster) resume() {
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
 }
 
-// suspend stops the one process of a node that matches a condition on pg_stat_activity.
+// suspend stops the one process of a node that matches a condition on pg_stat_activity, at a moment when it sleeps. One
+// that works may hold a lock of the server: a checkpointer that is stopped while it writes WAL blocks every commit.
 func (c *cluster) suspend(id protocol.NodeID, condition string) (resume func()) {
 	c.t.Helper()
-	pids := []int{process.Number(c.must(id, "SELECT pid FROM pg_stat_activity WHERE "+condition)[0][0])}
-	process.SignalAll(pids, syscall.SIGSTOP)
+	pid := c.must(id, "SELECT pid FROM pg_stat_activity WHERE "+condition)[0][0]
+	pids := []int{process.Number(pid)}
 	resume = sync.OnceFunc(func() { process.SignalAll(pids, syscall.SIGCONT) })
 	c.t.Cleanup(resume)
+	c.until("a sleep of the process with "+condition, func() error {
+		process.SignalAll(pids, syscall.SIGSTOP)
+		if process.State(pids[0]) != "" && !process.Suspended(pids[0]) { // a system without /proc shows no state
+			return errors.New("it has not stopped")
+		}
+		err := c.sleeps(id, pid)
+		if err != nil {
+			process.SignalAll(pids, syscall.SIGCONT)
+		}
+		return err
+	})
 	return resume
+}
+
+// sleeps returns nil if a process waits for work, a peer or a timer. Its lock may keep the server from answering.
+func (c *cluster) sleeps(id protocol.NodeID, pid string) error {
+	ctx, cancel := context.WithTimeout(c.t.Context(), stepTimeout/10)
+	defer cancel()
+	conn, err := c.connect(ctx, id)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	rows, err := conn.Query(ctx, "SELECT wait_event_type FROM pg_stat_get_activity("+pid+")")
+	if err == nil && (len(rows) != 1 || !slices.Contains([]string{"Activity", "Client", "IPC", "Timeout"}, rows[0][0])) {
+		err = fmt.Errorf("it waits for %q", rows)
+	}
+	return err
 }
 
 // TestHandover has its cases share one cluster, because that takes most of the time.
