@@ -125,6 +125,7 @@ func prepareMajor(t *testing.T, cfg localcluster.Config, megabytes int, settings
 	for at := 0; at < megabytes; at += batch {
 		m.inApp(m.whole(), fmt.Sprintf("insert into bulk select g, repeat(md5(g::text), 31) from generate_series(%d, %d) g",
 			at*rowsInMB+1, min(at+batch, megabytes)*rowsInMB))
+		m.inApp(m.whole(), "vacuum bulk") // or the first read would write all pages again
 	}
 	return m
 }
@@ -303,6 +304,35 @@ const contents = `select (select count(*) || ' ' || coalesce(sum(id), 0) from bu
 	(select md5(string_agg(t, '' order by id)) from spaced), (select count(*) from spaced where t like '%abc%'),
 	lo_get(4242)`
 
+func (m *majorCluster) awaitReplay(id protocol.NodeID, end string) {
+	m.t.Helper()
+	m.until(fmt.Sprint("node ", id, " replays all"), func() bool {
+		conn, err := m.Node(id).ConnectPostgres(m.t.Context())
+		if err != nil {
+			return false
+		}
+		defer conn.Close()
+		rows, _ := conn.Query(m.t.Context(), "select where not pg_is_in_recovery() or pg_last_wal_replay_lsn() >= '"+end+"'")
+		return len(rows) > 0
+	})
+}
+
+// settle waits until the replicas, the archive and the kernel have written what the loading has left to them. That
+// backlog grows with the tables, and would share the one disk with the upgrade.
+func (m *majorCluster) settle() {
+	m.t.Helper()
+	m.sql("checkpoint")
+	end := m.sql("select pg_current_wal_flush_lsn()")[0][0]
+	for _, n := range m.DataNodes() {
+		m.awaitReplay(n.ID, end)
+		m.inApp(n.ID, "checkpoint")
+	}
+	m.until("the archive has all WAL", func() bool {
+		return len(m.sql("select name from pg_ls_archive_statusdir() where name like '%.ready'")) == 0
+	})
+	syscall.Sync()
+}
+
 // verify stops the client, and checks that every node runs a version, with all rows and intact indexes.
 func (m *majorCluster) verify(version int, want [][]string) {
 	m.t.Helper()
@@ -318,15 +348,7 @@ func (m *majorCluster) verify(version int, want [][]string) {
 	bin := map[int]string{m.old: m.bin, m.next: m.newBin}[version]
 	end := m.sql("select pg_current_wal_flush_lsn()")[0][0]
 	for _, n := range m.DataNodes() {
-		m.until(fmt.Sprint("node ", n.ID, " replays all"), func() bool {
-			conn, err := n.ConnectPostgres(m.t.Context())
-			if err != nil {
-				return false
-			}
-			defer conn.Close()
-			rows, _ := conn.Query(m.t.Context(), "select where not pg_is_in_recovery() or pg_last_wal_replay_lsn() >= '"+end+"'")
-			return len(rows) > 0
-		})
+		m.awaitReplay(n.ID, end)
 		state := m.inApp(n.ID, `select current_setting('server_version_num')::int / 10000, current_setting('archive_mode'),
 			current_setting('ssl'), current_setting('aiondb_guard.lease_file') <> '', count(*)
 			from (select unnest('{`+strings.Join(acked, ",")+`}'::int[])
@@ -364,7 +386,7 @@ func (m *majorCluster) upgrade() (time.Duration, result) {
 		return count
 	}
 	copies := copied()
-	m.awaitWrites() // the first read of a table puts all its pages into the WAL, and commits wait behind them
+	m.awaitWrites()
 	m.writers[0].takePause()
 	r := m.command(0, "postgres", "upgrade", strconv.Itoa(m.next))
 	m.awaitWrites()
@@ -587,6 +609,7 @@ func TestMajorPause(t *testing.T) {
 		t.Run(fmt.Sprint(size, "MB"), func(t *testing.T) {
 			m := startMajor(t, size)
 			want := m.inApp(m.whole(), contents)
+			m.settle()
 			pause, _ := m.upgrade()
 			m.verify(m.next, want)
 			pauses = append(pauses, pause)
