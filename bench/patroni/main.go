@@ -64,7 +64,8 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	flags.BoolVar(&o.onlyErrors, "only-errors", false, "count those errors, and leave out the other faults and pgbench")
 	flags.IntVar(&o.rateRounds, "rate-rounds", 9, "measure pgbench and the idle cluster in this many new clusters of each")
 	flags.BoolVar(&o.onlyRates, "only-rates", false, "measure pgbench and the idle clusters, and leave out the faults")
-	flags.StringVar(&o.release, "release", "", "an earlier `program` aiondb-ha, as one more contestant for those")
+	flags.StringVar(&o.release, "release", "",
+		"an earlier `program` aiondb-ha with direct streams, as one more contestant for those")
 	flags.Func("layout", "place the machines in a `layout` such as regions, and measure a commit, a killed machine and "+
 		"a switchover; needs root", func(name string) (err error) {
 		if o.layout, err = layout.Named(name); err == nil && (!o.layout.Distant() || o.layout.Witness != 0) {

@@ -43,7 +43,7 @@ func compareRates(ctx context.Context, o options, out, progress io.Writer) error
 		all = append(all, contestant{"the release", func(o options) (*cluster, error) {
 			o.binary = o.release
 			return newOurs(o)
-		}, 0})
+		}, 2})
 	}
 	results := make([][][]float64, len(all)) // by contestant and round
 	for turn := range o.rateRounds * len(all) {
