@@ -27,6 +27,8 @@ const (
 	write = "UPDATE bench SET n = n + 1 WHERE id = #"
 
 	connectTimeout = time.Minute
+	// notRun is the SQLSTATE with which a node ends a session between two statements.
+	notRun = "57P01"
 )
 
 // connect waits for a server.
@@ -45,13 +47,25 @@ func run(ctx context.Context, conn *pgconn.PgConn, statements string, key int) e
 	return nil
 }
 
-// once runs statements in a new session.
+// once runs statements in a new session. It goes on in another one after a planned handover, such as that with which a
+// busy cluster lengthens its timeout.
 func once(ctx context.Context, connString, statements string) error {
-	conn, err := connect(ctx, connString)
-	if err != nil {
-		return err
+	for left := strings.Split(statements, "; "); len(left) > 0; {
+		conn, err := connect(ctx, connString)
+		if err != nil {
+			return err
+		}
+		for len(left) > 0 && err == nil {
+			if err = run(ctx, conn, left[0], 0); err == nil {
+				left = left[1:]
+			}
+		}
+		_ = conn.Close(ctx) // every statement has had its answer
+		if refusal := (*pgconn.PgError)(nil); err != nil && (!errors.As(err, &refusal) || refusal.Code != notRun) {
+			return err
+		}
 	}
-	return errors.Join(run(ctx, conn, statements, 0), conn.Close(ctx))
+	return nil
 }
 
 // rate returns how often the clients complete statements in a second. No two use the same row.

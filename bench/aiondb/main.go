@@ -73,7 +73,13 @@ func measure(ctx context.Context, o options, part string, out, progress io.Write
 	if o.dir, err = os.MkdirTemp(o.dir, "bench-aiondb-"); err != nil {
 		return err
 	}
-	defer func() { err = cmp.Or(err, os.RemoveAll(o.dir)) }()
+	defer func() {
+		if err != nil && ctx.Err() == nil {
+			err = fmt.Errorf("%w; the logs are in %s", err, o.dir)
+		} else {
+			err = cmp.Or(err, os.RemoveAll(o.dir))
+		}
+	}()
 	data := rowData(rows)
 	switch part {
 	case "rows":
