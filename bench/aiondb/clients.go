@@ -47,17 +47,23 @@ func run(ctx context.Context, conn *pgconn.PgConn, statements string, key int) e
 	return nil
 }
 
-// once runs statements in a new session. It goes on in another one after a planned handover, such as that with which a
-// busy cluster lengthens its timeout.
+// once runs statements in a new session.
 func once(ctx context.Context, connString, statements string) error {
-	for left := strings.Split(statements, "; "); len(left) > 0; {
+	return inOrder(ctx, connString, strings.Split(statements, "; "), func(int) {})
+}
+
+// inOrder runs statements in a new session, and calls done after each. It goes on in another session after a planned
+// handover, such as that with which a busy cluster lengthens its timeout.
+func inOrder(ctx context.Context, connString string, statements []string, done func(index int)) error {
+	for next := 0; next < len(statements); {
 		conn, err := connect(ctx, connString)
 		if err != nil {
 			return err
 		}
-		for len(left) > 0 && err == nil {
-			if err = run(ctx, conn, left[0], 0); err == nil {
-				left = left[1:]
+		for next < len(statements) && err == nil {
+			if err = run(ctx, conn, statements[next], 0); err == nil {
+				done(next)
+				next++
 			}
 		}
 		_ = conn.Close(ctx) // every statement has had its answer
