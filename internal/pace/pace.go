@@ -1,4 +1,4 @@
-// Package pace is the home of a node's durations. Each derives from a class: a poll, a patience, a memory, a back-off
+// Package pace has the durations that the parts of a node share, in classes: a poll, a patience, a memory, a back-off
 // or the wait for a peer. The timeouts of a cluster are settings, and no class.
 //
 // The package also lets the periodic tasks of a node wake at the same moments. For an idle process, waking up costs
