@@ -332,7 +332,7 @@ upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commi
 		AIONDB_E2E_OLD=$$dir/aiondb-ha $(GOTEST) -count=1 -run '^TestUpgrade(Postgres)?$$' ./internal/lab/e2e
 
 .PHONY: machines-test
-machines-test: ## follow docs/install.md on Debian machines under systemd-nspawn, then reboot, update and upgrade them
+machines-test: ## follow docs/start/install.md on Debian under systemd-nspawn, then reboot, update and upgrade
 	@GO="$(GO)" tools/machines $(OLD) $(TESTFLAGS)
 
 .PHONY: bench-release
@@ -366,11 +366,11 @@ fuzz: ## run every fuzz target for a minute (FUZZTIME=10m changes the time)
 	done
 
 .PHONY: bench bench-full
-bench: ## compare the store with raft-wal, raft-boltdb and the release OLD in a minute; FULL=1 writes docs/benchmarks.md
+bench: ## compare the store with raft-wal, raft-boltdb and the release OLD; FULL=1 writes docs/reference/benchmarks.md
 	GO=$(GO) tools/bench-store $(OLD) bin/bench-store
 ifeq ($(FULL),1)
-	bin/bench-store -full -markdown $(BENCHFLAGS) > docs/benchmarks.md.tmp
-	mv docs/benchmarks.md.tmp docs/benchmarks.md
+	bin/bench-store -full -markdown $(BENCHFLAGS) > docs/reference/benchmarks.md.tmp
+	mv docs/reference/benchmarks.md.tmp docs/reference/benchmarks.md
 else
 	bin/bench-store -quick $(BENCHFLAGS)
 endif

@@ -115,7 +115,7 @@ type Config struct {
 
 	// HealthCheckInterval is how often the node checks its own database and sends
 	// the result to the others. A node that follows a primary checks less often; see
-	// docs/timeouts.md. Default: from Profile.
+	// docs/operate/timeouts.md. Default: from Profile.
 	HealthCheckInterval time.Duration
 
 	// HealthCheckTimeout is how long the leader may be silent before the others
@@ -146,7 +146,7 @@ type Config struct {
 	Logger hclog.Logger
 
 	// The next six fields count as part of Credentials. A value replaces the one there and a list extends it,
-	// with a warning. Reading one does not read Credentials; see docs/upgrading.md.
+	// with a warning. Reading one does not read Credentials; see docs/operate/upgrading.md.
 
 	// Deprecated: Use Credentials.Secret.
 	Secret Secret `json:"-"`
@@ -429,7 +429,7 @@ func (p Profile) Times() (interval, timeout, election time.Duration, ok bool) {
 
 // Credentials are the secrets, certificates and tokens of a node. All but the
 // certificates can be added, removed and replaced while the node runs, and certificates
-// can be replaced; docs/rotation.md has the order of steps.
+// can be replaced; docs/operate/security.md has the order of steps.
 type Credentials struct {
 	// Secret is the cluster secret: at least protocol.MinSecretLen random bytes,
 	// the same on all nodes. Nodes derive from it every key they use among each

@@ -80,15 +80,15 @@ func TestMetricsOfDashboardAndAlerts(t *testing.T) {
 
 // Each alert has a paragraph in the guide, and each paragraph an alert.
 func TestAlertsAreExplained(t *testing.T) {
-	guide := readFile(t, "docs/monitoring.md")
+	guide := readFile(t, "docs/operate/monitoring.md")
 	alerts := regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(readFile(t, rulesFile), -1)
 	for _, alert := range alerts {
 		if !strings.Contains(guide, "\n**"+alert[1]+"**: ") {
-			t.Errorf("docs/monitoring.md has no paragraph **%s**", alert[1])
+			t.Errorf("docs/operate/monitoring.md has no paragraph **%s**", alert[1])
 		}
 	}
 	if n := strings.Count(guide, "\n**AiondbHa"); n != len(alerts) {
-		t.Errorf("docs/monitoring.md explains %d alerts, but there are %d", n, len(alerts))
+		t.Errorf("docs/operate/monitoring.md explains %d alerts, but there are %d", n, len(alerts))
 	}
 }
 

@@ -273,7 +273,8 @@ func Open(ctx context.Context, cfg Config, db Database) (*Node, error) {
 // If job returns after ctx has ended, its result is ignored, and it is called again when this node has a lease. If it
 // returns nil earlier, the node stays leader, and the next call is in the next epoch. If it returns an error earlier,
 // another node takes over. A panic is not recovered. The calls of one node never overlap. Close and other planned
-// handovers end ctx, and wait for job for at most Config.DrainTimeout before another node begins. See docs/leader.md.
+// handovers end ctx, and wait for job for at most Config.DrainTimeout before another node begins.
+// See docs/library/leader.md.
 func WhileLeading(job func(ctx context.Context, token uint64) error) Database {
 	if job == nil {
 		return nil

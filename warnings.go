@@ -26,7 +26,7 @@ type survey struct {
 }
 
 // warnings has all conditions that need the attention of an operator although the node works. The table in
-// docs/warnings.md has a row for each.
+// docs/runbooks/findings.md has a row for each.
 var warnings = []struct {
 	rows  []string // how the texts begin; … stands for what varies
 	texts func(n *Node, s survey) []string

@@ -17,7 +17,7 @@ import (
 
 // The guide explains every warning, and no other.
 func TestGuideExplainsWarnings(t *testing.T) {
-	_, table, _ := strings.Cut(readFile(t, "docs/warnings.md"), "\n| warning |")
+	_, table, _ := strings.Cut(readFile(t, "docs/runbooks/findings.md"), "\n| warning |")
 	table, _, _ = strings.Cut(table, "\n\n")
 	var explained, all []string
 	for _, row := range regexp.MustCompile(`(?m)^\| ([^|]*[^|-]) \|`).FindAllStringSubmatch(table, -1) {
@@ -29,7 +29,7 @@ func TestGuideExplainsWarnings(t *testing.T) {
 	slices.Sort(explained)
 	slices.Sort(all)
 	if !slices.Equal(explained, all) {
-		t.Errorf("the table in docs/warnings.md has the warnings\n%s\nand the code has\n%s",
+		t.Errorf("the table in docs/runbooks/findings.md has the warnings\n%s\nand the code has\n%s",
 			strings.Join(explained, "\n"), strings.Join(all, "\n"))
 	}
 }

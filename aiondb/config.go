@@ -6,7 +6,7 @@
 //	             └─ committed ◄── replicated log ──► the mirror on every node
 //
 // The gate holds each answer until a write quorum has everything that the server had written by then. On a
-// standby, a server follows the mirror without ending its recovery until a failover. docs/aiondb.md is the manual.
+// standby, a server follows the mirror without ending its recovery until a failover. docs/aiondb/run.md is the manual.
 package aiondb
 
 import (

@@ -1,7 +1,7 @@
 // Package api describes the HTTP API of a node and talks to it: the types of
 // every request and answer, the error codes, and a Client.
 //
-// The repository lists the routes in docs/http-api.md, and with their types in docs/openapi.json.
+// The repository lists the routes in docs/reference/http-api.md, and with their types in docs/openapi.json.
 //
 // Writes of replicated state answer with a Result. Reads of replicated state are
 // linearizable, or return the node's own copy with ?stale=true; the answer includes a

@@ -1,6 +1,6 @@
 // Command bench compares jsonlstore with raft-wal and raft-boltdb, the usual stores
 // of hashicorp/raft. They take turns on the same disk in the same run.
-// docs/benchmarks.md is the output of a full run, and explains it.
+// docs/reference/benchmarks.md is the output of a full run, and explains it.
 //
 // The module is not part of the workspace, hence GOWORK=off:
 //
@@ -9,7 +9,7 @@
 //	go run .                     a log of 200,000 entries
 //	go run . -full               a log of a million entries
 //	go run . -only 'getlog|vote' only matching measurements; -list prints all names
-//	go run . -full -markdown     the text of docs/benchmarks.md
+//	go run . -full -markdown     the text of docs/reference/benchmarks.md
 //
 // tools/bench-store builds it with an earlier jsonlstore as a further contender, as make bench does.
 package main
@@ -41,7 +41,7 @@ func execute(args []string, out, progress io.Writer) (err error) {
 	dir := flags.String("dir", "",
 		"`directory` for temporary files, on the disk to measure (default: the system's temporary directory)")
 	asJSON := flags.Bool("json", false, "print JSON")
-	asMarkdown := flags.Bool("markdown", false, "print the text of docs/benchmarks.md")
+	asMarkdown := flags.Bool("markdown", false, "print the text of docs/reference/benchmarks.md")
 	from := flags.String("from", "", "print the results in a `file` written with -json, without measuring")
 	pause := flags.Duration("pause", 0, "wait this `long` between the calls in the rows of StoreLogs")
 	profile := flags.String("cpuprofile", "", "write a CPU profile to `file`")

@@ -9,7 +9,7 @@ import (
 	"os"
 )
 
-// intro is the first part of docs/benchmarks.md.
+// intro is the first part of docs/reference/benchmarks.md.
 //
 //go:embed intro.md
 var intro string
@@ -57,7 +57,7 @@ func (r report) print(out io.Writer, asJSON, asMarkdown bool) error {
 	return nil
 }
 
-// writeMarkdown writes the complete text of docs/benchmarks.md.
+// writeMarkdown writes the complete text of docs/reference/benchmarks.md.
 func (r report) writeMarkdown(w io.Writer) {
 	fmt.Fprintf(w, "%s\n## The machine\n\n| | |\n| --- | --- |\n", intro)
 	for _, l := range r.Machine.lines() {

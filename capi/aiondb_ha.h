@@ -1,6 +1,6 @@
 /*
  * aiondb-ha for programs that are not written in Go: a node of the cluster in
- * this process. docs/linking.md shows how a database server uses it.
+ * this process. docs/library/linking.md shows how a database server uses it.
  *
  *      your database (WAL, SQL, clients)
  *           ^  fence  promote  demote          | position
@@ -329,7 +329,7 @@ int aha_events(aha_node node, uint64_t after, int64_t wait_ns, aha_buffer *answe
  * node. It returns AHA_OK when the old primary knows that the new one is primary. */
 int aha_switchover(aha_node node, int64_t timeout_ns, uint64_t to, aha_buffer *error);
 
-/* aha_aiondb_enter is all that AionDB's own server needs; see docs/aiondb.md. Call it first in main, before
+/* aha_aiondb_enter is all that AionDB's own server needs; see docs/aiondb/link.md. Call it first in main, before
  * any thread starts, and call no other function. It reads the arguments and the environment of the process.
  *
  * With AIONDB_HA_ENABLED=true it blocks while the node is a standby. At the promotion it sets the server's

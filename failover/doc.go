@@ -38,6 +38,6 @@
 // is promoted.
 //
 // Package machine decides the steps of a failover, and internal/plan/succession who leads next. Package consensus
-// implements [Consensus] and [Lease] with hashicorp/raft. docs/failover.md explains the protocol, and
-// docs/invariants.md the invariants I1 to I7 that comments refer to.
+// implements [Consensus] and [Lease] with hashicorp/raft. docs/design/protocol.md explains the protocol, and
+// docs/design/invariants.md the invariants I1 to I7 that comments refer to.
 package failover

@@ -19,7 +19,7 @@
 //
 // A Source is a read-only store. Copy and Compare read one entry by entry. Package
 // migrate, in the main module, opens stores by name and converts the files of
-// raft-boltdb and raft-wal; docs/swap.md shows how.
+// raft-boltdb and raft-wal; docs/library/log-store.md shows how.
 //
 // This package depends on hashicorp/raft only.
 package logstore
@@ -134,7 +134,7 @@ type VoteStore interface {
 
 // CommitTracker is raft.CommitTrackingLogStore. It is repeated here because
 // hashicorp/raft has it only since v1.8.0, and these stores also work with v1.7;
-// see docs/swap.md.
+// see docs/library/log-store.md.
 type CommitTracker interface {
 	StageCommitIndex(index uint64) error
 	GetCommitIndex() (uint64, error)

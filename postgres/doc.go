@@ -11,8 +11,9 @@
 // receiver has ended. That takes milliseconds, and no setting of PostgreSQL has to change.
 //
 // A failover needs no SQL. Positions come from the WAL files, and a promotion is a file and a signal. This package has
-// the contract and the commands. The work is in the rooms below internal, which docs/adr/0001-layout.md lists in their
-// order; furnish connects them. Each owner in a room observes, lets a pure function decide, and takes one step:
+// the contract and the commands. The work is in the rooms below internal, which docs/design/adr/0001-layout.md lists
+// in their order; furnish connects them.
+// Each owner in a room observes, lets a pure function decide, and takes one step:
 //
 //	primary.Owner     decide.Promotion  how the server becomes primary; planSlots keeps its slots in order
 //	primary.Gate      planGate          how far logical consumers may read
@@ -24,5 +25,5 @@
 //	conf.Configurer   sortOut           which of the cluster's settings it gets
 //
 // A write is acknowledged when a quorum has flushed it, because synchronous_standby_names
-// has the write quorum of the cluster. docs/postgresql.md has the limits.
+// has the write quorum of the cluster. docs/postgresql/overview.md has the limits.
 package postgres

@@ -12,7 +12,7 @@ import (
 
 // Every Go name in the table of AionDB's names is declared.
 func TestNamesExist(t *testing.T) {
-	page, err := os.ReadFile("../docs/aiondb-names.md")
+	page, err := os.ReadFile("../docs/reference/aiondb-names.md")
 	must(t, err)
 	names := regexp.MustCompile("`([a-z/]+)\\.([A-Z]\\w+)`").FindAllStringSubmatch(string(page), -1)
 	if len(names) < 30 {

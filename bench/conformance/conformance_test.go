@@ -24,11 +24,11 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-var write = flag.Bool("write", false, "write docs/stores.md instead of comparing it")
+var write = flag.Bool("write", false, "write docs/reference/stores.md instead of comparing it")
 
-const pagePath = "../../docs/stores.md"
+const pagePath = "../../docs/reference/stores.md"
 
-// TestPage compares docs/stores.md with the lists, or writes it.
+// TestPage compares docs/reference/stores.md with the lists, or writes it.
 func TestPage(t *testing.T) {
 	want := page()
 	if *write {
@@ -41,7 +41,7 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(got, want) {
-		t.Error("docs/stores.md is outdated; run: cd bench && GOWORK=off go test ./conformance -run TestPage -write")
+		t.Error(pagePath + " is outdated; run: cd bench && GOWORK=off go test ./conformance -run TestPage -write")
 	}
 }
 

@@ -1,14 +1,14 @@
 // Package conformance runs the tests of logstore/storetest on the stores of other
 // projects, with and without logstore.Checked, and lists the known deviations of
-// each. docs/stores.md is generated from these lists.
+// each. docs/reference/stores.md is generated from these lists.
 package conformance
 
 import "github.com/aiondb/aiondb-ha/logstore/storetest"
 
 // Listed is a store with its known deviations.
 type Listed struct {
-	Name string // as in the headings of docs/stores.md
-	Note string // its description in docs/stores.md
+	Name string // as in the headings of docs/reference/stores.md
+	Note string // its description in docs/reference/stores.md
 
 	Run        []storetest.Deviation // from storetest.Run, in the order of the checks
 	Persistent []storetest.Deviation // from storetest.RunPersistent
@@ -20,7 +20,7 @@ type Listed struct {
 	CannotReopen string
 }
 
-// Stores returns all tested stores, in the order of docs/stores.md.
+// Stores returns all tested stores, in the order of docs/reference/stores.md.
 func Stores() []Listed {
 	return []Listed{
 		{

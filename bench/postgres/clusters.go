@@ -128,7 +128,7 @@ func (p *plain) run(ctx context.Context, program string, args ...string) error {
 
 func (p *plain) name(i int) string { return "server" + strconv.Itoa(i+1) }
 
-// start starts the servers with the settings that a node gives them, see docs/postgresql.md.
+// start starts the servers with the settings that a node gives them, see docs/postgresql/overview.md.
 func (p *plain) start(ctx context.Context) (socket string, port int, err error) {
 	if !p.copied {
 		if err := p.run(ctx, "initdb", "-D", p.dir(p.name(0)), "-U", postgres.AdminRole, "--encoding=UTF8", "--no-locale",

@@ -77,7 +77,7 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 		return err
 	}
 	if guard == "" {
-		fmt.Fprintln(out, "aiondb_guard is not installed, so its cost is not measured: see docs/postgresql.md")
+		fmt.Fprintln(out, "aiondb_guard is not installed, so its cost is not measured: see docs/postgresql/overview.md")
 	}
 	if o.dir, err = os.MkdirTemp(o.dir, "bench-pg-"); err != nil {
 		return err

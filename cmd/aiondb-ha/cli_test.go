@@ -310,7 +310,7 @@ func TestExamples(t *testing.T) {
 		}
 	}
 	eachCommand((&app{}).root(), func(c *cobra.Command) { check(c.CommandPath(), c.Example) })
-	documents, err := filepath.Glob("../../docs/*.md")
+	documents, err := filepath.Glob("../../docs/*/*.md")
 	if err != nil {
 		t.Fatal(err)
 	}

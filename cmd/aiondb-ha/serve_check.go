@@ -31,7 +31,7 @@ func (a *app) checkSettings(flags *settings.Flags, asJSON bool) error {
 	}
 	if secretKey.Match(s.Node.Credentials.Secret.Bytes()) {
 		s.Warnings = append(s.Warnings, "the cluster secret begins with the name of its setting, which counts as part of "+
-			"it: before the first start, leave only the secret in the file; later, rotate it (docs/rotation.md)")
+			"it: before the first start, leave only the secret in the file; later, rotate it (docs/operate/security.md)")
 	}
 	a.warn(s.Warnings)
 	if engine, _ := engines.Named(s.Engine); engine.Check != nil && !s.Node.Witness {

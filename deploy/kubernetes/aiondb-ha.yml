@@ -1,5 +1,5 @@
-# Three nodes with PostgreSQL, and the Service aiondb-ha-primary, which leads to the primary. docs/kubernetes.md creates
-# the image and the three secrets. The image chooses the engine.
+# Three nodes with PostgreSQL, and the Service aiondb-ha-primary, which leads to the primary.
+# docs/start/kubernetes.md creates the image and the three secrets. The image chooses the engine.
 #
 # An API server has validated this file, and its pods were imitated. No real cluster has run it.
 # The pods are numbered from 1, like the nodes. That needs Kubernetes 1.28 or later.

@@ -1,5 +1,5 @@
 # An application with the proxy as its sidecar, for the nodes of aiondb-ha.yml with the engine postgres or aiondb.
-# docs/kubernetes.md creates the secret aiondb-ha-proxy.
+# docs/start/kubernetes.md creates the secret aiondb-ha-proxy.
 #
 # An API server has validated this file. No real cluster has run it.
 # A sidecar starts before the application and stops after it. That needs Kubernetes 1.29 or later.

@@ -1,4 +1,4 @@
-# Alerts for Prometheus. docs/monitoring.md has a paragraph on each: what it means and what to do.
+# Alerts for Prometheus. docs/operate/monitoring.md has a paragraph on each: what it means and what to do.
 # They assume one cluster per job.
 groups:
   - name: aiondb-ha

@@ -7,7 +7,7 @@
 //	wal-before       the program on raft-wal
 //	wal-after        the same program on jsonlstore
 //
-// docs/swap.md describes the steps.
+// docs/library/log-store.md describes the steps.
 package kv
 
 import (

@@ -1,4 +1,4 @@
-// Command leader runs a job on one of three nodes. Start it with -id 1, 2 and 3; see docs/leader.md.
+// Command leader runs a job on one of three nodes. Start it with -id 1, 2 and 3; see docs/library/leader.md.
 package main
 
 import (

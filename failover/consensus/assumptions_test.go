@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/raft"
 )
 
-// These tests hold assumptions of docs/raft.md against hashicorp/raft without our Transport.
+// These tests hold assumptions of docs/design/raft.md against hashicorp/raft without our Transport.
 
 // obedient is the transport of a Raft whose peers grant and confirm everything.
 type obedient struct {

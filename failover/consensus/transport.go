@@ -29,7 +29,7 @@ type Inner interface {
 //   - replication: what a request carries and commits, and when its answer counts.
 //   - snapshots: how a snapshot arrives, and whether it is installed.
 //
-// docs/raft.md lists what these parts assume of hashicorp/raft.
+// docs/design/raft.md lists what these parts assume of hashicorp/raft.
 type Transport struct {
 	Inner
 	*lease

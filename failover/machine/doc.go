@@ -23,7 +23,7 @@
 // new Raft term to try again.
 //
 // The transcripts in testdata/transcripts specify the machine by example.
-// docs/invariants.md lists the invariants I1 to I7 that comments refer to. The files
+// docs/design/invariants.md lists the invariants I1 to I7 that comments refer to. The files
 // model_*_test.go are a model checker that runs the machine through every order of
 // events within its bounds.
 package machine

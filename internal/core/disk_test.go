@@ -30,7 +30,7 @@ func TestDiskTimer(t *testing.T) {
 	}
 }
 
-// Settings with which Raft v1.8.0 misbehaves: see the table in docs/raft.md.
+// Settings with which Raft v1.8.0 misbehaves: see the table in docs/design/raft.md.
 func TestRaftConfigAvoidsKnownHazards(t *testing.T) {
 	for _, s := range []Settings{
 		{CheckInterval: 50 * time.Millisecond, CheckTimeout: 250 * time.Millisecond, ElectionTimeout: 600 * time.Millisecond},

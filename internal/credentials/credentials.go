@@ -7,7 +7,7 @@
 // API, from files or issued by the node. Clients use [DeriveTokens] and [NewAuthority] to
 // derive their token and the API's CA from the cluster secret.
 //
-// docs/rotation.md describes the procedure for operators.
+// docs/operate/security.md describes the procedure for operators.
 package credentials
 
 import (

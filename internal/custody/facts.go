@@ -3,7 +3,7 @@
 // old, cloned or emptied disk, with a permit, or with a recovery.
 //
 // The package has no goroutine, clock, disk or network. Package core gathers the facts and acts on the
-// decisions, and the models in the tests run them through every order of events. docs/disks.md has the rules.
+// decisions, and the models in the tests run them through every order of events. docs/design/protocol.md has the rules.
 package custody
 
 import (

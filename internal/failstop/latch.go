@@ -2,7 +2,8 @@
 //
 // Raft panics in its own goroutine if it cannot store its term or read a committed entry. No caller can recover from
 // that. The stores that NewRaft gives to Raft never return such an error: they end Raft's goroutine inside the call.
-// For Raft that is a crash at this call, so nothing relies on what was not stored. docs/raft.md lists every panic.
+// For Raft that is a crash at this call, so nothing relies on what was not stored.
+// docs/design/raft.md lists every panic.
 package failstop
 
 import (

@@ -267,7 +267,7 @@ func FuzzCheckEntries(f *testing.F) {
 	})
 }
 
-// Another version of Raft may panic at other places. docs/raft.md has a decision for each of these.
+// Another version of Raft may panic at other places. docs/design/raft.md has a decision for each of these.
 func TestPanicsOfRaftAreKnown(t *testing.T) {
 	dir, err := exec.CommandContext(t.Context(), "go", "list", "-f", "{{.Dir}}", "github.com/hashicorp/raft").Output()
 	must(t, err)

@@ -8,7 +8,7 @@ import (
 )
 
 // route declares a request of the API. Its access check, its limits, the check of its parameters, and its entries in
-// docs/openapi.json and docs/http-api.md follow from it.
+// docs/openapi.json and docs/reference/http-api.md follow from it.
 type route struct {
 	pattern string // the method and the path
 	id      string // of the operation in OpenAPI

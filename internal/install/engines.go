@@ -52,8 +52,8 @@ func (m *Machine) choosePostgres(ctx context.Context, inv *Invitation, bin strin
 			"its programs with --pg-bin", inv.Major, bin, major)
 	}
 	if inv.Major = major; guard == "" {
-		m.Warn(fmt.Sprintf("PostgreSQL %d will run without aiondb_guard (docs/postgresql.md): run `%s`, and restart the "+
-			"node", major, m.command("aiondb-ha", "postgres", "install-guard", "--pg-bin", bin)))
+		m.Warn(fmt.Sprintf("PostgreSQL %d will run without aiondb_guard (docs/postgresql/overview.md): run `%s`, "+
+			"and restart the node", major, m.command("aiondb-ha", "postgres", "install-guard", "--pg-bin", bin)))
 	}
 	return bin, nil
 }

@@ -181,7 +181,7 @@ func (m *Machine) Invite(ctx context.Context, kind Kind) error {
 func (m *Machine) invitation(ctx context.Context, s settings.Settings) (inv Invitation, err error) {
 	if !s.APITLS || s.APICert != "" || len(s.Node.Credentials.CA) > 0 {
 		return inv, errors.New("an invitation needs an API with TLS, and nodes without certificates of your own: see " +
-			"docs/access.md, or add the machine as docs/members.md says")
+			"docs/operate/security.md, or add the machine as docs/operate/members.md says")
 	}
 	inv = Invitation{Kind: ForNode, Engine: s.Engine, Secret: s.Node.Credentials.Secret.Bytes(), Founders: s.Node.Nodes,
 		Shared: map[string]string{}}

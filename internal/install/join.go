@@ -39,7 +39,7 @@ func (m *Machine) readMember(ctx context.Context, inv Invitation, own Own) (sett
 	c := s.Node.Credentials
 	if !slices.ContainsFunc(append(c.OtherSecrets, c.Secret), protocol.NewSecret(inv.Secret).Equal) {
 		return s, fmt.Errorf("the invitation is for another cluster than node %s on this machine, or has a secret that "+
-			"was replaced: nothing was changed. To use the machine anew, see docs/members.md", s.Node.NodeID)
+			"was replaced: nothing was changed. To use the machine anew, see docs/operate/members.md", s.Node.NodeID)
 	}
 	return s, m.checkAddress(ctx, s, own.Address)
 }

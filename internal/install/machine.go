@@ -2,7 +2,7 @@
 //
 // [Machine.Init] founds a cluster and writes its invitations. [Machine.Join] and [Machine.Proxy] take one. Each of them
 // checks before it writes, replaces no data and no secret, and can be repeated after any failure. The file that the
-// service needs is written last. docs/install.md is the manual.
+// service needs is written last. docs/start/install.md is the manual.
 package install
 
 import (
@@ -68,7 +68,7 @@ func Packaged(getenv func(string) string) (*Machine, error) {
 	service, err := user.Lookup(serviceUser)
 	if _, missing := os.Stat(ConfigDir); err != nil || missing != nil {
 		return nil, fmt.Errorf("this machine lacks the user %s or the directory %s: install the package "+
-			"(docs/install.md), or give --dir DIR", serviceUser, ConfigDir)
+			"(docs/start/install.md), or give --dir DIR", serviceUser, ConfigDir)
 	}
 	m := &Machine{ConfigDir: ConfigDir, DataDir: dataDir, Service: service, Caller: caller(getenv)}
 	if _, err := os.Stat("/run/systemd/system"); err == nil {

@@ -93,7 +93,7 @@ func (m *Machine) chooseListen(ctx context.Context, old []byte, given string) (s
 	if address, err := netip.ParseAddrPort(given); given != "" &&
 		(err != nil || !address.Addr().IsLoopback() || address.Addr().Zone() != "" || address.Port() == 0) {
 		return "", fmt.Errorf("--listen %q: want an address on loopback, such as %s. Others need a certificate: see "+
-			"docs/proxy.md", given, DefaultListen)
+			"docs/connect/proxy.md", given, DefaultListen)
 	}
 	has := DefaultListen
 	if found := listenFlag.FindStringSubmatch(variablesIn(old)[flagsVariable]); found != nil {
@@ -166,8 +166,8 @@ func (m *Machine) checkDatabase(ctx context.Context, inv Invitation, cluster sur
 		m.Warn(text)
 		return nil
 	}
-	return fmt.Errorf("%s. Give the servers certificates of the cluster's authority (docs/access.md), or add --no-start "+
-		"and change --server in %s", text, m.path(proxyFile))
+	return fmt.Errorf("%s. Give the servers certificates of the cluster's authority (docs/operate/security.md), "+
+		"or add --no-start and change --server in %s", text, m.path(proxyFile))
 }
 
 // proxyText returns the file of variables. It keeps all that an operator has added to the old one.

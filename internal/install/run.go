@@ -107,7 +107,7 @@ func (m *Machine) admit(ctx context.Context, inv Invitation, s settings.Settings
 	case unclaimed != nil && !hasCode(unclaimed, api.CodeNotFound):
 		return fmt.Errorf("the node runs, but the cluster does not answer: %w: repeat this command", unclaimed)
 	case changed && change.Identity == "":
-		return fmt.Errorf("the cluster has removed node %s: to use this machine anew, see docs/members.md", id)
+		return fmt.Errorf("the cluster has removed node %s: to use this machine anew, see docs/operate/members.md", id)
 	case r.has(id) && unclaimed != nil:
 		// The disk may only be missing, and then has a copy of the data. So an operator decides.
 		m.say("The node runs, and the cluster knows node %s already. `%s` says what it waits for.", id, m.statusCommand())

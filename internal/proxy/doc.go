@@ -1,4 +1,4 @@
-// Package proxy gives an application one address that leads to the primary. docs/proxy.md is its manual.
+// Package proxy gives an application one address that leads to the primary. docs/connect/proxy.md is its manual.
 //
 // Each session of a client has one server connection, its link. The proxy logs in with the client's password, and then
 // passes messages on. Four rules hold:

@@ -10,7 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 )
 
-// metrics are those of one proxy. docs/proxy.md lists them.
+// metrics are those of one proxy. docs/connect/proxy.md lists them.
 type metrics struct {
 	registry         *prometheus.Registry
 	moves, snapshots prometheus.Counter

@@ -1,5 +1,5 @@
 // Package raftversion tells whether a program was built with a tested version of hashicorp/raft. The go.mod of
-// an embedder can choose another one, for which the assumptions in docs/raft.md may not hold.
+// an embedder can choose another one, for which the assumptions in docs/design/raft.md may not hold.
 package raftversion
 
 import (
@@ -34,7 +34,7 @@ func warning(deps []*debug.Module) string {
 		}
 		if m.Path != module || m.Version != tested {
 			return fmt.Sprintf("this node was built with %s, but its safety was tested only with hashicorp/raft %s: "+
-				"build it with that version (docs/raft.md)", strings.TrimSpace(m.Path+" "+m.Version), tested)
+				"build it with that version (docs/design/raft.md)", strings.TrimSpace(m.Path+" "+m.Version), tested)
 		}
 	}
 	return ""

@@ -27,9 +27,9 @@ func TestUntestedRaftIsNamed(t *testing.T) {
 }
 
 func TestTestedRaftIsTheRequiredOne(t *testing.T) {
-	for _, file := range []string{"../../go.mod", "../../docs/raft.md"} {
+	for _, file := range []string{"../../go.mod", "../../docs/design/raft.md"} {
 		if text, err := os.ReadFile(file); !strings.Contains(string(text), "hashicorp/raft "+tested) {
-			t.Errorf("%s does not name %s (%v): check docs/raft.md against the new version, then change the constant",
+			t.Errorf("%s does not name %s (%v): check docs/design/raft.md against the new version, then change the constant",
 				file, tested, err)
 		}
 	}

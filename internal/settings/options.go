@@ -11,7 +11,7 @@ import (
 // EnvPrefix is the prefix of every variable.
 const EnvPrefix = "AIONDB_HA_"
 
-// Option declares one setting. Its flag, variable, key, help and row in docs/settings.md
+// Option declares one setting. Its flag, variable, key, help and row in docs/reference/settings.md
 // follow from it.
 type Option struct {
 	Name string // as a flag, without dashes: node-id

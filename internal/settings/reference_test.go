@@ -31,7 +31,7 @@ func TestReferenceAndSampleAreCurrent(t *testing.T) {
 			sample += fmt.Sprintf("\n%s#%s: %s\n", wrap.ReplaceAllString(o.Help, "# $1\n"), o.FileKey(), o.Value)
 		}
 	}
-	for path, want := range map[string]string{"../../docs/settings.md": table, samplePath: sample} {
+	for path, want := range map[string]string{"../../docs/reference/settings.md": table, samplePath: sample} {
 		text, err := os.ReadFile(path)
 		head, got, found := strings.Cut(string(text), generated)
 		switch {

@@ -42,14 +42,14 @@ func (l *loader) secret(field, name string) []protocol.Secret {
 			l.reject(field, file, fmt.Errorf("%w: put a secret from `aiondb-ha token` there", errPlaceholder))
 			return nil
 		}
-		l.warn("%s: %v: rotate to a new secret (docs/rotation.md)", l.origins[field], errPlaceholder)
+		l.warn("%s: %v: rotate to a new secret (docs/operate/security.md)", l.origins[field], errPlaceholder)
 	}
 	switch {
 	case meant.Equal(verbatim):
 		return []protocol.Secret{meant}
 	case l.hasRunWith(verbatim):
 		l.warn("%s: a byte order mark, quotes, comments or further lines are part of the secret, because this node has "+
-			"run like that. Do not edit them away: rotate to a new secret (docs/rotation.md)", l.origins[field])
+			"run like that. Do not edit them away: rotate to a new secret (docs/operate/security.md)", l.origins[field])
 		if meant.Len() < protocol.MinSecretLen {
 			return []protocol.Secret{verbatim}
 		}

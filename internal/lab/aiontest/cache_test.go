@@ -43,7 +43,7 @@ func TestLoneServerCachesOldRows(t *testing.T) {
 	}
 	const update = "UPDATE t SET value = '%d' WHERE key = 'k'"
 	if old := oldRows(update, "value"); old == 0 {
-		t.Errorf("no lookup got an old row in %d updates: remove this fault from docs/aiondb.md", updates)
+		t.Errorf("no lookup got an old row in %d updates: remove this fault from docs/aiondb/faults.md", updates)
 	} else {
 		t.Logf("%d of %d lookups got an old row", old, updates)
 	}

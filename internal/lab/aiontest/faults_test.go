@@ -12,7 +12,7 @@ import (
 // Each block of SQL on the page of AionDB's faults gives the wrong answers that its comments name.
 func TestFaultsOfALoneServer(t *testing.T) {
 	needRealServer(t, false)
-	page, err := os.ReadFile("../../../docs/aiondb-faults.md")
+	page, err := os.ReadFile("../../../docs/aiondb/faults.md")
 	blocks := regexp.MustCompile("(?s)\n### ([^\n]*).*?```(sql|sh)\n(.*?)\n```").FindAllStringSubmatch(string(page), -1)
 	if err != nil || len(blocks) == 0 {
 		t.Fatal("no examples: ", err)

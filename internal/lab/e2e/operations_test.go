@@ -21,7 +21,7 @@ import (
 // machines.
 func section(t *testing.T, name string, replace ...string) string {
 	t.Helper()
-	pages, _ := filepath.Glob("../../../docs/*.md")
+	pages, _ := filepath.Glob("../../../docs/*/*.md")
 	var found []string
 	for _, page := range pages {
 		raw, err := os.ReadFile(page)

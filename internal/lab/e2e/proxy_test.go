@@ -196,10 +196,10 @@ func (p *proxied) sqlOn(id protocol.NodeID, query string) [][]string {
 	return rows
 }
 
-// connString returns the string that docs/clients.md gives for a driver, with the addresses of this cluster.
+// connString returns the string that docs/connect/clients.md gives for a driver, with the addresses of this cluster.
 func (p *proxied) connString(driver string, throughProxy bool) string {
 	p.t.Helper()
-	page, err := os.ReadFile("../../../docs/clients.md")
+	page, err := os.ReadFile("../../../docs/connect/clients.md")
 	p.must(err)
 	host := `10\.0\.0\.1:5432`
 	if throughProxy {
@@ -207,7 +207,7 @@ func (p *proxied) connString(driver string, throughProxy bool) string {
 	}
 	found := regexp.MustCompile(`(?m)^\| [^|]*` + driver + "[^|]*\\| `([^`]*" + host + "[^`]*)`").FindSubmatch(page)
 	if found == nil {
-		p.t.Fatalf("docs/clients.md has no string for %s with %s", driver, host)
+		p.t.Fatalf("docs/connect/clients.md has no string for %s with %s", driver, host)
 	}
 	replacements := []string{"127.0.0.1:6432", p.address, "PASSWORD", "secret"}
 	for i, n := range p.Nodes()[:3] {

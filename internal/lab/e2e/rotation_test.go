@@ -33,10 +33,10 @@ func (k keyring) put(t *testing.T, name string, content []byte) {
 	}
 }
 
-// follow executes a step of the table in docs/rotation.md that replaces the secret.
+// follow executes a step of the table in docs/operate/security.md that replaces the secret.
 func (k keyring) follow(t *testing.T, step int) {
 	t.Helper()
-	raw, err := os.ReadFile("../../../docs/rotation.md")
+	raw, err := os.ReadFile("../../../docs/operate/security.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func (k keyring) follow(t *testing.T, step int) {
 	row, _, _ = strings.Cut(row, " | ")
 	commands := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(row, -1)
 	if len(commands) == 0 {
-		t.Fatalf("docs/rotation.md has no commands for step %d", step)
+		t.Fatalf("docs/operate/security.md has no commands for step %d", step)
 	}
 	for _, command := range commands {
 		cmd := exec.CommandContext(t.Context(), "sh", "-c", strings.ReplaceAll(command[1], "-o aiondb-ha ", ""))
@@ -95,7 +95,7 @@ func newPair(t *testing.T, ca pki.Pair, id protocol.NodeID) pki.Pair {
 }
 
 // Secret, certificates and CA are replaced under write load, by the procedure
-// of docs/rotation.md, without a failed request and without a failover.
+// of docs/operate/security.md, without a failed request and without a failover.
 func TestRotationUnderLoad(t *testing.T) {
 	slow(t)
 	const nodes = 3

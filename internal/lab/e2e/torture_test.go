@@ -56,7 +56,7 @@ func TestTorturePostgres(t *testing.T) {
 		t.Skip(err)
 	}
 	if guard, err := postgres.FindGuard(bin); err != nil || guard == "" {
-		t.Skipf("without aiondb_guard a former primary may answer reads; see docs/postgresql.md to install it (%v)", err)
+		t.Skipf("without aiondb_guard a former primary may answer reads; see docs/postgresql/overview.md (%v)", err)
 	}
 	tortures(t, postgresHome(t), time.Minute, "isolate,wake-kill,switchover,backlog,strangers,login-storm", "",
 		"--engine", "postgres", "--seed", "3", "--max-wrong-probe", (tortureGap / 2).String())

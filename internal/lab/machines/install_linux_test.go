@@ -38,7 +38,7 @@ func (s *site) follow(n int, commands []string) (output string) {
 	return output
 }
 
-// commandsOf returns the commands of a step of docs/install.md.
+// commandsOf returns the commands of a step of docs/start/install.md.
 func (s *site) commandsOf(where string) []string {
 	steps := readSteps(s.T)
 	return steps[slices.IndexFunc(steps, func(s step) bool { return s.where == where })].commands
@@ -121,7 +121,7 @@ func (s *site) wantSecretsHidden() {
 	s.run(application, "sudo test ! -e /etc/aiondb-ha/secret")
 }
 
-// TestInstall follows docs/install.md word for word. Then it does to the machines what the years do.
+// TestInstall follows docs/start/install.md word for word. Then it does to the machines what the years do.
 func TestInstall(t *testing.T) {
 	s, nodes := newSite(t), []int{1, 2, 3}
 	s.create(1, 2, 3, application)
@@ -259,7 +259,7 @@ func TestUpgrade(t *testing.T) {
 	const certificate = "sudo cat /var/lib/aiondb-ha/postgres/data/server.crt"
 	pinned := s.run(1, certificate)
 
-	upgrade := commandsIn(section(t, "upgrading.md", "Upgrade"))
+	upgrade := commandsIn(section(t, "operate/upgrading.md", "Upgrade"))
 	upgrade = slices.DeleteFunc(upgrade, func(command string) bool { return !strings.HasPrefix(command, "sudo ") })
 	for _, n := range s.primaryFirst(nodes...) {
 		s.follow(n, upgrade)
@@ -277,7 +277,8 @@ func TestUpgrade(t *testing.T) {
 		t.Error("the upgrade has replaced a certificate that clients may trust")
 	}
 
-	// As docs/access.md says, the servers get certificates of the cluster. Then the proxy can come from an invitation.
+	// As docs/operate/security.md says, the servers get certificates of the cluster.
+	// Then the proxy can come from an invitation.
 	s.run(1, "sudo aiondb-ha setup invite proxy")
 	for _, n := range nodes {
 		s.run(n, "sudo rm /var/lib/aiondb-ha/postgres/data/server.{crt,key}")

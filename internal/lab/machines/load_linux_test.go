@@ -15,7 +15,7 @@ import (
 const (
 	// application is the number of the application's machine.
 	application = 4
-	// password is that of the role in docs/install.md.
+	// password is that of the role in docs/start/install.md.
 	password = "choose-your-own"
 
 	clients = 4

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// step is a part of docs/install.md: where it happens, and its commands.
+// step is a part of docs/start/install.md: where it happens, and its commands.
 type step struct {
 	where    string
 	commands []string
@@ -51,7 +51,8 @@ func commandsIn(text string) (commands []string) {
 }
 
 func readSteps(t *testing.T) (steps []step) {
-	for _, text := range strings.Split(section(t, "install.md", "From bare machines to the first commit"), "\n### ")[1:] {
+	all := section(t, "start/install.md", "From bare machines to the first commit")
+	for _, text := range strings.Split(all, "\n### ")[1:] {
 		where, text, _ := strings.Cut(text, "\n")
 		steps = append(steps, step{where, commandsIn(text)})
 	}

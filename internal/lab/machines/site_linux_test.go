@@ -246,7 +246,7 @@ func (s *site) reboot(n int) {
 	s.boot(n)
 }
 
-// try runs a script on a machine as the user admin, who may use sudo. psql gets the password of docs/install.md.
+// try runs a script on a machine as the user admin, who may use sudo. psql gets the password of docs/start/install.md.
 func (s *site) try(n int, script string) (string, error) {
 	first, err := os.ReadFile(s.group(n) + "/payload/init.scope/cgroup.procs")
 	if len(first) == 0 {

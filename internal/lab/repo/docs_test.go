@@ -76,11 +76,11 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-func TestReadmeListsEveryPage(t *testing.T) {
-	_, table, _ := strings.Cut(readFile(t, "README.md"), "\n## The manual\n")
+func TestIndexListsEveryPage(t *testing.T) {
+	index := readFile(t, "docs/README.md")
 	for _, page := range pages(t) {
-		if !strings.Contains(table, "]("+page+")") {
-			t.Errorf("the table of pages in README.md lacks %s", page)
+		if !strings.Contains(index, "]("+strings.TrimPrefix(page, "docs/")+")") {
+			t.Errorf("docs/README.md lacks %s", page)
 		}
 	}
 }
@@ -101,7 +101,7 @@ func TestPagesNamedInCode(t *testing.T) {
 
 // pages returns the paths of the manual's pages.
 func pages(t *testing.T) []string {
-	paths, err := filepath.Glob("docs/*.md")
+	paths, err := filepath.Glob("docs/*/*.md")
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no pages in docs: %v", err)
 	}

@@ -17,7 +17,7 @@ import (
 const module = "github.com/aiondb/aiondb-ha"
 
 // layers lists the packages of this module and the other modules that a package may
-// import. The standard library is always allowed. docs/adr/0001-layout.md gives the
+// import. The standard library is always allowed. docs/design/adr/0001-layout.md gives the
 // reasons.
 var layers = map[string][]string{
 	"protocol":          {},
@@ -129,7 +129,7 @@ func TestImportsPointDown(t *testing.T) {
 			case ours == "internal/pace" && !slices.ContainsFunc(unpaced, func(u string) bool { return matches(u, pkg) }):
 			case !slices.ContainsFunc(allowed,
 				func(a string) bool { return matches(a, ours) || strings.HasPrefix(imp, a+"/") }):
-				t.Errorf("%s imports %s: docs/adr/0001-layout.md does not allow it", pkg, imp)
+				t.Errorf("%s imports %s: docs/design/adr/0001-layout.md does not allow it", pkg, imp)
 			}
 		}
 	}

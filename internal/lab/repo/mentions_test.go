@@ -18,14 +18,14 @@ var otherNames = []string{"aiondb_ha_anchor", "connectionTimeout", "socketTimeou
 	"OperationalError", "DateStyle"}
 
 // references are the pages that tests write from the tables of settings and metrics.
-var references = []string{"docs/settings.md", "docs/metrics.md"}
+var references = []string{"docs/reference/settings.md", "docs/reference/metrics.md"}
 
 // Every file, identifier, variable, metric, flag, command and make target that a document sets as code exists.
 func TestDocumentsMentionWhatExists(t *testing.T) {
 	known, checked := takeInventory(t), 0
 	for _, document := range documents(t) {
 		// These two list the names of earlier releases and of AionDB. The second has a test in package raftnode.
-		if document == "docs/upgrading.md" || document == "docs/aiondb-names.md" {
+		if document == "docs/operate/upgrading.md" || document == "docs/reference/aiondb-names.md" {
 			continue
 		}
 		for _, code := range mentions(readFile(t, document)) {

@@ -19,7 +19,7 @@ func TestDesignPagesNameCodeThatExists(t *testing.T) {
 	notOurs := regexp.MustCompile(`^(time|io|os|raft|context|errors)\.|^[a-z.]+$|\.(md|toml|lock)$`)
 	checked := 0
 	for _, page := range documents(t) {
-		if page == "docs/upgrading.md" || page == "CHANGELOG.md" { // they list the names of earlier releases
+		if page == "docs/operate/upgrading.md" || page == "CHANGELOG.md" { // they list the names of earlier releases
 			continue
 		}
 		for _, found := range qualified.FindAllStringSubmatch(readFile(t, page), -1) {
@@ -93,14 +93,14 @@ func declare(file *ast.File, declared map[string]bool) {
 
 // The layout names every package, or one that contains it.
 func TestLayoutListsEveryPackage(t *testing.T) {
-	layout := readFile(t, "docs/adr/0001-layout.md")
+	layout := readFile(t, "docs/design/adr/0001-layout.md")
 	top, _ := filepath.Glob("*/*.go")
 	inner, _ := filepath.Glob("internal/*/*.go")
 	seen := map[string]bool{"bin": true}
 	for _, file := range append(top, inner...) {
 		if dir := filepath.Dir(file); !seen[dir] && !strings.Contains(layout, "`"+dir+"`") {
 			seen[dir] = true
-			t.Errorf("the table in docs/adr/0001-layout.md lacks %s", dir)
+			t.Errorf("the table in docs/design/adr/0001-layout.md lacks %s", dir)
 		}
 	}
 }

@@ -35,10 +35,10 @@ func belowRoom(pkg string) (allowed []string, isRoom bool) {
 }
 
 func TestLayoutListsEveryRoom(t *testing.T) {
-	layout := readFile(t, "docs/adr/0001-layout.md")
+	layout := readFile(t, "docs/design/adr/0001-layout.md")
 	for _, p := range list(t, "./postgres/internal/...") {
 		if name := path.Base(p.ImportPath); !slices.Contains(rooms, name) || !strings.Contains(layout, "| `"+name+"` |") {
-			t.Errorf("%s needs a place in rooms, and a row in docs/adr/0001-layout.md", p.ImportPath)
+			t.Errorf("%s needs a place in rooms, and a row in docs/design/adr/0001-layout.md", p.ImportPath)
 		}
 	}
 }

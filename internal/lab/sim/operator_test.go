@@ -21,7 +21,7 @@ var operatorSeeds = flag.Int("sim.operators", fewer(60), "how many seeds TestOpe
 type operator struct {
 	*cluster
 	rng     *rand.Rand
-	without int                        // the rule of docs/disks.md that is switched off; 0: none
+	without int                        // the rule of docs/design/protocol.md that is switched off; 0: none
 	foreign []contents                 // the disks of another cluster, by node
 	refused map[protocol.NodeID]error  // why nodes did not start
 	kept    map[protocol.NodeID]wal    // data that only an order may discard
@@ -47,7 +47,7 @@ type excuse struct {
 	until time.Time
 }
 
-// The kinds of excuses. No node can detect the last two; see docs/disks.md.
+// The kinds of excuses. No node can detect the last two; see docs/runbooks/rebuild-node.md.
 const (
 	byPermit    = "announced by a permit"
 	byRecovery  = "announced by a recovery"

@@ -35,7 +35,7 @@ func (s *testCluster) untilWritten(began time.Time) time.Duration {
 	return time.Since(began)
 }
 
-// A failover waits for few syncs in a row. The table in docs/failover.md lists them.
+// A failover waits for few syncs in a row. The table in docs/design/protocol.md lists them.
 func TestFailoverWaitsForFewSyncs(t *testing.T) {
 	const sync, limit = 50 * time.Millisecond, 10
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {

@@ -357,7 +357,7 @@ func (r *run) startCluster(ctx context.Context) (err error) {
 	}
 	if strings.HasSuffix(primary.Database, "without aiondb_guard") {
 		r.note("this is %s: a primary that wakes from a pause may answer reads with old data, which fails the run; "+
-			"docs/postgresql.md says how to install the guard", primary.Database)
+			"docs/postgresql/overview.md says how to install the guard", primary.Database)
 	}
 	if r.drawsForPostgres() {
 		if err := r.configureServers(ctx); err != nil {

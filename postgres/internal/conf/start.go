@@ -108,7 +108,7 @@ const UnconfirmedFile = "unconfirmed"
 // AwaitedSlots is the setting with the slots that the consumers of failover slots wait for.
 const AwaitedSlots = "synchronized_standby_slots"
 
-// parameters returns the names and values that the node needs. docs/postgresql-settings.md explains them.
+// parameters returns the names and values that the node needs. docs/postgresql/settings.md explains them.
 func parameters(s *process.Server, l process.Launch) []string {
 	slot, restore, timeline := "", "", "latest"
 	if l.SyncsSlots() || strings.Contains(l.Configured["shared_preload_libraries"], "pg_failover_slots") { // both need one
@@ -179,7 +179,7 @@ func Args(dir string, more ...string) []string {
 }
 
 // PointInTime is the page that tells how to go on with restored data.
-const PointInTime = "docs/postgresql-maintenance.md#restoring-to-a-point-in-time"
+const PointInTime = "docs/postgresql/backup.md#restoring-to-a-point-in-time"
 
 // IgnoredTarget returns a warning if the configuration in a directory has a recovery target, or "". Args overrides it.
 func IgnoredTarget(dir string) string {

@@ -93,7 +93,7 @@ func Validate(name, value string) error {
 	}
 	for _, f := range forbidden {
 		if f.names.MatchString(name) {
-			return fmt.Errorf("%s cannot be set for the cluster, because %s: see docs/postgresql-settings.md", name, f.reason)
+			return fmt.Errorf("%s cannot be set for the cluster, because %s: see docs/postgresql/settings.md", name, f.reason)
 		}
 	}
 	return nil

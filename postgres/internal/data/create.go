@@ -24,7 +24,7 @@ const segmentMB = "4"
 
 // defaults are the settings in a new database that operators may change.
 const defaults = `
-# Written by aiondb-ha for a new database. docs/postgresql-settings.md has the settings that it
+# Written by aiondb-ha for a new database. docs/postgresql/settings.md has the settings that it
 # gives on the command line; those have precedence.
 wal_keep_size = 512MB           # how far behind a replica may be without a new copy
 log_line_prefix = '%m [%p] '

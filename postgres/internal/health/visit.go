@@ -123,7 +123,7 @@ func visit(ctx context.Context, open login, db *database) (f finding, _ error) {
 		}
 		if kind == otherVersion {
 			f.warning = fmt.Sprintf("the collation %q of the database %q was built with version %s, so indexes on text may "+
-				"give wrong results here: see docs/postgresql-machines.md", name, db.name, plain(statement))
+				"give wrong results here: see docs/postgresql/updates.md", name, db.name, plain(statement))
 			continue
 		}
 		switch _, err := conn.Query(ctx, statement); {

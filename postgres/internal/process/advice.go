@@ -24,7 +24,7 @@ var (
 func (h *Home) Keeps(reason string, hasPrimary bool) string {
 	text := fmt.Sprintf("this node keeps the data in %s and stops PostgreSQL: %s. To go on with this data, as after "+
 		"pg_upgrade or a restore, stop all nodes and let a new cluster adopt it: see "+
-		"docs/postgresql-maintenance.md#going-on-with-that-data. `aiondb-ha postgres upgrade` changes the major version "+
+		"docs/postgresql/backup.md#going-on-with-that-data. `aiondb-ha postgres upgrade` changes the major version "+
 		"without that", h.Data(), reason)
 	if hasPrimary {
 		text += fmt.Sprintf(". If the primary has the right data, set this aside and copy that with: aiondb-ha node "+

@@ -17,7 +17,7 @@ pub use upstream::*;
 
 const DEPRECATION: &str = "this crate is deprecated. It relies on AionDB's own replication, which loses data: a \
     failover can lose acknowledged rows, and the promoted server may never start again. Call \
-    aiondb_ha::aiondb::enter() instead; see docs/aiondb.md of aiondb-ha";
+    aiondb_ha::aiondb::enter() instead; see docs/aiondb/link.md of aiondb-ha";
 
 /// Writes a warning to standard error, whatever the log level is.
 fn warn(text: &str) {

@@ -1,5 +1,5 @@
 //! High availability for AionDB's server, by one call. The crate has no dependencies, and loads `libaiondb_ha.so` only
-//! when HA is on or the data belongs to a cluster. `docs/aiondb.md` of the repository is the manual.
+//! when HA is on or the data belongs to a cluster. `docs/aiondb/link.md` of the repository is the manual.
 
 mod enter;
 mod sys;

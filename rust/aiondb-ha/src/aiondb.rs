@@ -1,4 +1,4 @@
-//! High availability for AionDB's own server, by one call. `docs/aiondb.md` is the manual.
+//! High availability for AionDB's own server, by one call. `docs/aiondb/link.md` is the manual.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

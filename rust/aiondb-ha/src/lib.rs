@@ -71,8 +71,8 @@
 //! # Ok::<(), Failure>(())
 //! ```
 //!
-//! `docs/linking.md` in the repository shows the whole way, including what the server itself must do. AionDB's own
-//! server needs only [`aiondb::enter`].
+//! `docs/library/linking.md` in the repository shows the whole way, including what the server itself must do.
+//! AionDB's own server needs only [`aiondb::enter`].
 //!
 //! # The library
 //!
