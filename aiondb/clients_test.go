@@ -57,6 +57,7 @@ func (g *group) wantCancelToEndProperly() {
 	g.Must(err)
 }
 
+//test:quick
 func TestGateTerminatesTLS(t *testing.T) {
 	https := httptest.NewTLSServer(nil) // for its certificate
 	https.Close()
@@ -83,6 +84,7 @@ func TestGateTerminatesTLS(t *testing.T) {
 	wantError(t, g.tryConnect("sslmode=require", nil), "")
 }
 
+//test:quick
 func TestClientsAtTheGate(t *testing.T) {
 	g := newGroup(t, 1)
 	c := g.begin(1)
@@ -117,6 +119,8 @@ func TestServerKilledDuringALogin(t *testing.T) {
 }
 
 // The server counts a login that breaks off as a wrong password.
+//
+//test:quick
 func TestFailoverLocksNobodyOut(t *testing.T) {
 	startup, _ := (&pgproto3.StartupMessage{ProtocolVersion: pgproto3.ProtocolVersionNumber,
 		Parameters: map[string]string{"user": aiontest.User, "database": "default"}}).Encode(nil)

@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
 )
 
+//test:quick
 func TestRefusedSettings(t *testing.T) {
 	good := Config{NodeID: 1, Dir: "/dev/shm/none", Bin: "sh", Addr: "localhost:5432",
 		Environ: aiontest.Environ("AIONDB_STORAGE_BACKEND=Durable", "AIONDB_ENABLE_BOLT_COMPAT=0")}
@@ -36,6 +37,7 @@ func TestRefusedSettings(t *testing.T) {
 	wantError(t, good.Validate(), "demands TLS")
 }
 
+//test:quick
 func TestEnvironmentOfTheServer(t *testing.T) {
 	env := environment{"AIONDB_HA_AUTH_TOKEN": "secret", tlsPrefix + "KEY_PATH": "secret", bootstrapPassword: "secret",
 		"AIONDB_LIMITS_MAX_PORTALS": "7"}.forServer("d", "a", newLogin())

@@ -116,6 +116,7 @@ func insert(n, bytes int) string {
 	return fmt.Sprintf("INSERT INTO t (n, v) VALUES (%d, '%s')", n, strings.Repeat("v", bytes))
 }
 
+//test:quick
 func TestNoAnswerWithoutAQuorum(t *testing.T) {
 	g := newGroup(t, 3)
 	writer, reader := g.begin(1, 2), g.connect()
@@ -136,6 +137,7 @@ func TestNoAnswerWithoutAQuorum(t *testing.T) {
 	g.promote(g.Fence()).Want("SELECT n FROM t", "2")
 }
 
+//test:quick
 func TestNoAnswerWithoutALease(t *testing.T) {
 	g := newGroup(t, 1)
 	g.begin(1)
@@ -146,6 +148,7 @@ func TestNoAnswerWithoutALease(t *testing.T) {
 	wantError(t, idle.confirm(), "deposed")
 }
 
+//test:quick
 func TestRoundsBeginAfterTheCall(t *testing.T) {
 	var written, shipped atomic.Int64
 	r := rounds{run: func() error {
@@ -200,6 +203,7 @@ func TestServerThatDiesOrHangs(t *testing.T) {
 	}
 }
 
+//test:quick
 func TestSwitchoverLetsTransactionsEnd(t *testing.T) {
 	g := newGroup(t, 1)
 	open, waiting := g.begin(1), g.connect()
@@ -233,6 +237,7 @@ func TestAlteredRoleOfTheNode(t *testing.T) {
 	g.promote(1).Do(insert(1, 1))
 }
 
+//test:quick
 func TestCheckpointsAndCopies(t *testing.T) {
 	g := newGroup(t, 3)
 	g.tune = func(c *Config) { c.CheckpointBytes = 32 << 10 }
@@ -284,6 +289,8 @@ func TestWritesStopBeforeNoServerCouldStart(t *testing.T) {
 }
 
 // A former primary ends its server within a moment of another's first round. A promotion does not rely on that.
+//
+//test:quick
 func TestServerWithOldData(t *testing.T) {
 	g := newGroup(t, 3)
 	g.begin(1, 2)

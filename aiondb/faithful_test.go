@@ -40,6 +40,7 @@ func survives(t *testing.T, statements []string, queries ...string) *aiontest.Cl
 	return c
 }
 
+//test:quick
 func TestDroppedColumnSurvives(t *testing.T) {
 	survives(t, []string{"CREATE TABLE u (id INT PRIMARY KEY, a TEXT, b TEXT)",
 		"INSERT INTO u (id, a, b) VALUES (1, 'a', 'b')",
@@ -47,6 +48,7 @@ func TestDroppedColumnSurvives(t *testing.T) {
 		Want("SELECT id, b FROM u", "1|b", "2|c")
 }
 
+//test:quick
 func TestRollbackToSavepointSurvives(t *testing.T) {
 	survives(t, []string{"BEGIN", insert(1, 1), "SAVEPOINT s", insert(2, 1), "ROLLBACK TO s", insert(3, 1), "COMMIT",
 		"BEGIN; SAVEPOINT s; " + insert(4, 1) + "; SAVEPOINT r; " + insert(5, 1) + "; ROLLBACK TO r; RELEASE s; COMMIT",
@@ -54,6 +56,7 @@ func TestRollbackToSavepointSurvives(t *testing.T) {
 		Want("SELECT n FROM t", "1", "3", "4")
 }
 
+//test:quick
 func TestNoFailoverMovesASequence(t *testing.T) {
 	c := survives(t, []string{"CREATE TABLE u (id SERIAL PRIMARY KEY, n INT)", "INSERT INTO u (id) VALUES (1), (2), (9)",
 		"CREATE TABLE spent (id SERIAL PRIMARY KEY)", "SELECT setval('spent_id_seq', 2147483647)"})

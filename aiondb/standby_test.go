@@ -39,6 +39,7 @@ func (g *group) breakable(cold bool) (broken string) {
 	return broken
 }
 
+//test:quick
 func TestPromotionNeedsOnlyTheTail(t *testing.T) {
 	g := newGroup(t, 3)
 	c := g.begin(1, 2)

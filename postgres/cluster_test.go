@@ -347,6 +347,8 @@ func prepareSegments(t *testing.T, s *process.Server, timeline protocol.Epoch) {
 
 // TestFailover creates a cluster, replaces its primary by a failover and by a switchover, and
 // checks that the former primary loses only what no replica has.
+//
+//test:quick
 func TestFailover(t *testing.T) {
 	patience := role.QuorumPatience
 	t.Cleanup(func() { role.QuorumPatience = patience }) // after the nodes have been closed

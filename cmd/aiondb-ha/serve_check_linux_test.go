@@ -182,6 +182,7 @@ func TestCheckTriesAionDB(t *testing.T) {
 	})
 }
 
+//test:long
 func TestCheckTriesPostgres(t *testing.T) {
 	bin, err := postgres.FindBin()
 	owner, noUser := user.Lookup(postgres.DefaultUser)

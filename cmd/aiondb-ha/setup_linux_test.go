@@ -106,6 +106,7 @@ func (s *site) write(name string, content []byte) {
 	}
 }
 
+//test:long
 func TestSetupMakesACluster(t *testing.T) {
 	s := newSite(t)
 	const join = "setup join node.invitation"

@@ -52,6 +52,8 @@ func TestBeatenCandidateTakesOverSoon(t *testing.T) {
 
 // Followers notice the silence one after the other, so each is the first that the one before it would vote for. None
 // has a quorum then, and each request renews the claim.
+//
+//test:long
 func TestExclusivePreVotesBlockNoElection(t *testing.T) {
 	for range 20 {
 		inCluster(t, 5, func(t *testing.T, all []*member) {

@@ -123,6 +123,8 @@ func TestEncodeMatchesEncodingJSON(t *testing.T) {
 
 // After a change of one byte in a canonical text, IsCanonical agrees with a round trip
 // through Decode and Encode.
+//
+//test:long
 func TestCanonicalUnderMutation(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	interesting := []byte(`"\/bfnrtu0189aAeE-+.,:{}[] ` + "\n\x00\x1f\x7f\x80\xff")

@@ -137,6 +137,8 @@ func (h *host) hasFailed(cause error) {
 }
 
 // The store breaks at each of its writes in turn, and at some reads. The bubble finds the goroutines that are left.
+//
+//test:long
 func TestStoreBreaksAtEveryCall(t *testing.T) {
 	for cause, reads := range map[syscall.Errno]bool{syscall.EIO: true, syscall.EROFS: false, syscall.ENOSPC: false} {
 		t.Run(cause.Error(), func(t *testing.T) {

@@ -143,6 +143,8 @@ func TestShutdownHandsOverToANodeThatIsNotReady(t *testing.T) {
 }
 
 // Raft elects either survivor, so each of them has the backlog in turn, several times.
+//
+//test:long
 func TestFailoverPrefersAReadyNode(t *testing.T) {
 	for round := range 16 {
 		inRig(t, func(r *rig) {
@@ -173,6 +175,8 @@ func TestReadinessNeverOverridesAPosition(t *testing.T) {
 }
 
 // Nobody can end the maintenance that a removal begins, so it must not keep the cluster without a primary.
+//
+//test:long
 func TestNodeThatIsBeingRemovedIsTheLastChoice(t *testing.T) {
 	for round := range 12 {
 		inRig(t, func(r *rig) {
@@ -242,6 +246,7 @@ func TestPrimaryStaysWithoutABetterNode(t *testing.T) {
 	}
 }
 
+//test:long
 func TestSharedFaultDoesNotRotateThePrimary(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault   failover.Condition
@@ -264,6 +269,7 @@ func TestSharedFaultDoesNotRotateThePrimary(t *testing.T) {
 	}
 }
 
+//test:long
 func TestBriefPrimaciesBackOff(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.exchange()

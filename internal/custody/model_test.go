@@ -229,6 +229,8 @@ func search(rule without, records int) (way string, states int) {
 
 // No order of elections, writes, permits and wrong disks loses a write that no permit covers, or overwrites
 // another database.
+//
+//test:long
 func TestModelOfCopies(t *testing.T) {
 	way, states := search("", *modelRecords)
 	if t.Logf("%d states", states); way != "" {

@@ -231,6 +231,7 @@ func (r copyRules) search() (trace []string, states int) {
 	return search(first, lost, func(s copyState, next func(copyState, string)) { r.steps(s, next) })
 }
 
+//test:long
 func TestWriteSetsLoseNoWrite(t *testing.T) {
 	trace, states := copyRules{}.search()
 	if trace != nil {

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/lab/handrun"
 )
 
+//test:long
 func TestFeedGivesEveryRecordOnce(t *testing.T) {
 	r, dir := newRig(t), t.TempDir()
 	var want []string

@@ -10,6 +10,8 @@ import (
 )
 
 // A primary fails, because its lease file is truncated. It exits with 1 and says why, and can be started again.
+//
+//test:quick
 func TestFailedNodeExits(t *testing.T) {
 	n := startNodes(t, 3, "AIONDB_HA_LEASE_FILE=lease")
 	n.makePrimary(1)

@@ -29,6 +29,8 @@ func newRand(t *testing.T) *rand.Rand {
 
 // Nodes are killed at random times under write load and started again. Every node comes back,
 // and no acknowledged write is lost.
+//
+//test:quick
 func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 	const rounds, nodes = 20, 3
 	random := newRand(t)
@@ -99,6 +101,8 @@ func checkRecord(t *testing.T, acks []localcluster.Op, data map[string]string) {
 // A paused primary is replaced. When it continues, its lease has expired, so it
 // acknowledges nothing more. An answer that it was about to send is marked as no longer
 // valid. No write is lost, and the node becomes a replica.
+//
+//test:quick
 func TestPausedPrimaryIsReplaced(t *testing.T) {
 	const pauses = 5
 	c, primary := startCluster(t, 3)

@@ -43,6 +43,8 @@ type postgresNodes struct {
 
 // The primary's PostgreSQL server and its node are killed at the same moment while clients
 // insert rows. Another server takes over, and has every acknowledged row.
+//
+//test:quick
 func TestPostgres(t *testing.T) {
 	if _, err := postgres.FindBin(); errors.Is(err, postgres.ErrNotInstalled) {
 		t.Skip(err)

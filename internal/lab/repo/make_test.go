@@ -2,6 +2,7 @@ package repo
 
 import (
 	"os/exec"
+	"path"
 	"regexp"
 	"slices"
 	"strings"
@@ -39,21 +40,25 @@ func TestMakeHelp(t *testing.T) {
 	}
 }
 
-// A name that is gone would make the sample of make test smaller, or bring a long test back into it.
-func TestListsOfMakeNameTests(t *testing.T) {
-	var sources strings.Builder
+// tools/make/long.mk would ignore a mark that is misspelled or misplaced.
+func TestMarksOfLongAndQuickTests(t *testing.T) {
+	sampled := []string{"postgres", "aiondb", "internal/lab/aiontest", "internal/lab/e2e"}
+	mark, found := regexp.MustCompile(`(?m)^\s*(// ?test:.*\n.*)`), map[string]bool{}
 	for _, file := range files(t) {
-		if strings.HasSuffix(file, "_test.go") {
-			sources.WriteString(readFile(t, file))
+		if !strings.HasSuffix(file, "_test.go") {
+			continue
+		}
+		want := "//test:long"
+		if slices.Contains(sampled, path.Dir(file)) {
+			want = "//test:quick"
+		}
+		for _, m := range mark.FindAllStringSubmatch(readFile(t, file), -1) {
+			if found[want] = true; !strings.HasPrefix(m[1], want+"\nfunc Test") {
+				t.Errorf("%s has %q: the mark of this package is %s, directly above a test's func", file, m[1], want)
+			}
 		}
 	}
-	names := regexp.MustCompile(`\bTest[A-Z]\w*`).FindAllString(readFile(t, "tools/make/long.mk"), -1)
-	if len(names) == 0 {
-		t.Error("tools/make/long.mk names no test")
-	}
-	for _, name := range names {
-		if !strings.Contains(sources.String(), "\nfunc "+name+"(") {
-			t.Errorf("tools/make/long.mk names %s, which does not exist: give it the new name, or remove it", name)
-		}
+	if len(found) != 2 {
+		t.Errorf("found only the marks %v", found)
 	}
 }

@@ -39,6 +39,8 @@ func livenessScript(seed uint64) Script {
 }
 
 // After random faults a majority is healed, and the faults of the other nodes stay. The cluster must serve.
+//
+//test:long
 func TestLiveness(t *testing.T) {
 	judged, failed, longest := 0, 0, time.Duration(0)
 	for i := range uint64(*livenessSeeds) {
@@ -83,6 +85,8 @@ func TestLivenessFindsMissingCures(t *testing.T) {
 }
 
 // Node 3 is needed for a majority, and knows neither of the two nodes that can lead.
+//
+//test:long
 func TestVoterThatMissedNewMembersElects(t *testing.T) {
 	s, err := ParseScript(mutantOf(t, "a node learns the addresses of all members from Raft's configuration").script)
 	if err != nil {
@@ -106,6 +110,8 @@ func TestReplacementLastsUntilThePrimaryGivesTheVote(t *testing.T) {
 }
 
 // Each script has shown a simulated part that differed from the real one.
+//
+//test:long
 func TestSnapshotsBehaveAsInTheProduct(t *testing.T) {
 	for name, script := range map[string]string{
 		"a lost request": "nodes=5 seed=4645 rates=1119,1000,1119,1000,1119 snapshots limited joining; 1.315s stop p 1ms; " +
@@ -124,6 +130,8 @@ func TestSnapshotsBehaveAsInTheProduct(t *testing.T) {
 }
 
 // A handover that begins while its node closes must not disturb the wait for the driver's goroutines.
+//
+//test:long
 func TestHandoverDuringClose(t *testing.T) {
 	if r := Run(t, livenessScript(7369), Options{}); len(r.Violations) > 0 {
 		t.Error(r)
@@ -131,6 +139,8 @@ func TestHandoverDuringClose(t *testing.T) {
 }
 
 // A node that has won a ballot and completes no commits makes way within half of the bound.
+//
+//test:long
 func TestStalledNodeMakesWay(t *testing.T) {
 	for name, script := range map[string]string{
 		"no lease":                   "nodes=3 seed=1; 2s lag p 110ms forever",

@@ -179,6 +179,8 @@ func TestReplicaWithoutVote(t *testing.T) {
 }
 
 // Nodes are added and removed among other faults. No write is lost, and there is a primary in time.
+//
+//test:long
 func TestSwapNodes(t *testing.T) {
 	swaps := 0
 	for seed := range uint64(6) {

@@ -210,6 +210,8 @@ func operate(t *testing.T, seed uint64, without int, foreign []contents) (v verd
 
 // No step of an operator loses an acknowledged write without an excuse, or destroys another database, and the
 // advice of the nodes always leads to one primary.
+//
+//test:long
 func TestOperator(t *testing.T) {
 	foreign := foreignDisks(t)
 	acks, failed, excused := 0, 0, map[string]int{}

@@ -9,6 +9,8 @@ import (
 
 // A node with a higher priority becomes primary when it can: after the start, and after it has been
 // down. Until then, and during its maintenance, another node is primary.
+//
+//test:long
 func TestPriority(t *testing.T) {
 	const soon, later = 5 * time.Second, 20 * time.Second
 	withClusterOf(t, 3, Options{favorite: 2}, func(t *testing.T, s *testCluster) {

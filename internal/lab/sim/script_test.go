@@ -58,6 +58,8 @@ func TestMinimise(t *testing.T) {
 }
 
 // A real failure is minimised to its cause.
+//
+//test:long
 func TestMinimiseRun(t *testing.T) {
 	s := Generate(1, Mix{Nodes: 3, Faults: 30, Pace: 300 * time.Millisecond, Only: []string{"isolate", "cut", "switch"}})
 	o := Options{broken: defects{ackTooSmall: true}}

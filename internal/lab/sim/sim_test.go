@@ -98,6 +98,8 @@ func TestFailovers(t *testing.T) {
 
 // TestAilingDatabases simulates databases that fail, recover for long or hang. There is a primary in time
 // whenever a quorum of them is well.
+//
+//test:long
 func TestAilingDatabases(t *testing.T) {
 	mix := Mix{Nodes: 3, Faults: 6, Pace: 20 * time.Second, Ailing: true, Only: []string{"ail", "crash"}}
 	for seed := range fewer(5) {
@@ -154,6 +156,8 @@ func (r *Result) violation(invariant string) string {
 // TestScript runs one script, by default one with a fault of every kind. SIM_MUTANT names a rule to break.
 //
 //	SIM_SCRIPT='nodes=3 seed=1; 2s crash p 1s' tools/replay ./internal/lab/sim -v -run '^TestScript$'
+//
+//test:long
 func TestScript(t *testing.T) {
 	text := os.Getenv("SIM_SCRIPT")
 	if text == "" {
@@ -200,6 +204,8 @@ func TestDay(t *testing.T) {
 // TestNoFlapping checks that none of these deposes a primary: late and repeated messages,
 // disks that take ten milliseconds more, clocks at the limit of the allowed error,
 // snapshots, and requests for elections from followers.
+//
+//test:long
 func TestNoFlapping(t *testing.T) {
 	length := time.Duration(fewer(5)) * time.Minute
 	for _, text := range []string{"nodes=3 seed=1 rates=951,1049,1000 snapshots quiet",

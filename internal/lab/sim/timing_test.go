@@ -75,6 +75,8 @@ func count(journal []failover.Record, event string) (n int) {
 
 // While a node does not answer, the others use different timeouts for some seconds. The order in
 // which they adopt them prevents an election.
+//
+//test:long
 func TestTimingChangesWithoutElections(t *testing.T) {
 	withCluster(t, 5, func(t *testing.T, s *testCluster, first *process) {
 		s.await("the first timing", func() bool { return s.usesTiming(settings.CheckTimeout) })

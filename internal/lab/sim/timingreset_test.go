@@ -68,6 +68,8 @@ func TestTimingTooShortForTheNetwork(t *testing.T) {
 }
 
 // A very long timeout costs no writes, and a reset ends the wait for an election after a restart.
+//
+//test:long
 func TestTimingTooLong(t *testing.T) {
 	for _, nodes := range []int{1, 2, 3} {
 		withCluster(t, nodes, func(t *testing.T, s *testCluster, first *process) {
@@ -120,6 +122,8 @@ func TestTimingWithAReplicaAndAMissingVoter(t *testing.T) {
 }
 
 // Every node commits a fork before its promotion fails. The others must not take that for a success.
+//
+//test:long
 func TestFailedPromotionsBackOff(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
 		for _, p := range s.all() {

@@ -71,6 +71,7 @@ func (f unsyncedFS) Create(name string, perm fs.FileMode) (vfs.File, error) {
 	return unsyncedFile{file}, err
 }
 
+//test:long
 func TestBackupOfALogThatChanges(t *testing.T) {
 	term := []byte(logstore.KeyCurrentTerm)
 	grow := func(s logstore.Store, from, to, term uint64) (err error) {

@@ -53,4 +53,5 @@ func runProgram(t *testing.T, option bool, parts int64) {
 
 func TestProgramCrashesAtEveryOperation(t *testing.T) { runProgram(t, false, 0) }
 
+//test:long
 func TestProgramCrashesAtEveryOperationWithParts(t *testing.T) { runProgram(t, true, 300) }

@@ -23,6 +23,7 @@ func mountTmpfs(t *testing.T, options string) string {
 	return mount
 }
 
+//test:long
 func TestCompactionFreesADiskThatTheLogHasFilled(t *testing.T) {
 	for _, size := range []string{"2m", "4m", "12m", "20m"} {
 		t.Run(size, func(t *testing.T) {

@@ -266,6 +266,8 @@ func TestTailPassesDamage(t *testing.T) {
 
 // TestTailDuringWrites follows a running store, with checks between any two writes.
 // In the end the follower must know the content of the store.
+//
+//test:long
 func TestTailDuringWrites(t *testing.T) {
 	for _, bytes := range partSizes {
 		t.Run(fmt.Sprint("parts of ", bytes), func(t *testing.T) { tailDuringWrites(t, bytes) })
