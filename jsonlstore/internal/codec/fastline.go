@@ -139,7 +139,7 @@ func commandLen(text []byte) int {
 				return tail + n + 1
 			}
 		}
-		for n := 1; ; n++ {
+		for n, escaped := 1, 0; ; n++ {
 			quote := bytes.IndexByte(text[n:], '"')
 			if quote < 0 {
 				return 0
@@ -147,6 +147,11 @@ func commandLen(text []byte) int {
 			n += quote
 			if !isEscaped(text, n) {
 				return n + 1
+			}
+			if escaped++; escaped == manyQuotes {
+				if end := textLen(text); end > n {
+					return end
+				}
 			}
 		}
 	}
@@ -160,6 +165,26 @@ const (
 	textTail    = `"` + encodingField + `"text"`
 	maxTextTail = 128
 )
+
+// manyQuotes is the number of escaped quotes from which it is faster to find the end of a text from behind.
+const manyQuotes = 8
+
+// textLen returns the length of the text that a line continues with, or 0 if the command is no text. It steps back
+// over the fields after the command, whose values have no commas.
+func textLen(rest []byte) int {
+	const fields = 5 // encoding, ext, at, commit, batch
+	for range fields {
+		comma := bytes.LastIndexByte(rest, ',')
+		if comma < 1 {
+			break
+		}
+		if string(rest[comma-1:]) == textTail {
+			return comma
+		}
+		rest = rest[:comma]
+	}
+	return 0
+}
 
 // isEscaped reports whether text[at] follows an odd number of backslashes.
 func isEscaped(text []byte, at int) bool {
@@ -191,7 +216,10 @@ func (p *Line) entry(log *raft.Log) (ok bool) {
 	}
 	if p.at != nil {
 		if l.AppendedAt, ok = quickTime(p.at); !ok {
-			return false
+			var err error
+			if l.AppendedAt, err = parseTime(p.at); err != nil || len(p.at) > maxSimple {
+				return false
+			}
 		}
 	}
 	*log = l
@@ -222,8 +250,7 @@ func quickTime(value []byte) (time.Time, bool) {
 	}
 	year, month, day := num(1, 5), num(6, 8), num(9, 11)
 	hour, minute, sec := num(12, 14), num(15, 17), num(18, 20)
-	// The library handles the last days of a month, and everything else.
-	if year < 1 || month < 1 || month > 12 || day < 1 || day > 28 && (day > 30 || month == 2) || hour < 0 || hour > 23 ||
+	if year < 0 || month < 1 || month > 12 || day < 1 || day > daysIn(year, month) || hour < 0 || hour > 23 ||
 		minute < 0 || minute > 59 || sec < 0 || sec > 59 {
 		return time.Time{}, false
 	}
@@ -241,4 +268,14 @@ func quickTime(value []byte) (time.Time, bool) {
 		}
 	}
 	return time.Date(year, time.Month(month), day, hour, minute, sec, nsec, time.UTC), true
+}
+
+var monthDays = [...]int{31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31}
+
+// daysIn returns the number of days in a month from 1 to 12.
+func daysIn(year, month int) int {
+	if month == 2 && year%4 == 0 && (year%100 != 0 || year%400 == 0) {
+		return 29
+	}
+	return monthDays[month-1]
 }
