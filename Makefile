@@ -2,7 +2,7 @@
 
 GO      ?= go
 BIN     := bin/aiondb-ha
-VERSION ?= $(shell git describe --tags --match 'v*' --always --dirty 2>/dev/null || echo dev)
+VERSION ?= $(shell sed -n 's/^var version = "\(.*\)"/\1/p' cmd/aiondb-ha/main.go)
 LDFLAGS := -X main.version=$(VERSION)
 TESTFLAGS ?=
 IMAGES  ?= 100000

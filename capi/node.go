@@ -48,8 +48,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// version is set by the linker.
-var version = "dev"
+// version is the number of this release. The linker can replace it.
+var version = "v0.1.5"
 
 const (
 	// maxProcs limits the threads that run Go code at the same time. The library works

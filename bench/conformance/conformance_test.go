@@ -113,7 +113,7 @@ const pageIntro = `# Deviations of each store
 
 ` + "`cd bench && GOWORK=off go test ./conformance -run TestPage -write`" + ` writes this page from the lists
 in bench/conformance, and the test fails if the page differs from them. The checks are those of
-[logstore/storetest](../logstore/storetest/storetest.go), which test the contract of
+[logstore/storetest](../../logstore/storetest/storetest.go), which test the contract of
 ` + "`logstore.Store`" + `. Every store here runs all of them. A listed check must fail, so the lists cannot
 become outdated.
 

@@ -49,7 +49,7 @@ const (
 	groupTry     = "Try it:"
 	groupNode    = "Run a node:"
 	groupCluster = "Inspect and control a cluster:"
-	groupState   = "Read and write replicated state:"
+	groupState   = "Read and write cluster metadata:"
 	groupOther   = "Other:"
 )
 

@@ -31,13 +31,13 @@ const (
 func (a *app) certCommand() *cobra.Command {
 	return a.group("cert", "create TLS certificates for the nodes",
 		a.command(&cobra.Command{
-			Use: "ca DIR", Short: "create the authority that signs the certificates of one cluster",
+			Use: "ca DIR", Short: "create the CA that signs the certificates of one cluster",
 			Long: "The command writes ca.pem, which every node needs (AIONDB_HA_TLS_CA), and ca-key.pem, which no node\n" +
 				"needs: keep it elsewhere.",
 			Example: "aiondb-ha cert ca pki",
 		}, setupCertCA),
 		a.command(&cobra.Command{
-			Use: "node ID DIR", Short: "create the certificate of a node, signed by the authority in DIR",
+			Use: "node ID DIR", Short: "create the certificate of a node, signed by the CA in DIR",
 			Long: "The command writes node-ID.pem and node-ID-key.pem (AIONDB_HA_TLS_CERT, AIONDB_HA_TLS_KEY). A\n" +
 				"certificate is valid for one node only. Nodes reload the files when they change.",
 			Example: "aiondb-ha cert node 1 pki\naiondb-ha cert node 1 pki --replace",

@@ -292,9 +292,10 @@ func TestFlagForms(t *testing.T) {
 // those of the documents.
 func TestExamples(t *testing.T) {
 	checked := 0
-	prefix := regexp.MustCompile(`^([0-9* ]+ |sudo (-u \S+ )?|([A-Z_]+=\S+ )+)?$`) // a schedule of cron, or variables
+	prefix := regexp.MustCompile(`^(\$ |[0-9* ]+ )?(sudo )?([A-Z_]+=\S+ )*$`) // a prompt, cron, variables
 	check := func(where, text string) {
 		for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
+			line = regexp.MustCompile(`sudo -u \S+ `).ReplaceAllString(line, "") // the user has the program's name
 			before, command, ok := strings.Cut(strings.TrimSpace(line), "aiondb-ha ")
 			if !ok || !prefix.MatchString(before) || strings.HasPrefix(command, "= ") { // a dependency in a TOML file
 				continue
@@ -314,7 +315,7 @@ func TestExamples(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range append(documents, "../../README.md", "../../SECURITY.md") {
+	for _, path := range append(documents, "../../docs/README.md", "../../README.md", "../../SECURITY.md") {
 		raw, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

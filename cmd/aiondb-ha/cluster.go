@@ -35,11 +35,11 @@ func (a *app) clusterCommands() []*cobra.Command {
 		}, simple(runNodes)),
 		a.remote(&cobra.Command{
 			Use: "events", Short: "show what happened, step by step, and why",
-			Long: "Every node has a journal of elections, promotions and rejections, with the time of each step. It begins\n" +
+			Long: "Every node has an event log of elections, promotions and rejections, with their times. It begins\n" +
 				"when the node starts. The command shows that of the node that answers, and with --json one object per\n" +
 				"line.\n" +
 				"\n" +
-				"--failover collects the failovers from the journals of all nodes. If the time of one is missing, its new\n" +
+				"--failover collects the failovers from the event logs of all nodes. If the time of one is missing, its new\n" +
 				"primary does not answer, or was started again since.",
 			Example: "aiondb-ha events --follow\naiondb-ha events --json | jq 'select(.event == \"ElectionWon\")'",
 		}, setupEvents),
@@ -55,7 +55,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 		a.remote(&cobra.Command{
 			Use: "pause", Short: "stop automatic failover, or keep one node from becoming primary",
 			Long: "While failover is paused, no node takes over from the current primary. If the primary is lost,\n" +
-				"there is none until it returns, until you resume, or until you permit a failover. Switchovers\n" +
+				"there is none until it returns, until you resume, or until you force a failover. Switchovers\n" +
 				"still work. A primary without a quorum acknowledges nothing, paused or not.\n" +
 				"A node still restarts its database. To work on a stopped database, stop the node.\n" +
 				"\n" +
@@ -66,11 +66,11 @@ func (a *app) clusterCommands() []*cobra.Command {
 			Use: "resume", Short: "revert pause",
 		}, setupResume),
 		a.remote(&cobra.Command{
-			Use: "failover", Short: "let a node take over although failover is paused or data would be lost",
+			Use: "failover", Short: "force a failover, although failover is paused or data would be lost",
 			Long: "Use this if the cluster reports that it has no primary because failover is paused, or because\n" +
 				"every node is further behind than max_failover_lag. Writes that the node does not have are lost.\n" +
 				"\n" +
-				"The node must be running. You accept losing only the writes that it is missing now. The permission\n" +
+				"The node must be running. You accept losing only the writes that it is missing now. The request\n" +
 				"applies to the next promotion and expires after five minutes. The command fails while there is a\n" +
 				"working primary: use switchover instead.",
 			Example: "aiondb-ha failover --to 2 --reason 'node 1 burnt down'",

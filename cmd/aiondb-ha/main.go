@@ -11,8 +11,8 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/install"
 )
 
-// version is set by the linker in releases.
-var version = "dev"
+// version is the number of this release. The Makefile reads it here, and the linker can replace it.
+var version = "v0.1.5"
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)

@@ -60,7 +60,7 @@ func (a *app) memberCommand() *cobra.Command {
 }
 
 func setupNodeAdd(fs *pflag.FlagSet) runner {
-	replica := fs.Bool("replica", false, "the node follows without a vote; a voter gives its vote up")
+	replica := fs.Bool("replica", false, "add the node as a non-voter, or make a voter one")
 	yes := riskFlag(fs)
 	return func(a *app, in *input) error {
 		if len(in.args) == 2 && (*replica || *yes) {

@@ -26,10 +26,10 @@ const (
 func (a *app) moveCommand() *cobra.Command {
 	return a.remote(&cobra.Command{
 		Use: "move", Short: "move the cluster to another site, or back, without losing writes",
-		Long: "Afterwards exactly the named nodes vote, and one of them is primary. All others follow as replicas without\n" +
-			"a vote. Add the nodes of a second site with `aiondb-ha node add --replica` first.\n" +
+		Long: "Afterwards exactly the named nodes vote, and one of them is primary. All others follow as non-voters.\n" +
+			"Add the nodes of a second site with `aiondb-ha node add --replica` first.\n" +
 			"\n" +
-			"The cluster stores the order, and changes one vote at a time. The command shows the steps, and returns at\n" +
+			"The cluster stores the request, and changes one vote at a time. The command shows the steps, and returns at\n" +
 			"the end. The move goes on without it. A later move replaces an earlier one, also midway." + endsSessions +
 			" That happens for each vote, and for the handover.",
 		Example: "aiondb-ha move --to 4,5,6 --reason 'the yearly drill'\naiondb-ha move --to 1,2,3",

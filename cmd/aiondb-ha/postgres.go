@@ -43,7 +43,7 @@ func (a *app) postgresCommand() *cobra.Command {
 		})),
 		a.command(&cobra.Command{Use: "recopy DIR", Short: "replace the data of a replica by a copy of the primary's",
 			Long: "Run it as root or as the user of PostgreSQL, on the machine of the replica, whose data directory is DIR.\n" +
-				"The old data is removed when the copy is complete. The order lapses if the primary changes before.",
+				"The old data is removed when the copy is complete. The request lapses if the primary changes before.",
 			Example: "aiondb-ha postgres recopy /var/lib/aiondb-ha"}, simple(runRecopy)),
 		a.data(&cobra.Command{Use: "check-adoption PGDATA DIR", Short: "show what --pg-adopt would change or lose",
 			Long: "PGDATA is the data directory of the server, which may still run. DIR is the one that the node will\n" +

@@ -22,9 +22,11 @@ const settingsPatience = 5 * time.Second
 func (a *app) postgresSetCommand() *cobra.Command {
 	return a.remote(&cobra.Command{Use: "set NAME=VALUE", Short: "give all servers a setting, or a rule for pg_hba.conf",
 		Long: "A node tries the value before it is committed. It reaches every server, also those that are added later.\n" +
-			"A rule has a name that begins with pg_hba. and rules apply in the order of their names, before a server's own.",
+			"A rule has a name that begins with pg_hba. and rules apply in the order of their names, before a server's own.\n" +
+			"The first match decides. A new database admits every role with a password, so end with a rule that rejects.",
 		Example: "aiondb-ha postgres set work_mem=64MB\n" +
-			"aiondb-ha postgres set pg_hba.10-app='host app app 10.0.0.0/8 scram-sha-256'"},
+			"aiondb-ha postgres set pg_hba.10-app='hostssl app app 10.0.0.0/8 scram-sha-256'\n" +
+			"aiondb-ha postgres set pg_hba.20-app-elsewhere='host all app all reject'"},
 		simple(func(a *app, in *input) error {
 			name, value, ok := strings.Cut(in.args[0], "=")
 			if strings.HasSuffix(name, " ") { // as in postgresql.conf

@@ -41,7 +41,7 @@ func (a *app) proxyCommand() *cobra.Command {
 		Long: "Run it on the machine of the application, with the API of one node or more and a token that can read. It\n" +
 			"finds the other nodes, holds connections while there is no primary, and moves idle sessions to a new one.\n" +
 			"It never repeats a request. With --read-listen, a second address leads to the replicas.\n" +
-			"SIGTERM or Ctrl-C lets open transactions end; a second signal ends the program at once.",
+			"SIGTERM or Ctrl-C lets open transactions end; a second signal ends the proxy at once.",
 		Example: "aiondb-ha proxy --listen 127.0.0.1:6432 --api 10.0.0.1:7700,10.0.0.2:7700,10.0.0.3:7700 \\\n" +
 			"    --api-token-file read-token --api-ca aiondb-ha-ca.pem"}
 	in := a.prepare(c, setupProxy)

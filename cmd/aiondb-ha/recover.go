@@ -24,13 +24,13 @@ import (
 
 func (a *app) recoverCommand() *cobra.Command {
 	return a.remote(&cobra.Command{
-		Use: "recover [DIR]", Short: "go on with the remaining nodes after the majority is lost",
+		Use: "recover [DIR]", Short: "disaster recovery: go on with the remaining nodes after quorum is lost",
 		Long: "Leave the remaining nodes running, and ask any of them. Without --yes, the command shows what each has and\n" +
 			"which writes would be lost, and changes nothing.\n" +
 			"\n" +
 			"With --yes and --lost, they go on from the best position among them. All that have data get a vote, so every\n" +
 			"write has a second copy. A single node needs --alone. The lost nodes return under their IDs when they are\n" +
-			"started, without a vote, and keep what only they have: aiondb-ha status then names the next step.\n" +
+			"started, as non-voters, and keep what only they have: aiondb-ha status then names the next step.\n" +
 			"\n" +
 			"Nodes that were given up can still be a majority of the old cluster. They stop as soon as one of them\n" +
 			"reaches a node that has gone on. Until then keep clients away from them.\n" +

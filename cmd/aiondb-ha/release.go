@@ -22,7 +22,7 @@ func (a *app) releaseCommand() *cobra.Command {
 	return a.data(&cobra.Command{
 		Use: "release DIR", Short: "turn a cluster's AionDB database into a plain one",
 		Long: "Stop the standbys first, so that none takes over, and then the primary. Run the command there. DIR is the\n" +
-			"data directory of the node, or that of a linked server. Afterwards it is a data directory for a lone\n" +
+			"data directory of the node, or that of a linked server. Afterwards it is a data directory for a standalone\n" +
 			"AionDB server. The command first starts a server from the new files. If it finds no program for that, it\n" +
 			"says that it has not checked them.\n" +
 			"\n" +

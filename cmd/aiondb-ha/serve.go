@@ -19,7 +19,7 @@ func (a *app) nodeCommands() []*cobra.Command {
 		a.command(&cobra.Command{
 			Use: "serve", Short: "run a node",
 			Long: "Settings come from flags, then from the environment, then from the config file. Logs go to standard\n" +
-				"error. SIGTERM or Ctrl-C hands over to another node and ends the program; a second signal ends it at\n" +
+				"error. SIGTERM or Ctrl-C hands over to another node and ends the process; a second signal ends it at\n" +
 				"once. The node uses new secrets, certificates and API tokens within seconds. SIGHUP makes it read\n" +
 				"the config file too: it uses a new log level, and names the settings that need a restart.",
 			Example: "aiondb-ha token -o secret\n" +

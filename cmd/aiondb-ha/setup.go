@@ -21,7 +21,7 @@ import (
 func (a *app) setupCommand() *cobra.Command {
 	const safe = "It checks first, replaces no data and no secret, and can be repeated."
 	return a.group("setup", "make this machine a node or a proxy, without an editor",
-		a.command(&cobra.Command{Use: "init HOST,...", Short: "found a cluster on the first of its machines",
+		a.command(&cobra.Command{Use: "init HOST,...", Short: "bootstrap a cluster on the first of its machines",
 			Long: "List all machines, this one included, each with :PORT unless its HA port is 7600. The command writes the\n" +
 				"settings and the secrets, starts the service, and writes node.invitation and proxy.invitation into the\n" +
 				"current directory. " + safe,

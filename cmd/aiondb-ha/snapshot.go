@@ -25,9 +25,9 @@ import (
 )
 
 func (a *app) snapshotCommand() *cobra.Command {
-	return a.group("snapshot", "back up the replicated state: save, inspect, restore",
+	return a.group("snapshot", "back up the cluster metadata: save, inspect, restore",
 		a.remote(&cobra.Command{
-			Use: "save FILE|-", Short: "save the replicated state in a file",
+			Use: "save FILE|-", Short: "save the cluster metadata in a file",
 			Long: "Any node can be used while the cluster runs. FILE is a text file that ends with a checksum, and is\n" +
 				"replaced only by a complete one. It has the keys, the settings and the shards, not the data of the\n" +
 				"database. With --stale the node saves what it has, which needs no quorum.",

@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime"
 	"runtime/debug"
+	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -46,8 +47,8 @@ func setupToken(flags *pflag.FlagSet) runner {
 	out := flags.StringP("output", "o", "", "write to a new `FILE` that only you can read")
 	admin := flags.Bool("api", false, "an API token that may do everything")
 	read := flags.Bool("api-read", false, "an API token that may only read")
-	name := flags.String("name", "", "begin a new API token with a `NAME`, which the journal shows for its requests")
-	ca := flags.Bool("api-ca", false, "the certificate by which clients can trust the nodes' APIs and databases")
+	name := flags.String("name", "", "begin a new API token with a `NAME`, which the event log shows for its requests")
+	ca := flags.Bool("api-ca", false, "the CA certificate by which clients can trust the nodes' APIs and databases")
 	config := flags.String("config", "", "derive from the secret of this config `FILE`")
 	return func(a *app, _ *input) error {
 		a, err := a.withConfig(*config)
@@ -153,8 +154,8 @@ func readVersion() buildVersion {
 	if !ok {
 		return v
 	}
-	if m := info.Main.Version; v.Version == "dev" && m != "" && m != "(devel)" {
-		v.Version = m // installed with go install ...@VERSION
+	if parts := strings.Split(info.Main.Version, "-"); len(parts) == 3 {
+		v.Revision = parts[2] // after go install ...@COMMIT, only the pseudo-version names the commit
 	}
 	for _, s := range info.Settings {
 		switch s.Key {

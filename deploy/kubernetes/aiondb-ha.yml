@@ -59,7 +59,7 @@ spec:
                 matchLabels: {app: aiondb-ha}
       containers:
         - name: node
-          image: aiondb-ha-postgres:v0.1.0 # from `make image ENGINE=postgres VERSION=v0.1.0`
+          image: aiondb-ha-postgres:v0.1.5 # from `make image ENGINE=postgres`
           resources: # no limit for the CPU: a throttled node misses heartbeats
             requests: {cpu: 500m, memory: 1Gi}
           securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
@@ -165,7 +165,7 @@ spec:
             matchLabels: {app: aiondb-ha-proxy}
       containers:
         - name: proxy
-          image: aiondb-ha-postgres:v0.1.0
+          image: aiondb-ha-postgres:v0.1.5
           args:
             - proxy
             - --listen=0.0.0.0:5432

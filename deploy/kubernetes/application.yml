@@ -20,7 +20,7 @@ spec:
       initContainers:
         - name: proxy
           restartPolicy: Always
-          image: aiondb-ha:v0.1.0 # from `make image VERSION=v0.1.0`
+          image: aiondb-ha:v0.1.5 # from `make image`
           args:
             - proxy
             - --listen=127.0.0.1:6432

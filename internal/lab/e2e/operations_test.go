@@ -43,6 +43,7 @@ func section(t *testing.T, name string, replace ...string) string {
 func guide(t *testing.T, name string, replace ...string) (all [][]string) {
 	t.Helper()
 	for line := range strings.Lines(section(t, name, replace...)) {
+		line = strings.NewReplacer("sudo -u aiondb-ha ", "", "sudo ", "").Replace(line)
 		if command, is := strings.CutPrefix(line, "    aiondb-ha "); is {
 			command, _, _ = strings.Cut(command, " # ")
 			all = append(all, strings.Fields(command))
@@ -242,7 +243,7 @@ func TestAddAndRemoveNodes(t *testing.T) {
 func TestBackup(t *testing.T) {
 	const keys = 50
 	path := filepath.Join(t.TempDir(), "backup.txt")
-	steps := guide(t, "Backup of the replicated state", "backup.txt", path)
+	steps := guide(t, "Back up and restore the metadata", "backup.txt", path)
 	if len(steps) != 3 {
 		t.Fatalf("the guide has %d commands, want 3", len(steps))
 	}
@@ -299,7 +300,7 @@ func TestRecover(t *testing.T) {
 	n.must(n.Kill(1))
 	n.must(n.Kill(2))
 	began := time.Now()
-	for _, command := range guide(t, "When the majority is lost for good", "/var/lib/aiondb-ha", n.Node(3).DataDir) {
+	for _, command := range guide(t, "Last resort: recover one stopped node", "/var/lib/aiondb-ha", n.Node(3).DataDir) {
 		if r := run(t, os.Environ(), command...); r.code != 0 || !strings.Contains(r.stdout, "LSN") {
 			t.Fatalf("aiondb-ha %s: status %d: %s", strings.Join(command, " "), r.code, r.stderr)
 		}

@@ -201,7 +201,7 @@ func (p *proxied) connString(driver string, throughProxy bool) string {
 	p.t.Helper()
 	page, err := os.ReadFile("../../../docs/connect/clients.md")
 	p.must(err)
-	host := `10\.0\.0\.1:5432`
+	host := `10\.0\.0\.1:7800`
 	if throughProxy {
 		host = `127\.0\.0\.1:6432`
 	}
@@ -211,7 +211,7 @@ func (p *proxied) connString(driver string, throughProxy bool) string {
 	}
 	replacements := []string{"127.0.0.1:6432", p.address, "PASSWORD", "secret"}
 	for i, n := range p.Nodes()[:3] {
-		replacements = append(replacements, fmt.Sprintf("10.0.0.%d:5432", i+1), n.WALAddr)
+		replacements = append(replacements, fmt.Sprintf("10.0.0.%d:7800", i+1), n.WALAddr)
 	}
 	return strings.NewReplacer(replacements...).Replace(string(found[1]))
 }

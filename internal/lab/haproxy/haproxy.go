@@ -87,7 +87,7 @@ func localize(example, path string, servers []Server) error {
 		if err != nil {
 			return err
 		}
-		local = append(local, fmt.Sprintf("10.0.0.%d:5432", i+1), s.Data+" port "+port,
+		local = append(local, fmt.Sprintf("10.0.0.%d:7800", i+1), s.Data+" port "+port,
 			fmt.Sprintf("10.0.0.%d:7700", i+1), s.Probe)
 	}
 	config := strings.NewReplacer(local...).Replace(string(raw))

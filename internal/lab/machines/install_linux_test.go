@@ -267,7 +267,7 @@ func TestUpgrade(t *testing.T) {
 		l.check(fmt.Sprint("the upgrade of machine ", n), true)
 	}
 	for _, n := range nodes {
-		if versions := s.status(n).Versions; !slices.Equal(versions, []string{"v0.1.0"}) {
+		if versions := s.status(n).Versions; !slices.Equal(versions, []string{"v0.1.5"}) {
 			t.Errorf("machine %d knows the versions %q", n, versions)
 		}
 	}

@@ -85,17 +85,41 @@ func TestIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-// Every page that a message, a comment or an example names exists.
+// Every page that a message, a comment or an example names exists, and so does its heading.
 func TestPagesNamedInCode(t *testing.T) {
-	out, err := exec.Command("git", "grep", "-IoE", `docs/[a-z0-9/-]+\.md`).Output()
+	out, err := exec.Command("git", "grep", "-IoE", `docs/[A-Za-z0-9/-]+\.md(#[a-z0-9_-]+)?`).Output()
 	if err != nil {
 		t.Skipf("this is no git checkout: %v", err)
 	}
 	for line := range strings.Lines(string(out)) {
 		file, page, _ := strings.Cut(strings.TrimSpace(line), ":")
+		page, anchor, _ := strings.Cut(page, "#")
 		if _, err := os.Stat(page); err != nil {
 			t.Errorf("%s names %s, which does not exist", file, page)
+		} else if anchor != "" && !slices.Contains(anchors(readFile(t, page)), anchor) {
+			t.Errorf("%s names %s, which has no heading #%s", file, page, anchor)
 		}
+	}
+}
+
+// The library, the packages and images in the examples, and the changelog have the number that the binary prints.
+func TestReleaseNumberIsTheSameEverywhere(t *testing.T) {
+	number := regexp.MustCompile(
+		`(?m)(?:^var version = "|^VERSION=|aiondb-ha_|image: aiondb-ha[a-z-]*:)v(\d+\.\d+\.\d+)`)
+	own := number.FindStringSubmatch(readFile(t, "cmd/aiondb-ha/main.go"))
+	if own == nil {
+		t.Fatal("cmd/aiondb-ha/main.go has no version")
+	}
+	for _, file := range append(documents(t), "capi/node.go", "tools/machines", "deploy/kubernetes/aiondb-ha.yml",
+		"deploy/kubernetes/application.yml") {
+		for _, found := range number.FindAllStringSubmatch(readFile(t, file), -1) {
+			if found[1] != own[1] {
+				t.Errorf("%s has %s, but this release is %s", file, found[0], own[1])
+			}
+		}
+	}
+	if !strings.Contains(readFile(t, "CHANGELOG.md"), "\n## "+own[1]+"\n") {
+		t.Errorf("CHANGELOG.md has no section %s", own[1])
 	}
 }
 

@@ -24,11 +24,14 @@ var references = []string{"docs/reference/settings.md", "docs/reference/metrics.
 func TestDocumentsMentionWhatExists(t *testing.T) {
 	known, checked := takeInventory(t), 0
 	for _, document := range documents(t) {
-		// These two list the names of earlier releases and of AionDB. The second has a test in package raftnode.
-		if document == "docs/operate/upgrading.md" || document == "docs/reference/aiondb-names.md" {
+		if document == "docs/reference/aiondb-names.md" { // it has AionDB's names, and a test in package raftnode
 			continue
 		}
-		for _, code := range mentions(readFile(t, document)) {
+		text := readFile(t, document)
+		if document == "docs/operate/upgrading.md" { // its last section lists the identifiers of earlier releases
+			text, _, _ = strings.Cut(text, "\n## Programs\n")
+		}
+		for _, code := range mentions(text) {
 			checked++
 			if err := known.check(code); err != nil {
 				t.Errorf("%s: `%s`: %v", document, code, err)
@@ -47,7 +50,8 @@ func testPlantedMistakes(t *testing.T, known inventory) {
 		"internal/core/nothing.go", "nothing.go", "internal/nothing", "postgres/nothing.go", "core.memberships",
 		"noSuchFunction", "NoSuchType", "AIONDB_HA_NOTHING=1", "aiondb_ha_nothing_total", "--no-such-flag",
 		"make nothing", "make build nothing", "aiondb-ha nothing", "aiondb-ha node nothing 2", "log nothing",
-		"aiondb-ha status --to 2", "switchover --yes", "postgres reload|nothing",
+		"aiondb-ha status --to 2", "switchover --yes", "postgres reload|nothing", "sudo aiondb-ha nothing",
+		"sudo -u aiondb-ha aiondb-ha status --to 2",
 	} {
 		if known.check(code) == nil {
 			t.Errorf("`%s` is accepted", code)
@@ -181,6 +185,10 @@ func (known inventory) check(code string) error {
 	dir, _, _ := strings.Cut(code, "/")
 	switch {
 	case len(args) == 0:
+	case args[0] == "sudo" && len(args) > 2 && args[1] == "-u":
+		return known.check(strings.Join(args[3:], " "))
+	case args[0] == "sudo":
+		return known.check(strings.Join(args[1:], " "))
 	case args[0] == "make":
 		for _, target := range args[1:] {
 			if lowerWord.MatchString(target) && !known.targets[target] {
