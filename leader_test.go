@@ -131,6 +131,32 @@ func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
 	}
 }
 
+func TestJobHandsOverAndClosesItsOwnNode(t *testing.T) {
+	orders, results := make(chan func(context.Context) error), make(chan error, 1)
+	c := newJobCluster(t, 3, func(cfg *Config) { cfg.DrainTimeout = MaxDrainTimeout }, func(ctx context.Context) error {
+		select {
+		case order := <-orders:
+			results <- order(ctx)
+		case <-ctx.Done():
+		}
+		return nil
+	})
+	last := c.running(0)
+	for i, order := range []func(context.Context, *Node) error{
+		func(ctx context.Context, n *Node) error { return n.Switchover(ctx, protocol.NoNode) },
+		func(_ context.Context, n *Node) error { return n.Close() },
+	} {
+		node := c.nodes[last.node]
+		orders <- func(ctx context.Context) error { return order(ctx, node) }
+		if err := <-results; err != nil {
+			t.Fatal(i, err)
+		}
+		if last = c.running(last.token); last.node == node.ID() || last.overlaps {
+			t.Errorf("after order %d of node %d: %+v", i, node.ID(), last)
+		}
+	}
+}
+
 func TestStuckJobMakesWay(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)

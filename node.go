@@ -320,6 +320,7 @@ type Node struct {
 	gossip    *gossip.Gossip
 	files     *statedir.Files
 	describer Describer              // nil if the database is none
+	job       *leader.Runner         // nil unless the database is from WhileLeading
 	warning   atomic.Pointer[string] // see SetWarning
 	update    atomic.Pointer[string] // see SetUpdateWarning
 
@@ -379,6 +380,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		addresses: p.nodes, timed: p.timed,
 	}
 	n.describer, _ = db.(Describer)
+	n.job, _ = db.(*leader.Runner)
 	n.readers = core.NewReaders(db, n.config.DrainTimeout)
 	n.life, n.end = context.WithCancel(context.Background())
 	log := n.config.Logger
@@ -499,7 +501,12 @@ func (n *Node) start(ctx context.Context) error {
 // Close hands the primacy over if this node has it, demotes the database, leaves the
 // cluster, and releases the port and the files. It returns when all of that is done. It may
 // be called more than once, and returns the same result each time. After a failure the result includes Err.
-func (n *Node) Close() error {
+//
+// Close waits for the job of WhileLeading. If that job calls it, it returns nil as soon as the job's context has ended,
+// and goes on when the job has returned. Call it again outside the job to wait for the result.
+func (n *Node) Close() error { return n.job.Stop(n.close) }
+
+func (n *Node) close() error {
 	n.closeOnce.Do(func() {
 		// A primary has a drain of its own, and a node that has failed must not wait.
 		n.readers.Close(n.Err() == nil && n.core.Driver.Status().Role != protocol.RolePrimary)

@@ -15,9 +15,13 @@ import (
 // that the new one is primary. This node may learn it a moment later.
 //
 // While no target is ready, the primary serves on and Switchover waits. Shortly before the
-// deadline of ctx it returns ErrNoSuccessor with the cause.
+// deadline of ctx it returns ErrNoSuccessor with the cause. It also fails if the time ends
+// during the drain. Without a deadline it allows for Config.DrainTimeout.
+//
+// If the job of WhileLeading calls it, it returns nil as soon as the handover has ended the job's
+// context. The handover goes on when the job has returned.
 func (n *Node) Switchover(ctx context.Context, to protocol.NodeID) error {
-	return n.core.Handovers.Switchover(ctx, to)
+	return n.job.HandOver(ctx, func(ctx context.Context) error { return n.core.Handovers.Switchover(ctx, to) })
 }
 
 // rules returns the rules as they are stored.

@@ -14,11 +14,11 @@ import (
 // of the write set waits until the database has confirmed this one.
 func (d *Driver) drainsForQuorum(voters []protocol.NodeID) bool {
 	status := d.machine.Status()
-	if protocol.Epoch(d.drainedFor.Load()) == status.Epoch || d.resigning.Load() ||
+	if protocol.Epoch(d.drainedFor.Load()) == status.Epoch ||
 		!plannedChange(status, voters, d.cfg.rules().WriteQuorum(d.cfg.Local, voters)) || d.cfg.condition().CannotCommit {
 		return false
 	}
-	if !d.renewing.CompareAndSwap(false, true) {
+	if d.resigning.Load() || !d.renewing.CompareAndSwap(false, true) { // a shutdown drains, and ends the epoch
 		return true
 	}
 	d.calls.Go(func() {
@@ -30,7 +30,8 @@ func (d *Driver) drainsForQuorum(voters []protocol.NodeID) bool {
 			return d.handovers.carryOut(ctx, handover{epoch: epoch, why: "a change of the write quorum", inevitable: true,
 				act: func(ctx context.Context) error { return d.beginEpoch(ctx, epoch) }})
 		})
-		if !errors.Is(err, ErrBusy) { // after any other error, the next poll begins the epoch without a drain
+		// After any other error, the next poll begins the epoch without a drain.
+		if !errors.Is(err, ErrBusy) && !errors.Is(err, errShuttingDown) {
 			d.drainedFor.Store(uint64(status.Epoch))
 		}
 	})

@@ -21,6 +21,8 @@ const (
 	drainTrips = 3
 	// handoverPoll is the interval at which a handover looks at what it waits for, while clients continue.
 	handoverPoll = 2 * pace.Tick
+	// promotionNotice is how long the driver may take on a busy machine to learn that Promote has returned.
+	promotionNotice = 200 * time.Millisecond
 	// lateShares divides the time that a caller has left. One share is kept for the later steps.
 	lateShares = 4
 )
@@ -85,13 +87,25 @@ func (s *handovers) inTurn(ctx context.Context, f func(context.Context, protocol
 
 // asPrimary runs f if this node is primary. The context of f also ends with Close.
 func (s *handovers) asPrimary(ctx context.Context, f func(context.Context, protocol.Epoch) error) error {
-	status := s.board.read()
+	status := s.settled(ctx)
 	if status.Role != protocol.RolePrimary {
 		return &NotPrimaryError{Primary: status.Primary, Address: status.PrimaryAddress}
 	}
 	ctx, cancel := within(ctx, s.life)
 	defer cancel()
 	return f(ctx, status.Epoch)
+}
+
+// settled returns the status, after a brief wait for a promotion that is under way. A database serves a moment before
+// the driver learns that Promote has returned, and needs its drain from then on.
+func (s *handovers) settled(ctx context.Context) DriverStatus {
+	ctx, cancel := context.WithTimeout(ctx, promotionNotice)
+	defer cancel()
+	s.board.await(ctx, func(now DriverStatus) bool {
+		_, open := s.cfg.Guard.Epoch()
+		return !open || now.Role == protocol.RolePrimary
+	})
+	return s.board.read()
 }
 
 // carryOut takes the four steps. The caller has the turn.
@@ -105,9 +119,11 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 		return err
 	}
 
-	ends := time.Now().Add(min(s.cfg.Timeouts.Drain, s.share(ctx, s.cfg.Timeouts.Drain)))
+	ends := time.Now().Add(s.cfg.Timeouts.Drain)
 	if s.cannotCommit() {
 		ends = time.Now()
+	} else if h.inevitable {
+		ends = time.Now().Add(min(s.cfg.Timeouts.Drain, s.share(ctx, s.cfg.Timeouts.Drain)))
 	}
 	s.board.announce(announcement{h.epoch, ends})
 	defer s.board.announce(announcement{})
@@ -123,8 +139,12 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 	}
 
 	s.reportProgress(h, "switching")
+	stopping := ctx
+	if holds && !h.final { // a Drainer lets its last transactions end in StopWrites, even if the caller has given up
+		stopping = s.life
+	}
 	if holds = stops; stops {
-		ctx, cancel := context.WithTimeout(ctx, max(0, time.Until(ends))+s.times.far().Handover)
+		ctx, cancel := context.WithTimeout(stopping, max(0, time.Until(ends))+s.times.far().Handover)
 		defer cancel()
 		if err := stopper.StopWrites(ctx); err != nil {
 			return fmt.Errorf("%w: %w", errStopWrites, err)
@@ -197,6 +217,9 @@ func (s *handovers) drainSessions(ctx context.Context, h handover, ends time.Tim
 	if !began.Before(ends) {
 		return context.Cause(ctx)
 	}
+	request := ctx
+	ctx, stop := s.whileCallerWaits(request, h)
+	defer stop()
 	s.reportProgress(h, "draining: waiting for proxies to park their sessions")
 	parking, cancel := context.WithDeadline(ctx, ends)
 	defer cancel()
@@ -214,9 +237,22 @@ func (s *handovers) drainSessions(ctx context.Context, h handover, ends time.Tim
 		}
 	}
 	if ctx.Err() == nil && time.Since(began) > handoverPoll+commits { // clients wait for the check too
-		return s.checkTarget(ctx, h)
+		return s.checkTarget(request, h)
 	}
 	return context.Cause(ctx)
+}
+
+// whileCallerWaits returns the context of a drain. It is canceled when the caller has no time left for the switch, so
+// the handover fails. It has no deadline, because the database would take that for the end of the drain.
+func (s *handovers) whileCallerWaits(ctx context.Context, h handover) (_ context.Context, stop func()) {
+	if _, has := ctx.Deadline(); !has || h.inevitable {
+		return ctx, func() {}
+	}
+	limited, cancel := context.WithTimeoutCause(ctx, s.share(ctx, 0), fmt.Errorf(
+		"the primary serves on, because its drain has not finished: allow the request more than the drain's %v: %w",
+		s.cfg.Timeouts.Drain, context.DeadlineExceeded))
+	draining, release := within(context.WithoutCancel(ctx), limited)
+	return draining, func() { release(); cancel() }
 }
 
 func (s *handovers) noteLate(h handover, what string) {

@@ -18,6 +18,8 @@ import (
 type drainBench struct {
 	*bench
 	checkpoint, transaction time.Duration // how long each takes
+	lastCommit              time.Duration // how long StopWrites waits for one
+	drainEnds               time.Time     // as the database was told
 	stuck, silent, lagging  atomic.Bool   // the database cannot commit; node 2 does not answer; it receives nothing
 	unprepared, preferred   atomic.Bool   // the preparation fails; node 2 has a higher priority
 	voters                  atomic.Pointer[[]protocol.NodeID]
@@ -47,12 +49,19 @@ func (b *drainBench) PrepareHandover(ctx context.Context, h Handover) error {
 
 func (b *drainBench) Drain(ctx context.Context) {
 	b.note("drain")
+	b.drainEnds, _ = ctx.Deadline()
 	pause(ctx, b.transaction)
 }
 
-func (b *drainBench) StopWrites(context.Context) error { b.note("stop"); return nil }
-func (b *drainBench) ResumeWrites()                    { b.note("resume") }
-func (b *drainBench) Condition() Condition             { return Condition{CannotCommit: b.stuck.Load()} }
+func (b *drainBench) StopWrites(ctx context.Context) error {
+	if b.note("stop"); b.lastCommit > 0 && !pause(ctx, b.lastCommit) {
+		b.t.Errorf("a transaction was cut off within the drain's time: %v", context.Cause(ctx))
+	}
+	return nil
+}
+
+func (b *drainBench) ResumeWrites()        { b.note("resume") }
+func (b *drainBench) Condition() Condition { return Condition{CannotCommit: b.stuck.Load()} }
 
 func (b *drainBench) answerAsReplica(_ context.Context, to protocol.NodeID,
 	m protocol.Message) (protocol.Message, error) {
@@ -194,6 +203,54 @@ func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestDeadlineOfARequestNeverShortensTheDrain(t *testing.T) {
+	for name, c := range map[string]struct {
+		transaction  time.Duration
+		proxy, fails bool
+		steps        string
+	}{
+		"short transaction": {transaction: time.Second, steps: "prepare drain stop demote"},
+		"long transaction":  {transaction: 2500 * time.Millisecond, fails: true, steps: "prepare drain resume"},
+		"busy proxy":        {proxy: true, fails: true, steps: "prepare resume"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDrainBench(t, func(b *drainBench) {
+				b.transaction = c.transaction
+				b.watch(c.proxy)
+				due := time.Now().Add(DefaultDrainTimeout)
+				took, err := b.switchover(2 * time.Second)()
+				if took >= 2*time.Second || (err != nil) != c.fails || c.fails && !strings.Contains(err.Error(), "its drain") {
+					t.Errorf("%v after %v", err, took)
+				}
+				if b.steps(c.steps); !c.proxy && !b.drainEnds.Equal(due) {
+					t.Errorf("the database was given %v too little", due.Sub(b.drainEnds))
+				}
+			})
+		})
+	}
+}
+
+func TestLastTransactionsOutlastTheRequest(t *testing.T) {
+	withDrainBench(t, func(b *drainBench) {
+		b.lastCommit = 2 * time.Second
+		if took, _ := b.switchover(time.Second)(); took < b.lastCommit {
+			t.Errorf("the switchover has ended after %v", took)
+		}
+	})
+}
+
+func TestNewVotersDoNotEndTheDrainOfAShutdown(t *testing.T) {
+	withDrainBench(t, func(b *drainBench) {
+		b.transaction = 2 * time.Second
+		go b.driver.Resign(b.t.Context())
+		b.pass(time.Second / 2)
+		b.voters.Store(&[]protocol.NodeID{1, 2, 3, 4})
+		b.pass(time.Second)
+		b.steps("prepare drain")
+		b.pass(time.Minute)
+	})
 }
 
 func TestSuccessorThatHangsIsNoMatterOfTheCallersTimeout(t *testing.T) {

@@ -74,7 +74,7 @@ func (d *Driver) GiveUp(epoch protocol.Epoch, reason error) {
 
 // endSessions drains a primary that shuts down, and hands over if it can. It calls stopped when writes have stopped.
 func (s *handovers) endSessions(ctx context.Context, stopped func()) {
-	if s.board.read().Role != protocol.RolePrimary {
+	if s.settled(ctx).Role != protocol.RolePrimary {
 		return
 	}
 	select {

@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -150,7 +151,7 @@ func (s *surveyor) target(ctx context.Context, to protocol.NodeID) (best protoco
 	}
 	t, causes := s.survey(ctx, targets), ""
 	if s.plan(func(p *succession.Planner) { best, causes = p.Target(t, targets) }); causes != "" {
-		return best, noSuccessorError{causes, best != protocol.NoNode}
+		return best, cmp.Or[error](canceled(ctx), noSuccessorError{causes, best != protocol.NoNode})
 	}
 	return best, nil
 }

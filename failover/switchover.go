@@ -34,6 +34,9 @@ var errOverdue = fmt.Errorf("%w: %s", context.DeadlineExceeded, lookAtTarget)
 // stays primary, and writes continue. After that, an error means that another node becomes primary
 // instead, or this one again in a new epoch.
 //
+// ctx never shortens the drain. If ctx ends or has too little time left while sessions are busy,
+// the switchover fails.
+//
 // The error is a *NotPrimaryError, ErrBusy, ErrClosed, ErrNoSuccessor with the cause, or the reason
 // why the target could not take over.
 func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
@@ -58,7 +61,7 @@ func (s *handovers) switchover(ctx context.Context, to protocol.NodeID, begun fu
 			s.cfg.Logger.Info("the switchover waits for a ready node", "reason", err)
 		}
 		if !pause(ctx, handoverPoll) || s.life.Err() != nil {
-			return cmp.Or(context.Cause(s.life), err)
+			return cmp.Or(context.Cause(s.life), canceled(ctx), err)
 		}
 	}
 }

@@ -2,6 +2,7 @@ package failover
 
 import (
 	"context"
+	"errors"
 	"time"
 )
 
@@ -13,6 +14,14 @@ func pause(ctx context.Context, length time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// canceled returns the cause of ctx if it was canceled. Then a missing answer says nothing about the other nodes.
+func canceled(ctx context.Context) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return context.Cause(ctx)
+	}
+	return nil
 }
 
 // pollUntil returns when done reports true, or when ctx ends.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -26,6 +27,13 @@ func (h *Handovers) start(ctx context.Context, to protocol.NodeID) error {
 // Switchover hands the primacy to another node, NoNode for the best replica. It may be
 // called on any node. ha.Node.Switchover has the whole contract.
 func (h *Handovers) Switchover(ctx context.Context, to protocol.NodeID) error {
+	if _, has := ctx.Deadline(); !has {
+		var cancel context.CancelFunc
+		drain := cmp.Or(h.cfg.DrainTimeout, failover.DefaultDrainTimeout)
+		// The driver keeps up to a quarter of the time for the switch.
+		ctx, cancel = context.WithTimeout(ctx, h.distance().Work()+drain+drain/3)
+		defer cancel()
+	}
 	return h.leader.do(ctx, request{
 		what: "switchover",
 		here: func(ctx context.Context) error { return h.obey(ctx, to) },
@@ -45,14 +53,14 @@ func (h *Handovers) afterDrain(ctx context.Context, why string, act func(context
 }
 
 // interrupt runs act, which ends the primacy of this node, after a drain. act also runs if there can be no drain,
-// unless another handover is in progress.
+// unless another handover is in progress or ctx has ended.
 func (h *Handovers) interrupt(ctx context.Context, why string, act func(context.Context) error) error {
 	ran := false
 	err := h.afterDrain(ctx, why, func(ctx context.Context) error {
 		ran = true
 		return act(ctx)
 	})
-	if ran || errors.Is(err, failover.ErrBusy) {
+	if ran || errors.Is(err, failover.ErrBusy) || ctx.Err() != nil {
 		return err
 	}
 	return act(ctx)

@@ -14,9 +14,9 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// tokensPerEpoch is how often the job can be called in one epoch. A token is the epoch times this number, plus the
+// TokensPerEpoch is how often the job can be called in one epoch. A token is the epoch times this number, plus the
 // number of earlier calls in that epoch. Resources store tokens, so no later version may lower it.
-const tokensPerEpoch = 1000
+const TokensPerEpoch = 1000
 
 var (
 	errHandover = errors.New("this node hands over")
@@ -46,7 +46,11 @@ type primacy struct {
 type call struct {
 	ctx      *leaseContext
 	returned chan struct{}
-	ended    time.Time // of ctx; guarded by Runner.mu
+
+	// Guarded by Runner.mu:
+	ended     time.Time // of ctx
+	due       time.Time // the end of the last drain, which the job may use even if the handover is called off
+	goroutine string    // the ID of the one that runs the job
 }
 
 var (
@@ -114,12 +118,12 @@ func (r *Runner) Demote(ctx context.Context, _ failover.Demotion) error {
 
 // lead calls the job until ctx ends, or until the job returns before its own context has ended.
 func (r *Runner) lead(ctx context.Context, p failover.Promotion) error {
-	for n := range uint64(tokensPerEpoch) {
+	for n := range uint64(TokensPerEpoch) {
 		c := r.admit(ctx, p)
 		if c == nil {
 			return nil
 		}
-		switch interrupted, err := r.run(c, uint64(p.Epoch)*tokensPerEpoch+n); {
+		switch interrupted, err := r.run(c, uint64(p.Epoch)*TokensPerEpoch+n); {
 		case interrupted:
 		case err != nil:
 			return fmt.Errorf("the job has failed: %w", err)
@@ -127,7 +131,7 @@ func (r *Runner) lead(ctx context.Context, p failover.Promotion) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("the job was interrupted %d times, and needs the tokens of a new epoch", tokensPerEpoch)
+	return fmt.Errorf("the job was interrupted %d times, and needs the tokens of a new epoch", TokensPerEpoch)
 }
 
 // admit waits until there is a lease and no handover, and returns the next call. It returns nil if ctx ends first.
@@ -136,7 +140,8 @@ func (r *Runner) admit(ctx context.Context, p failover.Promotion) *call {
 		r.mu.Lock()
 		held := r.held
 		if held == nil {
-			c := &call{ctx: withLease(ctx, p.Guard, p.Epoch), returned: make(chan struct{})}
+			c := &call{returned: make(chan struct{})}
+			c.ctx = withLease(context.WithValue(ctx, callKey{}, c), p.Guard, p.Epoch)
 			r.call = c
 			r.mu.Unlock()
 			return c
@@ -159,6 +164,9 @@ func (r *Runner) run(c *call, token uint64) (interrupted bool, err error) {
 			c.ctx.cancel(errReturned)
 			close(c.returned)
 		}()
+		r.mu.Lock()
+		c.goroutine = goroutineID()
+		r.mu.Unlock()
 		err = r.job(c.ctx, token)
 	}()
 	c.ctx.watch()
@@ -178,6 +186,9 @@ func (r *Runner) PrepareHandover(context.Context, failover.Handover) error { ret
 // Drain implements failover.Drainer. It ends the job's context, and waits for the job while the node keeps its lease.
 func (r *Runner) Drain(ctx context.Context) {
 	if c := r.hold(); c != nil {
+		r.mu.Lock()
+		c.due, _ = ctx.Deadline()
+		r.mu.Unlock()
 		select {
 		case <-c.returned:
 		case <-ctx.Done():
@@ -221,7 +232,8 @@ func (r *Runner) ResumeWrites() {
 func (r *Runner) Condition() failover.Condition {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c := r.call; c == nil || c.ended.IsZero() || time.Since(c.ended) < pace.PatienceBrief || r.held != nil {
+	if c := r.call; c == nil || c.ended.IsZero() || time.Since(c.ended) < pace.PatienceBrief || r.held != nil ||
+		time.Now().Before(c.due) {
 		return failover.Condition{}
 	}
 	return failover.Condition{Fault: errStuck.Error(), CannotCommit: true}

@@ -187,7 +187,7 @@ func TestEveryCallHasAHigherToken(t *testing.T) {
 			r.frozen.Add(int64(lease))
 			p.returns(errors.New("an error after the lease is no failure"))
 		}
-		for range tokensPerEpoch {
+		for range TokensPerEpoch {
 			r.idle("without a lease")
 			call()
 		}
@@ -255,6 +255,23 @@ func TestDrainWaitsForTheJob(t *testing.T) {
 		p = r.called()
 		if err := r.StopWrites(t.Context()); err != nil || p.ctx.Err() == nil {
 			t.Errorf("a handover without a drain: %v, and the context has %v", err, p.ctx.Err())
+		}
+	})
+}
+
+func TestJobKeepsItsTimeWhenTheHandoverIsCalledOff(t *testing.T) {
+	play(t, func(t *testing.T, r *rig) {
+		r.renew(time.Hour)
+		r.called()
+		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
+		time.AfterFunc(time.Second, cancel)
+		r.Drain(ctx)
+		r.ResumeWrites()
+		if pause(t.Context(), 18*time.Second); r.Condition().CannotCommit {
+			t.Error("the primary resigns within the drain's time")
+		}
+		if pause(t.Context(), time.Second); !r.Condition().CannotCommit {
+			t.Error("the primary stays after the drain's time")
 		}
 	})
 }
