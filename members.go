@@ -2,6 +2,7 @@ package ha
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -46,6 +47,8 @@ func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (
 	found := transport.CheckPeers(ctx, n.mux, []string{address})
 	id := found.Nodes[address]
 	switch {
+	case errors.Is(ctx.Err(), context.Canceled):
+		return id, fmt.Errorf("add the node at %s: %w", address, ctx.Err())
 	case found.Errors[address] != nil:
 		return id, &fsm.RefusedError{Reason: "start the new node first: " + found.Errors[address].Error()}
 	case len(found.Self) > 0:

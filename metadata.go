@@ -23,7 +23,8 @@ const DefaultRequestTimeout = core.DefaultRequestTimeout
 // fsm.ReservedPrefix are refused, except in command.DeleteSetting.
 // After ErrNoQuorum or ErrNotLeader nothing was done.
 // After ErrOutcomeUnknown the command may have been committed, or may be committed later; an
-// error can be both ErrNoQuorum and ErrOutcomeUnknown.
+// error can be both ErrNoQuorum and ErrOutcomeUnknown. If ctx is canceled, the error is
+// context.Canceled, and ErrOutcomeUnknown too unless nothing was done.
 func (n *Node) Propose(ctx context.Context, c command.Command) (fsm.Result, error) {
 	if remove, is := c.(command.RemoveNode); is {
 		if err := n.removable(remove.NodeID); err != nil {

@@ -368,6 +368,49 @@ func TestNoQuorum(t *testing.T) {
 	}
 }
 
+// A caller that gives up learns nothing about the other nodes, at whichever moment it does.
+func TestImpatientCallsDoNotBlameTheCluster(t *testing.T) {
+	c := newTestCluster(t)
+	primary := c.primary(protocol.NoNode)
+	for _, n := range []*Node{c.nodes[primary], c.nodes[primary%3+1]} {
+		check := func(what string, err, want error) {
+			if err != nil && (!errors.Is(err, want) || errors.Is(err, ErrNoQuorum) || errors.Is(err, ErrNotLeader)) {
+				t.Errorf("%s on node %d: %v, want %v", what, n.ID(), err, want)
+			}
+		}
+		expired, stop := context.WithTimeout(t.Context(), 0)
+		defer stop()
+		for what, call := range map[string]func(context.Context) error{
+			"Propose": func(ctx context.Context) error { _, err := n.Propose(ctx, command.Noop{}); return err },
+			"Read": func(ctx context.Context) error {
+				_, err := n.Read(ctx, fsm.Linearizable, func(*fsm.State) {})
+				return err
+			},
+			"Resume": n.Resume,
+		} {
+			check(what, call(expired), context.DeadlineExceeded)
+			for after := range 10 {
+				ctx, cancel := context.WithCancel(t.Context())
+				time.AfterFunc(time.Duration(after)*50*time.Microsecond, cancel)
+				check(what, call(ctx), context.Canceled)
+			}
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		cancel()
+		_, adding := n.AddMember(ctx, freeAddr(t), MemberOptions{})
+		_, choosing := n.AutoTiming(ctx, "")
+		for what, err := range map[string]error{"AddMember": adding, "AutoTiming": choosing,
+			"RemoveMember":  n.RemoveMember(ctx, 3, MemberOptions{}),
+			"ReplaceMember": n.ReplaceMember(ctx, n.ID()%3+1, MemberOptions{}),
+			"Move":          n.Move(ctx, []protocol.NodeID{1}, MemberOptions{}),
+			"Switchover":    n.Switchover(ctx, protocol.NoNode),
+			"SetTiming":     n.SetTiming(ctx, Timing{HealthCheckTimeoutMS: 1500}, ""),
+		} {
+			check(what, err, context.Canceled)
+		}
+	}
+}
+
 func TestCloseTwiceAndAfterwards(t *testing.T) {
 	c := newTestCluster(t)
 	n := c.nodes[c.primary(protocol.NoNode)]

@@ -35,7 +35,7 @@ type DriverConfig struct {
 	RoundTrips *RoundTrips
 
 	// Timing holds the times of the machine's decisions. SetTiming changes it, Timeouts.Stall
-	// and PollInterval.
+	// and PollInterval. A Lease of 0 means DefaultLease.
 	Timing   machine.Timing
 	Timeouts Timeouts
 	// PollInterval is the time between two checks of the health of the primary, the
@@ -79,6 +79,9 @@ const (
 	DefaultHandoverTimeout = pace.Patience
 	DefaultDrainTimeout    = 3 * pace.PollSlow
 	DefaultPollInterval    = pace.PollBusy
+	// DefaultLease suits hashicorp/raft's default timeouts. For others, fencing.LeaseFor returns the best lease. Any
+	// length is safe, because a successor waits for it.
+	DefaultLease = 880 * time.Millisecond
 )
 
 // Validate reports every fault at once.
@@ -123,6 +126,7 @@ func (c DriverConfig) withDefaults() DriverConfig {
 		c.Readiness = alwaysReady{}
 	}
 	c.Timing = c.Timing.WithDefaults()
+	c.Timing.Lease = cmp.Or(c.Timing.Lease, DefaultLease)
 	c.Timeouts.Database = cmp.Or(c.Timeouts.Database, DefaultDatabaseTimeout)
 	c.Timeouts.Stall = cmp.Or(c.Timeouts.Stall, DefaultStallTimeout)
 	c.Timeouts.Commit = cmp.Or(c.Timeouts.Commit, DefaultCommitTimeout)

@@ -21,7 +21,7 @@ func TestDriverPath(t *testing.T) {
 		b.expect("fence 3, floor 3, barred 3, guard open false", "demote 3, primary 0 \"\", guard open false")
 		b.lead()
 		b.expect("fence 7, floor 7, barred 7, guard open false", // the position of the fork is read after the fence
-			"fork {Epoch:7 NodeID:1 Parent:3 LSN:102 Lease:0s}",
+			"fork {Epoch:7 NodeID:1 Parent:3 LSN:102 Lease:880ms}",
 			"promote 7, lineage [{3 102} {7 18446744073709551615}], guard open true in 7")
 		if got := b.floor.Current(); got.Epoch != 7 || got.NodeID != 1 {
 			t.Errorf("floor %+v", got)
@@ -140,11 +140,25 @@ func TestLeaseHasTheCommittedLength(t *testing.T) {
 	})
 }
 
+func TestNoTimingGoesWithoutALease(t *testing.T) {
+	for _, changed := range []bool{false, true} {
+		withBench(t, func(b *bench) {
+			if changed {
+				b.driver.SetTiming(machine.Timing{}, 0, 0, "zero")
+			}
+			b.start()
+			if b.lead(); b.raft.renewed.Load() != int64(DefaultLease) {
+				t.Errorf("after SetTiming: %v, the lease is %v", changed, time.Duration(b.raft.renewed.Load()))
+			}
+		})
+	}
+}
+
 // The defaults derive from the classes of time, and programs and the manual rely on their values.
 func TestDefaultTimes(t *testing.T) {
 	c := DriverConfig{}.withDefaults()
 	if got := fmt.Sprint(c.Timing, c.Timeouts, c.PollInterval, DefaultRaftTimeout); got !=
-		"{500ms 25ms 2s 50ms 2s 10s 10s 0s} {5s 1s 5s 5s 3s 0s} 20ms 2s" {
+		"{500ms 25ms 2s 50ms 2s 10s 10s 880ms} {5s 1s 5s 5s 3s 0s} 20ms 2s" {
 		t.Error(got)
 	}
 }

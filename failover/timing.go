@@ -1,6 +1,7 @@
 package failover
 
 import (
+	"cmp"
 	"sync/atomic"
 	"time"
 
@@ -65,12 +66,14 @@ func (d *Driver) nextPoll() time.Duration {
 	return pace.Next(d.cfg.Local, interval)
 }
 
-// SetTiming changes the times of a driver. None of the arguments may be zero, except Lease and
-// the fields of timing that have defaults. The lease of the current primary keeps its length,
+// SetTiming changes the times of a driver. A lease, stall or poll of 0 keeps its value, and
+// the other fields of timing have defaults. The lease of the current primary keeps its length,
 // because its successor waits for that length. The next promotion commits the new one.
 // detail describes the change in the journal.
 func (d *Driver) SetTiming(timing machine.Timing, stall, poll time.Duration, detail string) {
-	d.times.Store(&times{timing.WithDefaults(), stall, poll})
+	old := d.times.Load()
+	timing.Lease = cmp.Or(timing.Lease, old.Lease)
+	d.times.Store(&times{timing.WithDefaults(), cmp.Or(stall, old.stall), cmp.Or(poll, old.poll)})
 	d.post(machine.TimingChanged{Timing: timing})
 	d.record(machine.Event{Name: machine.EventTimingChanged, At: time.Now(), Detail: detail})
 }

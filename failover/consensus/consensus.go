@@ -31,7 +31,7 @@ const quiesceTimeout = pace.PatienceShort
 //
 // Its errors wrap those of package failover: ErrNotLeader (nothing was done), ErrNoQuorum
 // (nothing is known to have been done), ErrOutcomeUnknown (it may have been done, or may be
-// done later) and ErrClosed.
+// done later) and ErrClosed. A canceled call has context.Canceled in place of ErrNoQuorum.
 type Consensus struct {
 	transport  *Transport
 	notify     chan bool

@@ -363,8 +363,8 @@ func TestProposeWithoutQuorum(t *testing.T) {
 		if _, _, err := all[0].cons.Propose(bounded(t, time.Second), noop); !errors.Is(err, failover.ErrNotLeader) {
 			t.Errorf("after it stepped down: %v", err)
 		}
-		expired, cancel := context.WithCancel(t.Context())
-		cancel()
+		expired, cancel := context.WithTimeout(t.Context(), 0)
+		defer cancel()
 		if _, _, err := all[0].cons.Propose(expired, noop); !errors.Is(err, failover.ErrNoQuorum) {
 			t.Errorf("without time: %v", err)
 		}

@@ -4,34 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"reflect"
-	"sync"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/raftfuture"
 	"github.com/hashicorp/raft"
 )
 
-// endingWith makes a future return raft.ErrRaftShutdown once done is closed. Raft never answers the requests that
-// are queued when it ends, so their goroutines would wait forever. Its futures have an exported field for that, in a
-// type that is not exported. Only their method Error reads it.
-func endingWith(done chan struct{}, future raft.Future) raft.Future {
-	v := reflect.Indirect(reflect.ValueOf(future))
-	if v.Kind() != reflect.Struct {
-		return future
-	}
-	index, known := shutdownFields.Load(v.Type())
-	if !known {
-		field, _ := v.Type().FieldByName("ShutdownCh")
-		index, _ = shutdownFields.LoadOrStore(v.Type(), field.Index)
-	}
-	if field := v.FieldByIndex(index.([]int)); field.CanSet() && field.Type() == reflect.TypeOf(done) {
-		field.Set(reflect.ValueOf(done))
-	}
-	return future
-}
-
-// shutdownFields has the index of that field by type, because a search by name is slow.
-var shutdownFields sync.Map
+var endingWith = raftfuture.EndingWith
 
 // await waits for a future and translates its error. The goroutine behind it ends with the
 // future, which Raft answers at the latest when leadership ends.
@@ -83,4 +62,13 @@ func (c *Consensus) translate(err error) error {
 func (c *Consensus) notLeader() error {
 	leader, _ := c.Leader()
 	return &failover.NotLeaderError{Leader: leader}
+}
+
+// unanswered returns the kind of error of a request whose context has ended before anything was done. Only a deadline
+// points to the quorum: a caller may cancel at any time.
+func unanswered(ctx context.Context) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return context.Canceled
+	}
+	return failover.ErrNoQuorum
 }

@@ -50,7 +50,9 @@ func newHost(inner *Inner, o Options) *host {
 		log: earlyLog{stored: make(chan struct{})}, writeInFlight: o.WriteInFlight, silent: o.Silent,
 		consumer: make(chan raft.RPC), done: make(chan struct{}), hurried: make(chan struct{}, 1)}
 	h.failure = failstop.NewLatch(o.Failed)
-	if h.clock == nil {
+	if h.clock == nil && o.Guard != nil { // deadlines on another clock would mean nothing to the guard
+		h.clock = o.Guard.Now
+	} else if h.clock == nil {
 		began := time.Now()
 		h.clock = func() time.Duration { return time.Since(began) }
 	}

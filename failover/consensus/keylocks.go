@@ -60,7 +60,7 @@ func (l *keyLocks) lock(ctx context.Context, done <-chan struct{}, key string, e
 		err = failover.ErrClosed
 	case <-ctx.Done():
 		err = fmt.Errorf("%w: the outcome of an earlier write of the key is not known yet, nothing was done: %w",
-			failover.ErrNoQuorum, context.Cause(ctx))
+			unanswered(ctx), context.Cause(ctx))
 	}
 	l.mu.Lock()
 	at := slices.Index(k.queue, w)

@@ -95,7 +95,7 @@ func TestKeyLocksOfThoseWhoLeave(t *testing.T) {
 		go func() { release, _ := l.lock(t.Context(), nil, "k", false); behind <- release }()
 		synctest.Wait()
 		cancel()
-		if err := <-left; !errors.Is(err, failover.ErrNoQuorum) || !errors.Is(err, context.Canceled) {
+		if err := <-left; errors.Is(err, failover.ErrNoQuorum) || !errors.Is(err, context.Canceled) {
 			t.Errorf("the waiter that gave up got %v", err)
 		}
 		second := <-behind // waited only for the one that gave up

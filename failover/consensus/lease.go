@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/protocol"
 	"github.com/hashicorp/raft"
@@ -198,7 +197,7 @@ func (l *lease) awaitQuorum(ctx context.Context, epoch protocol.Epoch, since tim
 			}
 			failed = nil // Raft has its quorum, but the renewals have not been recorded yet
 		case <-ctx.Done():
-			return fmt.Errorf("%w: no quorum has answered in time: %w", failover.ErrNoQuorum, context.Cause(ctx))
+			return fmt.Errorf("%w: no quorum has answered in time: %w", unanswered(ctx), context.Cause(ctx))
 		}
 	}
 }

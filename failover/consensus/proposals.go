@@ -70,7 +70,7 @@ func (p *proposals) tooLate(ctx context.Context) error {
 	if p.held > 0 {
 		why = "leadership is being transferred"
 	}
-	return fmt.Errorf("%w: %s, nothing was done: %w", failover.ErrNoQuorum, why, context.Cause(ctx))
+	return fmt.Errorf("%w: %s, nothing was done: %w", unanswered(ctx), why, context.Cause(ctx))
 }
 
 // leave ends what enter began, with the same size.

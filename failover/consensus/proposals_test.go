@@ -29,7 +29,7 @@ func TestProposalsWaitForRoom(t *testing.T) {
 			t.Fatalf("an urgent entry: %v", err)
 		}
 		cancel()
-		if err := <-late; !errors.Is(err, failover.ErrNoQuorum) || !errors.Is(err, context.Canceled) {
+		if err := <-late; errors.Is(err, failover.ErrNoQuorum) || !errors.Is(err, context.Canceled) {
 			t.Errorf("an entry that gave up: %v", err)
 		}
 		synctest.Wait()

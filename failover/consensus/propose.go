@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/hashicorp/raft"
 )
 
@@ -76,7 +75,7 @@ func (c *Consensus) apply(ctx context.Context, p proposal, unlock func()) waiter
 	}
 	if timeout <= 0 || ctx.Err() != nil {
 		told()
-		return failed(fmt.Errorf("%w: no time left to propose", failover.ErrNoQuorum))
+		return failed(fmt.Errorf("%w: no time left to propose", unanswered(ctx)))
 	}
 	entry := raft.Log{Data: p.data}
 	if p.term != 0 {

@@ -62,7 +62,7 @@ func ofRead(ctx context.Context, err error) error {
 	case err == nil, !unknown && (errors.Is(err, failover.ErrNotLeader) || errors.Is(err, failover.ErrNoQuorum)):
 		return err
 	case ctx.Err() != nil:
-		return fmt.Errorf("%w: %s", failover.ErrNoQuorum, err.Error())
+		return fmt.Errorf("%w: %s", unanswered(ctx), err.Error())
 	case errors.Is(err, failover.ErrClosed):
 		return fmt.Errorf("%w: %s", failover.ErrClosed, err.Error())
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -92,6 +93,7 @@ func restartAll(t *testing.T, snapshot bool) {
 		if change := <-leader.cons.Leadership(); change.Leading {
 			t.Error("the loss of leadership was not reported")
 		}
+		synctest.Wait() // Transfer returns when the leader has stepped down; the election takes no time
 		if err := set(t, all[1], "after", "v"); err != nil {
 			t.Errorf("the new leader: %v", err)
 		}

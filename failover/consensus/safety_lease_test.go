@@ -9,6 +9,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -130,6 +131,13 @@ func TestNoLeaseBeforeItsLengthIsKnown(t *testing.T) {
 			t.Error("the guard was extended without Renew")
 		}
 	})
+}
+
+func TestLeaseIsMeasuredOnTheClockOfItsGuard(t *testing.T) {
+	guard := fencing.NewGuard(func() time.Duration { return -time.Hour })
+	if now := newHost(new(Inner), Options{Guard: guard}).clock(); now != guard.Now() {
+		t.Errorf("the transport reads %v, the guard %v", now, guard.Now())
+	}
 }
 
 func TestReachBelongsToOneTerm(t *testing.T) {

@@ -144,7 +144,8 @@ func TestErrorsOfReads(t *testing.T) {
 	}{
 		{t.Context(), nil, nil},
 		{t.Context(), unknown, failover.ErrNotLeader},
-		{over, unknown, failover.ErrNoQuorum},
+		{over, unknown, context.Canceled},
+		{bounded(t, 0), unknown, failover.ErrNoQuorum},
 		{t.Context(), fmt.Errorf("%w: %w", failover.ErrOutcomeUnknown, failover.ErrClosed), failover.ErrClosed},
 		{t.Context(), failover.ErrClosed, failover.ErrClosed},
 		{t.Context(), fmt.Errorf("%w: %w", failover.ErrOutcomeUnknown, failover.ErrNotLeader), failover.ErrNotLeader},

@@ -45,7 +45,7 @@ type Transport struct {
 // Options configure a Transport.
 type Options struct {
 	Local protocol.NodeID
-	Clock func() time.Duration // the guard's; nil: time since NewTransport
+	Clock func() time.Duration // the guard's; nil: Guard.Now, or without a Guard the time since NewTransport
 	Guard *fencing.Guard       // extended by every renewal; nil: none
 	// Removed reports whether a node was removed from the cluster for good. Its messages are
 	// rejected. nil: none was.

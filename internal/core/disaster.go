@@ -300,7 +300,7 @@ func askStep[T any](ctx context.Context, peers failover.Peers, id protocol.NodeI
 	case err != nil && step.Order != nil && step.Order.Confirm:
 		return answer, fmt.Errorf("%w: node %s has the order, and does not answer: %w", failover.ErrOutcomeUnknown, id, err)
 	case err != nil:
-		return answer, refuse("node %s does not answer: %s", id, err)
+		return answer, refuseSilent(ctx, "node %s does not answer: %s", id, err)
 	case !is || reply.Status != protocol.ForwardOK:
 		return answer, refuse("%s", cmp.Or(string(reply.Payload), "it refuses"))
 	default:

@@ -23,6 +23,9 @@ const (
 	MaxRequestTimeout = 2 * pace.PatienceLong
 
 	leaderPollInterval = pace.PollBusy / 2 // between two checks for a leader
+
+	// minProbe is the least time, besides a round trip, after which the silence of a voter means anything.
+	minProbe = 20 * time.Millisecond
 )
 
 // router takes requests to the Raft leader, and decides whether one that has failed may be repeated.
@@ -52,6 +55,13 @@ func (e *env) newBudget(ctx context.Context) budget {
 	return budget{all, try, func() { cancel(); cancelAll() }}
 }
 
+// spare returns the time between the two deadlines.
+func (b budget) spare() time.Duration {
+	all, _ := b.all.Deadline()
+	try, _ := b.try.Deadline()
+	return all.Sub(try)
+}
+
 // do sends r to the Raft leader, which may be this node.
 func (l router) do(ctx context.Context, r request) error {
 	if l.life.Err() != nil {
@@ -73,7 +83,7 @@ func (l router) insist(limit budget, err error, r request) error {
 		case err == nil:
 			return nil
 		case errors.Is(err, failover.ErrOutcomeUnknown):
-			return l.explain(limit.all, r.what, true, err)
+			return l.explain(limit, r.what, true, err)
 		case errors.As(err, new(*fsm.RevisionError)):
 			return err // the leader's answer
 		case !errors.Is(err, failover.ErrNotLeader) && !errors.Is(err, failover.ErrNotSent) && limit.try.Err() == nil:
@@ -81,7 +91,7 @@ func (l router) insist(limit budget, err error, r request) error {
 		}
 		select {
 		case <-limit.try.Done():
-			return l.explain(limit.all, r.what, false, err)
+			return l.explain(limit, r.what, false, err)
 		case <-l.life.Done():
 			return l.closed()
 		case <-time.After(leaderPollInterval):
@@ -173,14 +183,42 @@ func (l router) callLeader(ctx context.Context, leader protocol.NodeID,
 }
 
 // explain returns why a request has failed: the missing quorum if there is none, cause
-// otherwise.
-func (l router) explain(ctx context.Context, what string, unknown bool, cause error) error {
+// otherwise. A caller that has canceled, or has left no time to ask the voters, learns only that.
+func (l router) explain(limit budget, what string, unknown bool, cause error) error {
 	voters := l.raft.Voters()
 	e := failover.QuorumError{What: what, Voters: len(voters), Needed: len(voters)/2 + 1, Unknown: unknown}
-	if e.Reachable = len(voters) - len(l.silent(ctx, voters, l.driver.Heartbeat())); e.Reachable < e.Needed {
+	e.Reachable = len(voters) - len(l.silent(limit.all, voters, l.driver.Heartbeat()))
+	leader, _ := l.raft.Leader()
+	hasty := limit.try.Err() != nil && leader != protocol.NoNode && limit.spare() < minProbe+time.Duration(l.distance())
+	switch {
+	case errors.Is(limit.all.Err(), context.Canceled):
+		return abandoned(limit.all, what, unknown)
+	case e.Reachable < e.Needed && (!hasty || limit.all.Err() == nil):
 		return &e
+	case hasty && (errors.Is(cause, failover.ErrNoQuorum) || errors.Is(cause, failover.ErrNotLeader)):
+		return abandoned(limit.try, what, unknown)
 	}
 	return fmt.Errorf("%s: %w", what, cause)
+}
+
+// abandoned returns the error of a request that has failed only because ctx has ended.
+func abandoned(ctx context.Context, what string, unknown bool) error {
+	err := ctx.Err()
+	if cause := context.Cause(ctx); !errors.Is(err, cause) {
+		err = fmt.Errorf("%w: %w", err, cause)
+	}
+	if unknown {
+		return fmt.Errorf("%s: %w: %w", what, failover.ErrOutcomeUnknown, err)
+	}
+	return fmt.Errorf("%s: %w", what, err)
+}
+
+// refuseSilent refuses a request because another node has not answered, unless the caller has canceled the question.
+func refuseSilent(ctx context.Context, format string, args ...any) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return abandoned(ctx, "ask the other node", false)
+	}
+	return refuse(format, args...)
 }
 
 // latest returns a state with every write that was acknowledged before the call.

@@ -69,7 +69,7 @@ func (m *Members) planner() plan.Members {
 func (m *Members) Add(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
 	newcomer, err := m.roster.introduceTo(ctx, id)
 	if err != nil {
-		return refuse("node %s does not answer: %s", id, err)
+		return refuseSilent(ctx, "node %s does not answer: %s", id, err)
 	}
 	order := o.order(id, newcomer, false)
 	if m.dir.own().fellow(newcomer.Identity) {
@@ -92,8 +92,8 @@ func (m *Members) Replace(ctx context.Context, id protocol.NodeID, o MemberOptio
 	}
 	newcomer, err := m.roster.introduceTo(ctx, id)
 	if err != nil {
-		return refuse("node %s does not answer: start it with an empty state directory first, and repeat this command "+
-			"when it runs (%s)", id, err)
+		return refuseSilent(ctx, "node %s does not answer: start it with an empty state directory first, and repeat "+
+			"this command when it runs (%s)", id, err)
 	}
 	return m.order(ctx, o.order(id, newcomer, true))
 }
@@ -139,6 +139,9 @@ func (m *Members) order(ctx context.Context, o plan.Order) error {
 		_, seated, newcomers := p.After(c)
 		err = p.CheckQuorum(o, c, slices.Concat(m.silent(ctx, seated, m.driver.Heartbeat()),
 			m.silent(ctx, newcomers, protocol.ForwardRequest{Kind: protocol.ForwardIntroduce})))
+	}
+	if ctx.Err() != nil { // nodes that had no time to answer are not silent
+		return abandoned(ctx, "change the members", false)
 	}
 	if err != nil {
 		return refuse("%s", err)

@@ -31,6 +31,9 @@ func (m *Members) orderMove(ctx context.Context, p plan.Members, voters []protoc
 	})
 	order := plan.MoveOrder{Voters: voters, AcceptRisk: o.AcceptRisk, Distances: m.timing.reports.Distances(),
 		Silent: m.silent(ctx, members, m.driver.Heartbeat())}
+	if ctx.Err() != nil { // nodes that had no time to answer are not silent
+		return abandoned(ctx, "move the cluster", false)
+	}
 	if timing := m.timing.Latest(); !timing.Automatic {
 		order.Pinned = timing.CheckTimeout
 	}

@@ -85,7 +85,7 @@ func (o *Orders) ask(ctx context.Context, id protocol.NodeID) (report, error) {
 	}
 	switch {
 	case err != nil:
-		return held, refuse("node %s does not answer, so what it holds is unknown: start it first (%s)", id, err)
+		return held, refuseSilent(ctx, "node %s does not answer, so what it holds is unknown: start it first (%s)", id, err)
 	case !other.Joined:
 		return held, refuse("node %s takes no part in the cluster: `aiondb-ha status` there says why", id)
 	case other.Custody == nil: // an older version

@@ -72,7 +72,7 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 			break
 		}
 		err = n.Handovers.obey(ctx, protocol.NodeID(binary.LittleEndian.Uint64(r.Payload)))
-		if errors.Is(err, failover.ErrNoQuorum) { // the target does not answer: repeating the request does not help
+		if errors.Is(err, failover.ErrNoQuorum) || errors.Is(err, context.Canceled) { // repeating it does not help
 			return protocol.ForwardReply{Status: protocol.ForwardRefused, Payload: []byte(err.Error())}
 		}
 	default:
@@ -93,7 +93,7 @@ func forwardReply(payload []byte, err error) protocol.ForwardReply {
 		return protocol.ForwardReply{Status: protocol.ForwardUnknown, Payload: []byte(err.Error())}
 	case errors.Is(err, failover.ErrNotLeader), errors.Is(err, failover.ErrClosed): // another node may lead
 		return protocol.ForwardReply{Status: protocol.ForwardNotLeader}
-	case errors.Is(err, failover.ErrNoQuorum):
+	case errors.Is(err, failover.ErrNoQuorum), errors.Is(err, context.Canceled): // nothing was done
 		return protocol.ForwardReply{Status: protocol.ForwardNoQuorum}
 	}
 	return protocol.ForwardReply{Status: protocol.ForwardRefused, Payload: []byte(err.Error())}

@@ -115,6 +115,9 @@ func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
 	ctx, cancel := k.bounded(ctx)
 	defer cancel()
 	change, _ := k.measureFor(ctx, t)
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return abandoned(ctx, "set the timing", false)
+	}
 	voters := len(k.raft.Voters())
 	if answer := voters - len(change.Missing); answer <= voters/2 {
 		return &failover.QuorumError{What: "set the timing", Voters: voters, Needed: voters/2 + 1, Reachable: answer}
@@ -145,6 +148,9 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	ctx, cancel := k.bounded(ctx)
 	defer cancel()
 	change, revision := k.measureFor(ctx, t)
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return nil, abandoned(ctx, "reset the timing", false)
+	}
 	if change.Reset = true; change.Refusal() != "" {
 		return nil, refuse("%s", change.Refusal())
 	}

@@ -26,13 +26,16 @@ var layers = map[string][]string{
 	"election":          {"protocol"},
 	"fencing":           {"protocol"},
 	"fencing/leasefile": {"protocol", "fencing", "internal/clock"},
+	"fencing/bootclock": {"internal/clock"},
 	"fsm/command":       {"protocol"},
 	"failover": {"protocol", "health", "fencing", "election", "failover/machine", "internal/pace",
 		"internal/plan/succession", "github.com/hashicorp/go-hclog"},
 	"failover/machine": {"protocol", "health", "election", "fencing", "internal/plan/succession"},
 	"fsm":              {"protocol", "fsm/command", "github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
 	"failover/consensus": {"protocol", "failover", "failover/machine", "fencing", "fsm", "fsm/command",
-		"internal/failstop", "internal/raftversion",
+		"internal/failstop", "internal/raftfuture", "internal/raftversion",
+		"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
+	"failover/attach": {"protocol", "failover", "fencing", "fencing/bootclock", "internal/leader", "internal/raftfuture",
 		"github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
 	"postgres": {"protocol", "failover", "postgres/internal/...", "internal/pgwire", "internal/plan/upgrade",
 		"github.com/hashicorp/go-hclog"},
@@ -164,7 +167,7 @@ func TestSmallDependencies(t *testing.T) {
 		"github.com/fatih/color", "github.com/mattn", "golang.org/x/sys"}
 	for pkg, allowed := range map[string][]string{"fencing": nil, "fencing/leasefile": {"golang.org/x/sys"},
 		"protocol": nil, "api": nil, "election": nil, "failover/machine": nil, "health": nil, "fsm/command": nil,
-		"logstore": raft, "jsonlstore": raft} {
+		"logstore": raft, "jsonlstore": raft, "failover/attach": raft} {
 		for _, dep := range list(t, "-deps", "./"+pkg) {
 			if dep.Standard || strings.HasPrefix(dep.ImportPath, module) {
 				continue
