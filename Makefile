@@ -246,6 +246,12 @@ sim-liveness: ## demand progress under permanent faults with 10,000 seeds (SEEDS
 	$(HALF) -sim.seed=$(FIRST) & \
 		$(HALF) -sim.seed=$$(($(FIRST) + ($(SEEDS) + 1) / 2)); failed=$$?; wait $$! && exit $$failed
 
+.PHONY: attach-test
+attach-test: ## test the lease on a plain Raft with 2,000 seeds (FIRST=n), and with 200 faults of real processes
+	$(GO) test $(REPLAY) -count=1 -timeout 1h -run '^TestSeeds$$' ./failover/attach -attach.seeds=2000 \
+		$(FIRST:%=-attach.seed=%)
+	AIONDB_LEADER_FAULTS=200 $(GO) test -count=1 -timeout 1h -v ./examples/ownraft
+
 .PHONY: crash-images
 crash-images: ## open the store from 100,000 crash images (IMAGES=n changes the number)
 	CRASH_IMAGES=$(IMAGES) $(GO) test -count=1 -timeout 60m -v -run '^TestCrash' ./jsonlstore/...

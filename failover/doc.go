@@ -3,6 +3,9 @@
 // write. [WriteStopper], [Drainer] and [WriteWatcher] are optional additions to Database, and
 // [Witness] is the Database of a voter without data.
 //
+// A program that has its own hashicorp/raft, and no log beside it, needs only
+// [github.com/aiondb/aiondb-ha/failover/attach].
+//
 // A [Driver] runs the failovers of one node:
 //
 //	Raft's leadership ─┐   ballots, notices ─┐   timeline history ─┐   health ─┐

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/fencing/bootclock"
 )
 
 func ExampleGuard() {
-	began := time.Now()
-	guard := fencing.NewGuard(func() time.Duration { return time.Since(began) })
+	guard := fencing.NewGuard(bootclock.Now)
 
 	// The node wins epoch 7.
 	if err := guard.Open(7); err != nil {

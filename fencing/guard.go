@@ -64,7 +64,8 @@ type opening struct {
 
 // NewGuard returns a closed guard. clock returns the time since any fixed moment
 // and must include the time for which the machine was suspended (CLOCK_BOOTTIME on
-// Linux), so that the lease is expired after a long suspension (I4).
+// Linux), so that the lease is expired after a long suspension (I4). Package
+// bootclock has such a clock.
 func NewGuard(clock func() time.Duration) *Guard { return NewQuickGuard(clock, nil) }
 
 // NewQuickGuard returns a closed guard that uses quick as long as that gives the

@@ -3,23 +3,36 @@ package gossip_test
 import (
 	"bytes"
 	"fmt"
+	"log"
 
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/protocol"
+	"github.com/hashicorp/memberlist"
 )
 
 // Two nodes find each other, and each learns the other's position from the answers
 // to its probes.
 func Example() {
-	network := newMemNet() // in place of the nodes' HA ports
-	peers := []string{"10.0.0.1:7600", "10.0.0.2:7600"}
+	var peers []string
+	var transports []memberlist.Transport
+	for tries := 0; len(peers) < 2; tries++ {
+		// Port 0 picks a free TCP port, which may be taken for UDP. A real node has a fixed one.
+		transport, err := memberlist.NewNetTransport(&memberlist.NetTransportConfig{
+			BindAddrs: []string{"127.0.0.1"}, Logger: log.Default()})
+		if err == nil {
+			transports = append(transports, transport)
+			peers = append(peers, fmt.Sprint("127.0.0.1:", transport.GetAutoBindPort()))
+		} else if tries > 10 {
+			log.Fatal(err)
+		}
+	}
 	heard := make(chan gossip.Evidence, 64)
 	for i, addr := range peers {
 		id := protocol.NodeID(i + 1)
 		config := gossip.Config{
 			Local: id, Advertise: addr, Peers: peers,
 			Keys:      [][]byte{bytes.Repeat([]byte("k"), 32)},
-			Transport: network.listen(addr),
+			Transport: transports[i],
 			Heartbeat: func() protocol.Heartbeat {
 				return protocol.Heartbeat{NodeID: id, Epoch: 4, WALLSN: protocol.LSN(1000 + i), Role: protocol.RoleReplica}
 			},
