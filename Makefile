@@ -329,7 +329,7 @@ backup-times: ## save and restore KEYS=1000000 keys, and measure times, memory, 
 balancer-gap: ## kill 20 primaries behind HAProxy, and measure how long clients cannot write
 	AIONDB_E2E_BALANCER=20 $(GO) test -count=1 -v -run '^TestBalancer$$' ./internal/lab/e2e $(TESTFLAGS)
 
-OLD     ?= f8a7d93c
+OLD     ?= 6c142d2e
 
 .PHONY: upgrade-test
 upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commit) under load, and take it back

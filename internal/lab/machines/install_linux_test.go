@@ -232,15 +232,15 @@ func (s *site) purge(l *load, nodes []int) {
 	l.check("the purge and a new installation", true)
 }
 
-// TestUpgrade sets a cluster up with the package and the manual of the last release, and upgrades it under load.
+// TestUpgrade configures a cluster by hand with the package of the last release, and upgrades it under load.
 func TestUpgrade(t *testing.T) {
 	s, nodes := newSite(t), []int{1, 2, 3}
 	s.create(1, 2, 3, application)
 	for n := range s.machines {
-		s.host(`cd "$%s"; mkdir %[2]s/home/admin/old; cp *.deb *.so %[2]s/home/admin/old/`, oldEnv, s.disk(n))
+		s.host(`cd "$%s"; mkdir %[2]s/home/admin/old; cp *.deb %[2]s/home/admin/old/`, oldEnv, s.disk(n))
 	}
 	for _, n := range nodes {
-		s.run(n, fmt.Sprintf(`sudo apt install postgresql ./old/*.deb; sudo cp old/*.so /usr/lib/postgresql/*/lib/
+		s.run(n, fmt.Sprintf(`sudo apt install postgresql ./old/*.deb
 			echo 0123456789abcdef0123456789abcdef | sudo install -o aiondb-ha -m 600 /dev/stdin /etc/aiondb-ha/secret
 			echo '{"node_id": %d, "cluster_nodes": ["10.0.0.1:7600", "10.0.0.2:7600", "10.0.0.3:7600"], "engine": "postgres",
 				"auth_token_file": "/etc/aiondb-ha/secret", "data_dir": "/var/lib/aiondb-ha",

@@ -26,7 +26,7 @@ const (
 )
 
 // releases has the commit of each release, oldest first.
-var releases = []string{first, "10eab9f", "1d1b5c9", "f8a7d93c"}
+var releases = []string{first, "10eab9f", "1d1b5c9", "f8a7d93c", "6c142d2e"}
 
 var (
 	root    string // of the checkout

@@ -124,8 +124,9 @@ func TestMetricsOnlyGrow(t *testing.T) {
 	declared := func(version string) []string {
 		return matches(`(?:\b(?:gauge|count|counter|flag)\(|Sample\{Name: )"([a-z0-9_]*[a-z0-9])"`, code(t, version, "."))
 	}
-	// These nodes have no certificates, and their database reports no condition. The code stands in for those metrics.
-	absent := regexp.MustCompile(`certificate|^(serving|replay_lag_lsns|copy_(done|total)_bytes)$`)
+	// These nodes have no certificates, all have a vote, and their database reports no condition. The code stands in for
+	// those metrics.
+	absent := regexp.MustCompile(`certificate|^aiondb_ha_replica_|^(serving|replay_lag_lsns|copy_(done|total)_bytes)$`)
 	now := slices.DeleteFunc(declared(checkout), func(name string) bool { return !absent.MatchString(name) })
 	each(t, releases, func(t *testing.T, release string) {
 		old := declared(release)
