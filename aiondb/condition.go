@@ -19,6 +19,10 @@ import (
 // maxLogBytes is the size of a log that no round may exceed. A server refuses to start with more than 4 GiB.
 const maxLogBytes = 4<<30 - 64<<20
 
+// catalogWarningShare makes status warn of a catalog log from a sixteenth of maxLogBytes on. That is early, because
+// the remedy needs a maintenance window.
+const catalogWarningShare = 16
+
 // room says how near the larger of the server's logs is to maxLogBytes.
 type room int
 
@@ -69,7 +73,7 @@ func (db *DB) scrub(ctx context.Context) {
 
 // inspect looks at the files for Position and Condition, which must not wait for the disk.
 func (db *DB) inspect() {
-	var changed, size string
+	var changed, size, catalog string
 	if err := db.mirror.Inspect(); errors.Is(err, mirror.ErrChanged) {
 		changed = err.Error()
 	}
@@ -78,17 +82,20 @@ func (db *DB) inspect() {
 	}
 	const alarming, backlogBytes = 4, 256 << 20
 	s, stopsAt := db.mirror.Summary(), db.cfg.maxLogBytes/8*7>>20
-	switch {
-	case db.roomFor(s.LogBytes[format.Catalog]) != ample:
-		size = fmt.Sprintf("AionDB's catalog log has %d MiB and only grows; writes stop at %d MiB: shorten it with "+
-			"`aiondb-ha release`, and adopt the result into a new cluster", s.LogBytes[format.Catalog]>>20, stopsAt)
-	case db.roomFor(s.LogBytes[format.Rows]/2) != ample,
-		s.LogBytes[format.Rows] > alarming*db.checkpointBytes(s)+backlogBytes:
+	if s.LogBytes[format.Catalog] >= db.cfg.maxLogBytes/catalogWarningShare {
+		catalog = fmt.Sprintf("AionDB's catalog log has %d MiB and only grows; writes stop at %d MiB: to shorten it, stop "+
+			"all nodes, the primary last, run `aiondb-ha release DATA_DIR --to DIR` there, and start a new cluster with "+
+			"`--aiondb-adopt DIR`", s.LogBytes[format.Catalog]>>20, stopsAt)
+	}
+	if db.roomFor(s.LogBytes[format.Rows]/2) != ample ||
+		s.LogBytes[format.Rows] > alarming*db.checkpointBytes(s)+backlogBytes {
 		size = fmt.Sprintf("AionDB's log has grown to %d MiB without a checkpoint, so a failover takes longer; writes "+
 			"stop at %d MiB: see why checkpoints fail or fall behind", s.LogBytes[format.Rows]>>20, stopsAt)
 	}
 	db.changed.Store(changed)
 	db.sizeWarning.Store(size)
+	db.catalogWarning.Store(catalog)
+	db.lastFailure.Store(db.failureWarning(time.Now()))
 }
 
 // Condition implements failover.ConditionReporter. A standby works if it could take over: it answers no queries.
@@ -105,8 +112,13 @@ func (db *DB) Condition() failover.Condition {
 	if changed := db.changed.Load(); changed != "" {
 		c.Fault, c.Disconnected = changed, false
 	}
+	if db.startFailure.Load() != "" {
+		warn("", salvageAdvice)
+	}
+	warn("", db.lastFailure.Load())
 	warn("it cannot make a checkpoint: ", db.checkpointFailure.Load())
 	warn("", db.sizeWarning.Load())
+	warn("", db.catalogWarning.Load())
 	warn("", db.program.warning())
 	c.Version = db.program.first.Load()
 	warn("", db.adopted.Load())

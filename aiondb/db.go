@@ -68,6 +68,8 @@ type DB struct {
 
 	changed, startFailure, checkpointFailure, sizeWarning, portFailure note
 	adopted                                                            note // the warning of an adoption by this process
+	catalogWarning                                                     note
+	lastFailure                                                        note // see failureName
 
 	// roles is held while the role changes. A tenure that runs owns server and hosted.
 	roles           sync.Mutex

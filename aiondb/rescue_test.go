@@ -33,6 +33,7 @@ func TestServerEndsBeforeTheWayOut(t *testing.T) {
 	g.Stop(1)
 	g.Start(1)
 	g.awaitCondition(1, startFailed)
+	g.awaitWarning("--salvage")
 	c = g.promote(1)
 	c.Want("SELECT key FROM doc", "1", "2", "3", "4", "5")
 	c.Do(insert(2, 1))

@@ -96,6 +96,7 @@ func (t *tenure) run(l net.Listener) {
 			t.db.startFailure.Store(cause.Error())
 		}
 		t.Failed(cause)
+		t.noteFailure(cause, time.Now())
 	}
 	watchers.Wait()
 	if failed {
