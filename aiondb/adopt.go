@@ -3,16 +3,16 @@ package aiondb
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
+	"github.com/aiondb/aiondb-ha/aiondb/internal/inventory"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/internal/durable"
 )
@@ -44,7 +44,8 @@ func Owner(dataDir string) (string, error) {
 // database: `aiondb upgrade` creates it in any directory.
 func HasDatabase(dataDir string) bool {
 	_, err := format.ReadStorage(dataDir)
-	return errors.Is(err, format.ErrBackend) || exists(filepath.Join(dataDir, format.Catalog.Dir())) ||
+	return errors.Is(err, format.ErrBackend) || IsBackup(dataDir) ||
+		exists(filepath.Join(dataDir, format.Catalog.Dir())) ||
 		exists(filepath.Join(dataDir, format.Storage)) && exists(filepath.Join(dataDir, format.Rows.Dir()))
 }
 
@@ -69,21 +70,7 @@ func fingerprint(dataDir string) (string, error) {
 	if !HasDatabase(dataDir) {
 		return "", nil
 	}
-	sum := sha256.New()
-	for l := range format.Logs {
-		numbers, err := l.Segments(dataDir)
-		if err != nil {
-			return "", err
-		}
-		for _, n := range numbers {
-			info, err := os.Stat(filepath.Join(dataDir, l.Segment(n)))
-			if err != nil {
-				return "", err
-			}
-			fmt.Fprintln(sum, l.Segment(n), info.Size())
-		}
-	}
-	return hex.EncodeToString(sum.Sum(nil)[:16]), nil
+	return inventory.Fingerprint(dataDir)
 }
 
 // adopt marks the directory Config.Adopt, and copies its database if the node has none. It never changes that database.
@@ -156,6 +143,9 @@ func (db *DB) copyDatabase(from, print string, mark func() error) (err error) {
 	if err := checkUnused(from); err != nil {
 		return err
 	}
+	if _, err := checkInventory(from, io.Discard); err != nil {
+		return err
+	}
 	staged := filepath.Join(filepath.Dir(dir), "."+filepath.Base(dir)+"-adopting")
 	if err := os.RemoveAll(staged); err != nil {
 		return err
@@ -170,7 +160,10 @@ func (db *DB) copyDatabase(from, print string, mark func() error) (err error) {
 		}
 		return nil
 	})
-	if errors.Is(err, format.ErrDamaged) || errors.Is(err, fs.ErrNotExist) {
+	damaged := errors.Is(err, format.ErrDamaged) || errors.Is(err, fs.ErrNotExist)
+	if damaged && IsBackup(from) {
+		return fmt.Errorf("%w: copy the backup again, or use another one", cmp.Or(mirror.VerifyPlain(from), err))
+	} else if damaged {
 		return fmt.Errorf("%w: check the directory with `aiondb doctor`", err)
 	} else if err != nil {
 		return err
@@ -195,7 +188,7 @@ func (db *DB) copyDatabase(from, print string, mark func() error) (err error) {
 
 // adoptionWarning returns how the copy of a database may differ from the last answers of its lone server, or "".
 func adoptionWarning(found mirror.Findings, from, print string) string {
-	if origin, _ := os.ReadFile(filepath.Join(from, originName)); string(origin) == print {
+	if origin, _ := os.ReadFile(filepath.Join(from, inventory.Origin)); string(origin) == print {
 		return "" // a cluster has written these logs
 	}
 	var doubts []string

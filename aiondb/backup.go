@@ -24,6 +24,10 @@ const (
 	currentPatience = 3 * pace.Patience
 	// partialPrefix begins the name of a copy that is not complete.
 	partialPrefix = ".aiondb-ha-partial-"
+	// trialCopies is how many times a copy needs the space of its database, because a server writes pages of its own.
+	trialCopies = 2
+	// discardedInfix is in the name that DB.Discard gives a Config.Dir.
+	discardedInfix = ".discarded-"
 )
 
 // ErrNotCurrent is wrapped by the error of a backup from a node that may lack acknowledged writes.
@@ -67,7 +71,8 @@ func (t Tool) awaitCurrent(ctx context.Context, dir string) error {
 
 // Backup writes the database of the running node in dir to a new data directory, for an adoption or a lone server.
 // It only reads dir. The result has every write that was acknowledged before the call, and gets its name only when
-// it is durable and checked. With Force it has what the node has, which may be stopped or cut off.
+// it is durable and checked. With Force it has what the node has, which may be stopped or cut off. A directory
+// that DB.Discard has set aside needs no Force.
 func (t Tool) Backup(ctx context.Context, dir, to string) (r Released, err error) {
 	dir, r.To = resolve(dir), resolve(to)
 	if end, err := End(dir); err != nil || end.LSN == 0 {
@@ -79,7 +84,9 @@ func (t Tool) Backup(ctx context.Context, dir, to string) (r Released, err error
 	if t.Salvage && t.Bin == "" {
 		return r, errors.New("a salvage needs the server's program, because only a start shows what it can read")
 	}
-	if !t.Force {
+	if strings.Contains(filepath.Base(dir), discardedInfix) {
+		t.tell("this directory was set aside: the backup has its data, and not that of the running cluster", 0, 0)
+	} else if !t.Force {
 		if err := t.awaitCurrent(ctx, dir); err != nil {
 			return r, err
 		}
@@ -100,8 +107,7 @@ func (t Tool) Backup(ctx context.Context, dir, to string) (r Released, err error
 func (t Tool) writeCopy(ctx context.Context, still *mirror.Still, parent string, r *Released,
 	keep func(plain string) error) (err error) {
 	t.reportPartials(parent)
-	const copies = 2 // a server writes pages of its own
-	if need := copies * still.Bytes(); lacksSpace(parent, need) {
+	if need := trialCopies * still.Bytes(); lacksSpace(parent, need) {
 		return fmt.Errorf("the copy may need %d MiB in %s: free space on that disk", need>>20+1, parent)
 	}
 	plain, err := os.MkdirTemp(parent, partialPrefix)

@@ -12,16 +12,13 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/aiondb/internal/catalog"
+	"github.com/aiondb/aiondb-ha/aiondb/internal/inventory"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
-	"github.com/aiondb/aiondb-ha/internal/durable"
 )
 
-const (
-	// originName is the file, in a directory that a cluster has written for a lone server, with its fingerprint.
-	originName = "wal/aiondb-ha.origin"
-	// noToolsName is a symbolic link in Config.Dir; see keepToolsOut.
-	noToolsName = "not-for-aiondb-doctor--use-aiondb-ha-doctor"
-)
+// noToolsName is a symbolic link in Config.Dir; see keepToolsOut.
+const noToolsName = "not-for-aiondb-doctor--use-aiondb-ha-doctor"
 
 // ErrCheckFailed is wrapped by the errors of a Tool whose server does not start from a database, or cannot use it.
 var ErrCheckFailed = errors.New("a server cannot use the database")
@@ -85,29 +82,34 @@ func (db *DB) tryStart(ctx context.Context, dataDir string) error {
 
 // finishPlain completes a directory for a lone server, and reports whether a server has started from its files.
 func (t Tool) finishPlain(ctx context.Context, plain string) (checked bool, err error) {
-	print, err := fingerprint(plain)
-	if err == nil {
-		err = durable.Replace(filepath.Join(plain, originName), func(w io.Writer) error {
-			_, err := io.WriteString(w, print)
-			return err
-		})
+	if err := mirror.ShortenCatalog(ctx, plain); errors.Is(err, catalog.ErrUnknown) {
+		t.tell("keeping dropped objects in the catalog log, because "+err.Error(), 0, 0)
+	} else if err != nil {
+		return false, err
 	}
+	err = inventory.Write(plain, t.watch(ctx, "listing the files", inventory.Bytes(plain)))
 	if err != nil || t.Bin == "" {
 		return false, err
 	}
-	db := &DB{env: parseEnvironment(t.Environ), logger: hclog.NewNullLogger()}
-	db.env["AIONDB_ALLOW_UNENCRYPTED_STORAGE"] = "true" // the data is on that disk already
-	if db.cfg.Bin, err = FindBin(t.Bin); err != nil {
-		return false, err
+	start, err := t.starter(ctx)
+	if err == nil {
+		err = mirror.TryPlain(plain, start)
 	}
-	t.tell("starting a server from the copy", 0, 0)
-	err = mirror.TryPlain(plain, func(dataDir string) error {
+	return err == nil, err
+}
+
+// starter returns a function that checks a data directory by a start of Bin.
+func (t Tool) starter(ctx context.Context) (start func(dataDir string) error, err error) {
+	db := &DB{env: parseEnvironment(t.Environ), logger: hclog.NewNullLogger()}
+	db.env["AIONDB_ALLOW_UNENCRYPTED_STORAGE"] = "true" // the user has chosen the disk, and the copy is temporary
+	db.cfg.Bin, err = FindBin(t.Bin)
+	return func(dataDir string) error {
+		t.tell("starting a server from the copy", 0, 0)
 		if err := db.tryStart(ctx, dataDir); err != nil && ctx.Err() == nil {
 			return fmt.Errorf("%w: %w", ErrCheckFailed, err)
 		}
 		return context.Cause(ctx)
-	})
-	return err == nil, err
+	}, err
 }
 
 // Check verifies the database in dir, whose node may run, and reports whether a server has started from it. Without

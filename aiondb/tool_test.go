@@ -134,7 +134,8 @@ func TestBackupOfAStandbyUnderLoad(t *testing.T) {
 	tool, steps := newTool(t), []string{}
 	tool.Progress = func(step string, _, _ int64) { steps = append(steps, strings.Fields(step)[0]) }
 	r, err := tool.Backup(t.Context(), g.Dir(2), to)
-	if err != nil || !r.Checked || fmt.Sprint(slices.Compact(steps)) != "[waiting copying starting]" {
+	steps = slices.DeleteFunc(steps, func(s string) bool { return s == "keeping" }) // the catalog of the stand-in
+	if err != nil || !r.Checked || fmt.Sprint(slices.Compact(steps)) != "[waiting copying listing starting]" {
 		t.Fatalf("%+v, %v, %q", r, err, steps)
 	}
 	for range 3 {

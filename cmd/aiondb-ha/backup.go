@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -25,7 +26,8 @@ func (a *app) backupCommand() *cobra.Command {
 	return a.data(&cobra.Command{
 		Use: "backup DIR COPY", Short: "copy the AionDB database of a running node",
 		Long: "DIR is the data directory of any node with data, or that of a linked server. The node keeps running, and\n" +
-			"nothing in DIR is locked or changed. Run the command as the node's user.\n" +
+			"nothing in DIR is locked or changed. Run the command as the node's user. DIR can also be a directory that\n" +
+			"was set aside, such as aiondb.discarded-TIME.\n" +
 			"\n" +
 			"The new directory COPY has every write that was acknowledged before the command began. It gets its name\n" +
 			"when a server has started from its files. To restore it, start a new cluster with --aiondb-adopt COPY.\n" +
@@ -39,7 +41,7 @@ func setupBackup(fs *pflag.FlagSet) runner {
 	force := fs.Bool("force", false, "copy a node that is stopped or may lack acknowledged writes")
 	salvage := fs.Bool("salvage", false, "if no server starts from the data, leave out the rows that it cannot read")
 	return func(a *app, in *input) error {
-		dir, err := databaseDir(in.args[0])
+		dir, err := mirrorDir(in.args[0])
 		if err = cmp.Or(err, checkRootOwns(in.args[1])); err != nil {
 			return err
 		}
@@ -71,9 +73,12 @@ func setupBackup(fs *pflag.FlagSet) runner {
 
 func (a *app) doctorCommand() *cobra.Command {
 	return a.data(&cobra.Command{
-		Use: "doctor DIR", Short: "check the AionDB database of a node",
+		Use: "doctor DIR", Short: "check the AionDB database of a node, or a backup",
 		Long: "DIR is the data directory of a node, which may run, or that of a linked server. The command compares all\n" +
 			"checksums, and starts a server from a temporary copy in DIR. Run it as the node's user.\n" +
+			"\n" +
+			"DIR can also be a backup. That check needs no node, names any file that is cut, missing or changed, and\n" +
+			"puts its temporary copy beside DIR.\n" +
 			"\n" +
 			"Before you upgrade AionDB, run it with the new program.",
 		Example: "aiondb-ha doctor /var/lib/aiondb-ha --aiondb-bin ./aiondb-new",
@@ -83,7 +88,10 @@ func (a *app) doctorCommand() *cobra.Command {
 func setupDoctor(fs *pflag.FlagSet) runner {
 	flags := addToolFlags(fs)
 	return func(a *app, in *input) error {
-		dir, err := databaseDir(in.args[0])
+		if isBackup(in.args[0]) {
+			return doctorBackup(a, in, flags)
+		}
+		dir, err := mirrorDir(in.args[0])
 		if err != nil {
 			return err
 		}
@@ -98,6 +106,46 @@ func setupDoctor(fs *pflag.FlagSet) runner {
 		return a.result(in, map[string]bool{"checked": started}, "the files in %s are as the cluster wrote them\n%s",
 			term.Safe(dir), describeCheck(started))
 	}
+}
+
+// isBackup reports whether a directory has the files of a standalone server, and is not the data directory of a node.
+func isBackup(dir string) bool {
+	owner, _ := aiondb.Owner(dir) // mirrorDir reports the error
+	if _, err := os.Stat(filepath.Join(dir, engines.AionDB.Dir)); err == nil || !aiondb.HasDatabase(dir) {
+		return false
+	}
+	// A linked server keeps its node in its own data directory.
+	_, err := os.Stat(filepath.Join(dir, "aiondb-ha", engines.AionDB.Dir))
+	return owner == "" || aiondb.IsBackup(dir) && err != nil
+}
+
+func doctorBackup(a *app, in *input, flags toolFlags) error {
+	tool, err := flags.tool(a, false)
+	if err == nil && tool.Bin != "" {
+		err = daemon.CheckOwner(in.args[0])
+	}
+	if err != nil {
+		return err
+	}
+	found, err := tool.CheckBackup(a.ctx, in.args[0])
+	if err != nil {
+		return err
+	}
+	verdict := "is complete: all files have their listed lengths and checksums"
+	if found.Used {
+		verdict = "is readable, but a server has written to it since: nothing shows whether it is still complete"
+	} else if !found.Listed {
+		verdict = "has no list of files, but its log segments have their lengths, and all records their checksums"
+	}
+	return a.result(in, found, "the backup %s %s\n%s", term.Safe(in.args[0]), verdict, describeCheck(found.Checked))
+}
+
+// mirrorDir is databaseDir, but also accepts the directory of the engine itself, such as one that was set aside.
+func mirrorDir(dir string) (string, error) {
+	if _, err := os.Stat(filepath.Join(dir, "files", "aiondb-ha.json")); err == nil {
+		return dir, daemon.CheckOwner(dir)
+	}
+	return databaseDir(dir)
 }
 
 // databaseDir returns the directory of the engine aiondb for the data directory of a node or of a linked server. It

@@ -1,10 +1,14 @@
 package mirror
 
 import (
+	"context"
 	"maps"
+	"math"
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/aiondb/internal/catalog"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
+	"github.com/aiondb/aiondb-ha/internal/durable"
 )
 
 // compactor writes a catalog log without the values of sequences that later ones replace. Those values make up
@@ -61,4 +65,42 @@ func (c *compactor) seal() (place, error) {
 		return place{}, err
 	}
 	return c.out.seal()
+}
+
+// ShortenCatalog leaves only the present objects in the catalog log of the result of WritePlain. After an error that
+// wraps catalog.ErrUnknown the directory is unchanged. After any other it is of no use.
+func ShortenCatalog(ctx context.Context, plain string) error {
+	present, out := catalog.New(), logWriter{dir: directory(plain), log: format.Catalog}
+	take := newAssembler(format.Catalog).committing(func(t *transaction) error {
+		for _, c := range t.changes {
+			if err := present.Apply(c.Payload); err != nil {
+				return err
+			}
+		}
+		return context.Cause(ctx)
+	})
+	err := readLone(out.dir, out.log, 1, func(mode byte, _ format.Record, p format.Payload) error {
+		out.mode = mode
+		return take(p)
+	})
+	if err != nil || out.mode == 0 {
+		return err
+	}
+	if err := out.dir.removeBefore(out.log, math.MaxUint64); err != nil {
+		return err
+	}
+	for _, p := range present.Records() {
+		if err := out.write(p, true); err != nil {
+			return err
+		}
+	}
+	if _, err := out.seal(); err != nil {
+		return err
+	}
+	for n := range out.number {
+		if err := durable.Sync(out.dir.path(out.log.Segment(n + 1))); err != nil {
+			return err
+		}
+	}
+	return durable.Sync(out.dir.path(out.log.Dir()))
 }

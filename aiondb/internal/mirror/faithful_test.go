@@ -215,6 +215,29 @@ func TestCatalogKeepsTheLastValueOfASequence(t *testing.T) {
 	}
 }
 
+func TestCatalogIsShortenedOnlyIfAllIsKnown(t *testing.T) {
+	r := newRig(t)
+	const kept = `{"name":"g","params":[]}`
+	with := func(kind byte, text string) record { return record{Kind: kind, Data: aionfiles.Text("%s", text)} }
+	shorten := func() (string, error) {
+		r.ship()
+		plain := t.TempDir()
+		_, err := r.mirror.WritePlain(plain)
+		r.Must(err)
+		err = ShortenCatalog(t.Context(), plain)
+		return r.changesIn(plain, format.Catalog), err
+	}
+	r.commit(r.catalog, 1, with(aionfiles.Function, `{"name":"f","params":[]}`), with(aionfiles.Function, kept),
+		with(aionfiles.DropFunction, "f"))
+	if got, err := shorten(); err != nil || got != kept {
+		t.Error(got, err)
+	}
+	r.commit(r.catalog, 2, with(aionfiles.Grant, "later"))
+	if got, err := shorten(); err == nil || !strings.HasSuffix(got, kept+"; f; later") {
+		t.Error(got, err)
+	}
+}
+
 func TestIndexOfADroppedConstraintLeavesTheCatalog(t *testing.T) {
 	r := newRig(t)
 	r.commit(r.rows, 1, numbers(aionfiles.DropIndex, 5), numbers(aionfiles.DropIndex, 6),

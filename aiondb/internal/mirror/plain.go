@@ -106,7 +106,8 @@ func readLone(from directory, l format.Log, first uint64, visit func(byte, forma
 	}
 	logs, found := source{dir: from}, false
 	defer logs.Close()
-	gap := fmt.Errorf("the log in %s lacks LSN %d, with which a recovery begins", from.path(l.Dir()), first)
+	gap := fmt.Errorf("the log in %s lacks LSN %d, with which a recovery begins: an earlier segment or %s is missing",
+		from.path(l.Dir()), first, format.Snapshot)
 	err = logs.read(l, &place{number: numbers[0], offset: format.HeaderBytes}, end{last, info.Size()},
 		func(mode byte, r format.Record) error {
 			switch found = found || r.LSN() == first; {
@@ -138,6 +139,22 @@ func (m *Mirror) WritePlain(to string) (Login, error) {
 		return Login{}, err
 	}
 	return s.WritePlain(to, nil, io.Discard)
+}
+
+// VerifyPlain compares the checksums that a server keeps in its files. Its errors name the file.
+func VerifyPlain(dataDir string) error {
+	if _, err := format.ReadStorage(dataDir); err != nil {
+		return err
+	}
+	if file, err := os.Open(filepath.Join(dataDir, format.Snapshot)); err == nil { // Survey reports other errors
+		defer file.Close()
+		size, _ := file.Seek(0, io.SeekEnd) // 0 is no snapshot's size
+		if _, err := format.CopySnapshot(io.Discard, file, size, 0); err != nil {
+			return fmt.Errorf("%s: %w", file.Name(), err)
+		}
+	}
+	_, err := Survey(dataDir)
+	return err
 }
 
 // ReadSchema returns the Schema in the data directory of a stopped server.

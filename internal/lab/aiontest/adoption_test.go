@@ -90,6 +90,7 @@ func TestBackupAndDoctor(t *testing.T) {
 		} else {
 			run(t, 1, "--unchecked", []string{}, tool(t), "backup", home, to)
 			run(t, 0, "checked: a server has started", env, tool(t), "backup", home, to)
+			run(t, 0, "is complete", env, tool(t), "doctor", to)
 			lone, kill := Lone(t, Server(t), to)
 			lone.Want("SELECT n FROM t", "7")
 			kill()
@@ -110,6 +111,14 @@ func TestBackupAndDoctor(t *testing.T) {
 			run(t, 1, "were damaged", env, doctor...)
 		}
 		c.must(os.WriteFile(segments[0], sound, 0o600))
+
+		aside, saved := filepath.Join(t.TempDir(), "aiondb.discarded-today"), to+"-aside"
+		c.must(os.Rename(filepath.Join(home, "aiondb"), aside))
+		run(t, 0, "was set aside", env, tool(t), "backup", aside, saved, "--unchecked")
+		c.must(os.Rename(aside, filepath.Join(home, "aiondb")))
+		c.must(os.Remove(filepath.Join(saved, "aiondb.storage")))
+		run(t, 1, "aiondb.storage is missing", env, append(doctors[0][:len(doctors[0])-1], saved)...)
+
 		run(t, 0, "NOT CHECKED", []string{}, tool(t), "release", home)
 	})
 }

@@ -203,6 +203,6 @@ func (tr *trial) runStep(s *sessions, seed int, st step, lone bool) {
 		if s.warnings == warnings {
 			tr.fail(seed, "no warning for "+k.name+", which a start forgets")
 		}
-		tr.must(tr.subject.(*cluster).awaitWarning("the next failover or restart loses"))
+		tr.must(tr.subject.(interface{ awaitWarning(string) error }).awaitWarning("the next failover or restart loses"))
 	}
 }
