@@ -1,19 +1,16 @@
 package ha
 
 import (
-	"encoding/json"
-	"fmt"
 	"maps"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/gossip"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/pace"
-	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // The types by which a Database reports whether it works for its clients.
@@ -50,44 +47,15 @@ func apiCondition(c *Condition) *api.Condition {
 	}
 	return &api.Condition{Settings: settings, Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
 		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy), Stream: c.Stream,
-		StreamReason: c.StreamReason, Version: c.Version}
-}
-
-// encodeCondition returns c as a report for gossip. What does not fit is left out: the access rules first,
-// then the last warnings, then the ends of the fault and of the reason for the stream.
-func encodeCondition(c *api.Condition) []byte {
-	if c == nil {
-		return nil
-	}
-	short := *c
-	for kept := len(c.Warnings); ; {
-		report, _ := json.Marshal(short) // strings and integers cannot fail
-		switch {
-		case len(report) <= gossip.MaxReportLen:
-			return report
-		case short.Settings != nil && short.Settings.OwnRules != nil:
-			short.Settings = &api.SettingsState{Digest: c.Settings.Digest, Unused: c.Settings.Unused}
-		case kept > 0:
-			kept--
-			short.Warnings = append(c.Warnings[:kept:kept],
-				fmt.Sprintf("see the status of that node for %d more", len(c.Warnings)-kept))
-		case short.Settings != nil && len(short.Settings.Unused) > 0 && short.Settings.Unused["*"] == "":
-			short.Settings = &api.SettingsState{Digest: c.Settings.Digest, Unused: map[string]string{"*": "see its status"}}
-		case len(short.StreamReason) > len(short.Fault):
-			short.StreamReason = strings.ToValidUTF8(short.StreamReason[:len(short.StreamReason)*3/4], "") + "…"
-		default:
-			short.Fault = strings.ToValidUTF8(short.Fault[:len(short.Fault)*3/4], "") + "…"
-		}
-	}
+		StreamReason: c.StreamReason, Version: c.Version, Findings: slices.Clone(c.Findings)}
 }
 
 // reportedCondition returns the condition that a member has reported lately, or nil.
 func reportedCondition(m gossip.Member, now time.Time) *api.Condition {
-	var c api.Condition
-	if !m.Alive || now.Sub(m.Reported) > pace.Patience || json.Unmarshal([]byte(m.Report), &c) != nil {
+	if !m.Alive || now.Sub(m.Reported) > pace.Patience {
 		return nil
 	}
-	return &c
+	return findings.Unpack(m.Report)
 }
 
 // streams returns the ways of the replicas that have reported one.
@@ -98,53 +66,6 @@ func streams(nodes []NodeInfo) (all []api.Stream) {
 		}
 	}
 	return all
-}
-
-// databaseFault returns why the database of a node does not serve, "" if it does or nothing is known.
-func databaseFault(id protocol.NodeID, c *api.Condition) string {
-	if c == nil || c.Serving {
-		return ""
-	}
-	return fmt.Sprintf("the database of node %s does not serve: %s", id, c.Fault)
-}
-
-// conditionWarnings returns the faults of all databases, then their warnings. A warning that several
-// nodes have appears once.
-func conditionWarnings(nodes []NodeInfo) (warnings []string) {
-	var texts []string
-	of := map[string][]string{}
-	for _, n := range nodes {
-		if n.Condition == nil {
-			continue
-		}
-		warnings = append(warnings, some(databaseFault(n.NodeID, n.Condition))...)
-		for _, text := range n.Condition.Warnings {
-			if of[text] == nil {
-				texts = append(texts, text)
-			}
-			of[text] = append(of[text], n.NodeID.String())
-		}
-	}
-	for _, text := range texts {
-		warnings = append(warnings, fmt.Sprintf("the database of node %s warns: %s", strings.Join(of[text], ", "), text))
-	}
-	return warnings
-}
-
-// serverVersionWarning returns a text if the servers of the nodes have several versions.
-func serverVersionWarning(nodes []NodeInfo) string {
-	var each []string
-	distinct := map[string]bool{}
-	for _, n := range nodes {
-		if c := n.Condition; c != nil && c.Version != "" {
-			each, distinct[c.Version] = append(each, fmt.Sprintf("%s on node %s", c.Version, n.NodeID)), true
-		}
-	}
-	if len(distinct) < 2 {
-		return ""
-	}
-	return "the servers have different versions: " + strings.Join(each, ", ") +
-		"; an older one may not read what a newer one writes, so finish the upgrade"
 }
 
 // conditionMetrics returns the metrics of this node's database. A witness has none.

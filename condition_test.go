@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -75,6 +74,15 @@ func TestConditionOfTheDatabaseShowsEverywhere(t *testing.T) {
 				strings.Contains(s.RestartRisk, step.risk) && (s.RestartRisk == "") == (step.risk == "")
 		})
 	}
+	coded := Finding{Code: "shop_index", Severity: protocol.SeverityCritical, Text: "a bad index", Next: "rebuild it"}
+	c.dbs[replica].report(Condition{Findings: []Finding{coded}})
+	third.SetFindings(Finding{Code: "shop_queue", Text: "a long queue"})
+	coded.Node, coded.Text = replica, "the database of node "+replica.String()+" warns: a bad index"
+	await(t, "the codes of an engine and an embedder", func() bool {
+		s := third.Status()
+		return slices.Contains(s.Findings, coded) && slices.Contains(s.Warnings, coded.Text) && slices.Contains(s.Findings,
+			Finding{Code: "shop_queue", Severity: protocol.SeverityWarning, Node: third.ID(), Text: "a long queue"})
+	})
 	c.nodes[replica].SetUpdateWarning("an update")
 	await(t, "the node and another one show its update", func() bool {
 		return slices.Contains(c.nodes[replica].Status().Warnings, "an update") &&
@@ -82,29 +90,9 @@ func TestConditionOfTheDatabaseShowsEverywhere(t *testing.T) {
 	})
 }
 
-func TestLongConditionFitsAReport(t *testing.T) {
-	long := &api.Condition{Fault: strings.Repeat("é<", 5000), Warnings: slices.Repeat([]string{"w"}, 500)}
-	now := time.Now()
-	m := gossip.Member{Alive: true, Reported: now, Report: string(encodeCondition(long))}
-	got := reportedCondition(m, now)
-	if len(m.Report) > gossip.MaxReportLen || got == nil || !strings.HasPrefix(got.Fault, "é<é<") ||
-		!strings.HasSuffix(got.Warnings[0], "500 more") || long.Warnings[0] != "w" {
-		t.Errorf("the report is %s", m.Report)
-	}
-	if reportedCondition(m, now.Add(2*pace.Patience)) != nil {
-		t.Error("an old report counts")
-	}
-}
-
-func TestServerVersionsAreCompared(t *testing.T) {
-	node := func(id protocol.NodeID, version string) NodeInfo {
-		return NodeInfo{NodeID: id, Condition: apiCondition(&Condition{Version: version})}
-	}
-	nodes := []NodeInfo{node(1, "0.1.0"), node(2, ""), {NodeID: 3}, node(4, "0.1.0")}
-	if text := serverVersionWarning(nodes); text != "" {
-		t.Error(text)
-	}
-	if text := serverVersionWarning(append(nodes, node(5, "0.2.0"))); !strings.Contains(text, "node 4, 0.2.0 on node 5") {
-		t.Errorf("got %q", text)
+func TestOldReportDoesNotCount(t *testing.T) {
+	m := gossip.Member{Alive: true, Reported: time.Now(), Report: "{}"}
+	if reportedCondition(m, m.Reported) == nil || reportedCondition(m, m.Reported.Add(2*pace.Patience)) != nil {
+		t.Error("the age of a report does not decide")
 	}
 }

@@ -2,28 +2,12 @@ package ha
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// permitWarning describes a permit to lose data that no promotion has used yet, "" if there is none.
-func (n *Node) permitWarning() string {
-	p := n.core.Orders.PendingPermit()
-	if p == nil || p.Lossless {
-		return ""
-	}
-	text := fmt.Sprintf("a permit lets node %s become primary, and accepts the loss of the writes after %v",
-		p.NodeID, p.Position)
-	if !p.Expires.IsZero() {
-		text += "; it lapses at " + p.Expires.Format(time.RFC3339)
-	}
-	return text
-}
 
 // Recover implements httpapi.Backend.
 func (b backend) Recover(ctx context.Context, order api.Recover) (api.Recovery, error) {

@@ -21,6 +21,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/failstop"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/leader"
@@ -319,10 +320,10 @@ type Node struct {
 	messenger *transport.Messenger
 	gossip    *gossip.Gossip
 	files     *statedir.Files
-	describer Describer              // nil if the database is none
-	job       *leader.Runner         // nil unless the database is from WhileLeading
-	warning   atomic.Pointer[string] // see SetWarning
-	update    atomic.Pointer[string] // see SetUpdateWarning
+	describer Describer                 // nil if the database is none
+	job       *leader.Runner            // nil unless the database is from WhileLeading
+	warning   atomic.Pointer[[]Finding] // see SetFindings
+	update    atomic.Pointer[string]    // see SetUpdateWarning
 
 	addresses *addressBook
 	recorder  *overview.Recorder
@@ -395,7 +396,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		APIAddr:      n.config.APIAddr,
 		Version:      n.config.Version,
 		Heartbeat:    func() protocol.Heartbeat { return n.core.Driver.Heartbeat() },
-		Report:       func() []byte { return encodeCondition(n.condition()) },
+		Report:       func() []byte { return findings.Pack(n.condition(), gossip.MaxReportLen) },
 		RoundTrip:    func() time.Duration { return p.meter.Trip(protocol.NoNode) },
 		Located:      n.mux.Hosts.Learn,
 		Evidence:     n.observe,
@@ -546,7 +547,7 @@ func (n *Node) closePort() error {
 func (n *Node) ID() protocol.NodeID { return n.config.NodeID }
 
 // SetWarning adds a warning of the embedder to Status, in place of the last one. "" removes it.
-func (n *Node) SetWarning(text string) { n.warning.Store(&text) }
+func (n *Node) SetWarning(text string) { n.SetFindings(Finding{Text: text}) }
 
 // SetUpdateWarning is like SetWarning, for the news that the program of this node was updated on the disk. The status
 // of the other nodes shows it too.

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -24,7 +25,7 @@ func (b backend) Probe(name string) api.Probe {
 		halted = err.Error()
 	}
 	primary := nodeOrNone("the primary is", s.Primary)
-	fault := databaseFault(self, b.condition())
+	fault := findings.DatabaseFault(self, b.condition())
 	epoch, open := b.Guard().Epoch()
 	leased := open && b.Guard().Check(epoch) == nil
 	switch name {

@@ -3,7 +3,6 @@ package ha
 import (
 	"math"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,16 +10,10 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-func TestWarningsAndMetricsOfASecondSite(t *testing.T) {
+func TestMetricsOfASecondSite(t *testing.T) {
 	const near, far = time.Second / 2, 31 * time.Second
 	known := []core.Replica{{Node: 4, Loss: new(near), Behind: near}, {Node: 5, Loss: new(far), Behind: far},
 		{Node: 6, Cut: true}, {Node: 7, Behind: far}}
-	got := siteWarnings(Status{Primary: 1}, known)
-	if len(got) != 3 || !strings.HasPrefix(got[0], "node 5, a replica without a vote, is far behind") ||
-		!strings.HasPrefix(got[1], "node 6, a replica without a vote, is cut off") ||
-		!strings.HasPrefix(got[2], "node 7, a replica without a vote, is far behind") {
-		t.Errorf("%q", got)
-	}
 	var values []float64
 	for _, sample := range replicaMetrics(replicas(known)) {
 		values = append(values, sample.Value)

@@ -2,13 +2,14 @@ package ha
 
 import (
 	"cmp"
-	"fmt"
 	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/findings"
+	"github.com/aiondb/aiondb-ha/internal/raftversion"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -19,6 +20,8 @@ type (
 	Status = api.Status
 	// NodeInfo is what one node knows about another, or about itself.
 	NodeInfo = api.NodeInfo
+	// Finding is a condition that needs the attention of an operator.
+	Finding = protocol.Finding
 	// Rules are the rules for failover that operators have set.
 	Rules = api.Rules
 	// CredentialStatus describes the credentials of a node without revealing them.
@@ -90,29 +93,73 @@ func (n *Node) Status() Status {
 	if move, step, pending := n.core.Members.Moving(); pending {
 		s.Move = &api.PendingMove{To: move.Voters, Step: step, Mark: api.Mark(move.Mark)}
 	}
-	s.Warnings = []string{} // in JSON an empty list, not null
-	nodes, readiness := n.Nodes(), n.readiness()
-	for _, w := range warnings {
-		s.Warnings = append(s.Warnings, w.texts(n, survey{s, nodes, readiness, lost})...)
-	}
+	nodes := n.Nodes()
 	s.Versions, s.Streams = versions(nodes), streams(nodes)
-	s.RestartRisk, s.RestartRiskOf = restartRisk(survey{s, nodes, readiness, lost})
-	q, why := s.Quorum, n.core.Waiting()
-	switch {
-	case failure != nil: // what it knew of the cluster is out of date
-		s.Blocked, s.Primary, s.PrimaryAddress = s.Halted, protocol.NoNode, ""
-	case why != "":
-		s.Blocked = "this node does not take part in the cluster yet: " + why
-	case n.core.Recoverer.Awaits() != "":
-		s.Blocked = n.core.Recoverer.Awaits()
-	case s.Blocked != "" && q.Reachable < q.Needed:
-		s.Blocked = fmt.Sprintf("no quorum: %d of %d voters reachable, %d needed; %s",
-			q.Reachable, q.Voters, q.Needed, s.Blocked)
+	seen := findings.Snapshot{Status: s, Now: time.Now(), Nodes: nodes, Voters: voters, Lost: lost, Failed: failure != nil}
+	n.core.Observe(&seen)
+	n.addSurroundings(&seen)
+	return seen.Tell()
+}
+
+// addSurroundings adds what the core does not know to a snapshot: sockets, files, settings and the embedder.
+func (n *Node) addSurroundings(s *findings.Snapshot) {
+	for _, m := range n.gossip.Members() {
+		if !m.Local {
+			s.Gossip = append(s.Gossip, findings.Member{NodeID: m.NodeID, Alive: m.Alive, Seen: m.Seen, Reported: m.Reported})
+		}
 	}
-	if peer, there := n.mux.WrongSecret(); there && s.Blocked != "" {
-		s.Blocked += fmt.Sprintf("; %s has a different cluster secret: set the same one on all nodes", peer)
+	if peer, there := n.mux.WrongSecret(); there {
+		s.WrongSecret = peer.String()
 	}
-	return s
+	if n.timed {
+		s.Timeouts.Settings = &fsm.Timing{CheckTimeout: n.config.HealthCheckTimeout,
+			ElectionTimeout: n.config.ElectionTimeout}
+	}
+	s.Noted = slices.Concat(s.Noted,
+		findings.Each(findings.RaftLogUnwritable, s.NodeID, n.logFault()),
+		findings.Each(findings.NodeListOutdated, s.NodeID, n.listWarning()),
+		*cmp.Or(n.warning.Load(), new([]Finding)), n.updateFindings(),
+		findings.Each(findings.RaftUntested, s.NodeID, raftversion.Warning()))
+}
+
+// SetFindings is SetWarning for any number of warnings with codes. It replaces what either has set before. Begin the
+// codes with the name of your program, so that they differ from those of later releases.
+func (n *Node) SetFindings(all ...Finding) {
+	n.warning.Store(new(findings.Complete(all, findings.EmbedderWarning, n.config.NodeID)))
+}
+
+// updateFindings returns what SetUpdateWarning has got.
+func (n *Node) updateFindings() []Finding {
+	return findings.Each(findings.ProgramUpdated, n.config.NodeID, *cmp.Or(n.update.Load(), new(string)))
+}
+
+// fitness returns what this node publishes about its files and credentials.
+func (n *Node) fitness() core.Fitness {
+	c, now := n.config.withAPICertificate(n.credentials.Status()), time.Now()
+	all := append(findings.OfCredentials(n.config.NodeID, c, now), n.updateFindings()...)
+	return core.Fitness{Storage: n.logFault(), Restart: findings.RestartFault(c, now), Findings: all,
+		Warnings: findings.Texts(all)}
+}
+
+// logFault returns why the Raft log takes no entries after its files were changed, or "".
+func (n *Node) logFault() string {
+	if err := n.files.Log.Fault(); err != nil {
+		return err.Error()
+	}
+	return ""
+}
+
+// listWarning is findings.ListDiffers for this node.
+func (n *Node) listWarning() string {
+	var changes []fsm.MemberChange
+	n.core.FSM.Read(func(s *fsm.State) { changes = s.MemberChanges() })
+	voters := n.core.Consensus.Voters()
+	for id := range n.core.Consensus.Addresses() {
+		if !slices.Contains(voters, id) { // a founder may have given up its vote
+			changes = append(changes, fsm.MemberChange{NodeID: id})
+		}
+	}
+	return findings.ListDiffers(len(n.config.Nodes), voters, changes)
 }
 
 func replicas(known []core.Replica) (all []api.Replica) {

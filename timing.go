@@ -9,7 +9,6 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/pace"
-	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -152,46 +151,4 @@ func (n *Node) completeTiming(ctx context.Context, t Timing, reason string) (non
 	}
 	return fsm.Timing{CheckInterval: c.HealthCheckInterval, CheckTimeout: c.HealthCheckTimeout,
 		ElectionTimeout: c.ElectionTimeout, Mark: n.mark(ctx, reason)}, nil
-}
-
-// unfitTiming returns the way back if a quorum runs without a leader, and waits for a very long timeout.
-func unfitTiming(s Status, timeout time.Duration) string {
-	if timeout <= plan.MaxUnattended || s.Leader != protocol.NoNode || s.Quorum.Reachable < s.Quorum.Needed {
-		return ""
-	}
-	return fmt.Sprintf("the timing may prevent a primary: an election waits for %v or longer: "+
-		"run `aiondb-ha timing auto`, or `aiondb-ha timing reset` with a shorter timeout", timeout)
-}
-
-// timingWarnings compares the timing of the cluster with that of this node and its settings.
-func (n *Node) timingWarnings() (warnings []string) {
-	committed, there, adopted := n.core.Timing.Committed()
-	if !there {
-		return nil
-	}
-	if now := n.core.Timing.Settings(); !adopted && !committed.Gentle &&
-		now.CheckTimeout != n.core.Timing.Latest().CheckTimeout { // a reset is newer than the committed timing
-		warnings = append(warnings, fmt.Sprintf("this node still uses a health check timeout of %v instead of %v: "+
-			"the primary changes one node after the other", now.CheckTimeout, committed.CheckTimeout))
-	}
-	if differs := settingsDiffer(n.config, committed); differs != "" && n.timed {
-		warnings = append(warnings, differs)
-	}
-	return warnings
-}
-
-// settingsDiffer returns a warning if the settings of a node are not the timing of the cluster.
-func settingsDiffer(c Config, cluster fsm.Timing) string {
-	if cluster.Automatic {
-		return fmt.Sprintf("the settings of this node have a health check timeout of %v, but the cluster chooses its own: "+
-			"the settings count only when a cluster begins, so remove them; to pin the timeout, use `aiondb-ha timing set`",
-			c.HealthCheckTimeout)
-	}
-	if c.HealthCheckTimeout == cluster.CheckTimeout && c.ElectionTimeout == cluster.ElectionTimeout {
-		return ""
-	}
-	return fmt.Sprintf("the settings of this node have a health check timeout of %v and an election timeout of %v, but "+
-		"the cluster uses %v and %v: the settings count only when a cluster begins, so remove them; to change the "+
-		"cluster, use `aiondb-ha timing set`",
-		c.HealthCheckTimeout, c.ElectionTimeout, cluster.CheckTimeout, cluster.ElectionTimeout)
 }

@@ -27,6 +27,8 @@ type Condition struct {
 	Settings *SettingsState `json:"settings,omitempty"`
 	// Version is that of the database's server, if the engine reports one.
 	Version string `json:"version,omitempty"`
+	// Findings has the Warnings with their codes. It is absent if the node runs a release without codes.
+	Findings []protocol.Finding `json:"findings,omitempty"`
 }
 
 // CopyProgress is how far the copy of a database has got.

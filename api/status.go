@@ -50,6 +50,9 @@ type Status struct {
 	FsyncUS  int64         `json:"fsync_us"` // 99th percentile of recent log writes, µs
 	Disk     DiskUse       `json:"disk"`
 
+	// Findings has Halted or Blocked, and then the Warnings, with their codes. It is absent if there are none.
+	Findings []protocol.Finding `json:"findings,omitempty"`
+
 	CoolDownUntil time.Time `json:"cool_down_until,omitzero"` // until then other nodes are preferred as primary
 
 	Blocked  string `json:"blocked"` // why there is no primary, or why this node cannot become primary; "" if neither

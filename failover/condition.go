@@ -34,6 +34,9 @@ type Condition struct {
 	ReplayLag uint64
 	// Warnings describes what needs attention although the database works, most important first.
 	Warnings []string
+	// Findings has warnings with codes. One that has the text of one of the Warnings takes its place. Begin the codes
+	// with the name of the engine, so that they differ from those of later releases.
+	Findings []protocol.Finding `json:",omitempty"`
 	// RestartFault is why the database would not start again, although it runs. The status of every node then
 	// advises against restarts.
 	RestartFault string

@@ -142,13 +142,23 @@ func (db *DB) Upgrade(ctx context.Context, t upgrade.Task, o upgrade.Order) (upg
 // Condition implements failover.ConditionReporter.
 func (db *DB) Condition() failover.Condition {
 	c, settings := db.monitor.Condition(), db.applier.Report.Look()
-	if db.role.Look().Primacy == nil {
-		c.Warnings = slices.Concat(db.portWatch.Warnings.Look(), c.Warnings)
+	coded := func(code string, texts []string) []string {
+		for _, text := range texts {
+			c.Findings = append(c.Findings, protocol.Finding{Code: code, Text: text})
+		}
+		return texts
 	}
-	c.Warnings = slices.Concat(db.archive.Warnings.Look(), c.Warnings, db.reviewer.Warnings.Look(),
-		db.gate.Warnings.Look(), settings.Warnings)
+	if db.role.Look().Primacy == nil {
+		c.Warnings = slices.Concat(coded("postgres_primary_port_closed", db.portWatch.Warnings.Look()), c.Warnings)
+	}
+	c.Warnings = slices.Concat(coded("postgres_archive_incomplete", db.archive.Warnings.Look()), c.Warnings,
+		db.reviewer.Warnings.Look(), coded("postgres_slot_consumers_wait", db.gate.Warnings.Look()), settings.Warnings)
 	obstacle, update := db.updates.Look()
-	c.RestartFault, c.Warnings = obstacle, append(c.Warnings, update...)
+	code := protocol.CodeDatabaseUpdated
+	if obstacle != "" {
+		code = "postgres_would_not_start"
+	}
+	c.RestartFault, c.Warnings = obstacle, append(c.Warnings, coded(code, update)...)
 	c.Stream, c.StreamReason = db.mover.Way()
 	c.Settings = settings.State
 	db.databases.Amend(&c)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -129,7 +130,8 @@ func sortForOrders(nodes []api.NodeInfo) {
 // cause, because an old server can fail to load a new library.
 func needsRestart(n api.NodeInfo) bool {
 	return n.Alive && !n.Primary && n.Condition != nil && n.Condition.Fault != "" &&
-		slices.ContainsFunc(n.Condition.Warnings, func(w string) bool { return strings.Contains(w, "postgres restart") })
+		slices.ContainsFunc(findings.OfDatabase(n.Condition),
+			func(f findings.Finding) bool { return f.Code == findings.DatabaseUpdated })
 }
 
 // holdsUpRestart returns the index of a voter that does not work, or -1. Replicas that need a restart do not wait for

@@ -4,10 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -33,65 +33,78 @@ func (c *Custodian) judge() {
 	_, applied := c.state().Applied()
 	f, own, unread := c.ledger.facts(allEpochs)
 	f.Others = c.inspector.otherCopies()
-	var err error
+	found := func(code string, err error) findings.Finding {
+		if err == nil {
+			return findings.Finding{}
+		}
+		return findings.New(code, c.cfg.Local, err.Error())
+	}
+	var now findings.Finding
 	var lacksLog bool
 	switch last := c.raft.Raft().LastIndex(); {
 	case leader == protocol.NoNode && last < c.ledger.committed():
-		lacksLog = true
-		err = fmt.Errorf("node %s lacks committed entries of Raft's log, and cannot lead: it has %d of %d. %s",
-			c.cfg.Local, last, c.ledger.committed(), c.lackAdvice())
+		now, lacksLog = c.missingEntries(last), true
 	case applied != term && leader != protocol.NoNode:
 		return
 	case applied != term:
 	case unread != nil:
-		err = f.Kept(c.cfg.Local, own)
+		now = found(findings.ForeignData, f.Kept(c.cfg.Local, own))
 	default:
-		err = cmp.Or(f.Kept(c.cfg.Local, own), f.Lacks(c.cfg.Local, own))
+		now = cmp.Or(found(findings.ForeignData, f.Kept(c.cfg.Local, own)),
+			found(findings.DataMissing, f.Lacks(c.cfg.Local, own)))
 	}
-	var now string
-	if err = cmp.Or(err, c.inspector.refusal(protocol.Epoch(term))); err != nil {
-		now = err.Error()
-	}
+	now = cmp.Or(now, found(findings.CannotBePrimary, c.inspector.refusal(protocol.Epoch(term))))
 	c.lacksLog.Store(lacksLog)
 	before := c.ledger.noteTrouble(now)
-	if now != "" && (before == "" || strings.HasSuffix(before, awaitLeader) && !strings.HasSuffix(now, awaitLeader)) {
-		c.cfg.Logger.Warn(now)
+	worse := before.Severity == protocol.SeverityInfo && now.Severity != protocol.SeverityInfo
+	if now.Text != "" && (before.Text == "" || worse) {
+		c.cfg.Logger.Warn(now.Text)
 	}
 }
 
 // awaitLeader is the advice while the lack of a leader is ordinary.
 const awaitLeader = "It gets them from the next leader"
 
-// lackAdvice returns the next step for a node that lacks committed entries, and knows no leader.
-func (c *Custodian) lackAdvice() string {
+// missingEntries describes a node whose log ends before the committed entries do, and that knows no leader.
+func (c *Custodian) missingEntries(last uint64) findings.Finding {
 	if !c.lacksLog.Load() {
 		c.lacksSince.Store(new(time.Now()))
 	}
+	f := findings.New(findings.DataMissing, c.cfg.Local, fmt.Sprintf("node %s lacks committed entries of Raft's log, and "+
+		"cannot lead: it has %d of %d. ", c.cfg.Local, last, c.ledger.committed()))
 	if time.Since(*c.lacksSince.Load()) < c.distance().Extend(pace.Patience) {
-		return awaitLeader
+		f.Severity, f.Text = protocol.SeverityInfo, f.Text+awaitLeader
+	} else {
+		f.Text += "Start the other nodes; if they are lost, see `aiondb-ha help recover`"
 	}
-	return "Start the other nodes; if they are lost, see `aiondb-ha help recover`"
+	return f
 }
 
 // Trouble returns why a node cannot serve or become primary with the disk that it has, "" if nothing is known.
-func (c *Custodian) Trouble(id protocol.NodeID) string {
+func (c *Custodian) Trouble(id protocol.NodeID) string { return c.finding(id).Text }
+
+// finding returns the Trouble of a node with its code.
+func (c *Custodian) finding(id protocol.NodeID) (none findings.Finding) {
 	if c.driver.Status().Primary == id {
-		return "" // the last judgement may be older than the promotion
+		return none // the last judgement may be older than the promotion
 	}
 	if id == c.cfg.Local && c.lacksLog.Load() {
 		if leader, _ := c.raft.Leader(); leader == id {
-			return "" // a leader has all committed entries, so the judgement is older than its election
+			return none // a leader has all committed entries, so the judgement is older than its election
 		}
 	}
 	switch other := c.roster.last(id); {
 	case id == c.cfg.Local:
 		return c.ledger.ownTrouble()
 	case c.roster.stranger(id):
-		return c.roster.describeStranger(id)
-	case other.Custody != nil:
-		return other.Custody.Trouble
+		return findings.New(findings.OtherCluster, id, c.roster.describeStranger(id))
+	case other.Custody == nil || other.Custody.Trouble == "":
+		return none
+	case other.Custody.Finding == none:
+		return findings.Received(nil, id, other.Custody.Trouble)[0]
+	default:
+		return other.Custody.Finding
 	}
-	return ""
 }
 
 // HasAnotherDatabase reports at once what Trouble reports only after the next round of introductions.
@@ -101,11 +114,11 @@ func (c *Custodian) HasAnotherDatabase() bool {
 }
 
 // Troubles returns the troubles of all members that run.
-func (c *Custodian) Troubles() (all []string) {
+func (c *Custodian) Troubles() (all []findings.Finding) {
 	reachable := c.health.Reachable()
 	for _, id := range c.listed() {
-		if text := c.Trouble(id); text != "" && (slices.Contains(reachable, id) || c.roster.stranger(id)) {
-			all = append(all, text)
+		if f := c.finding(id); f.Text != "" && (slices.Contains(reachable, id) || c.roster.stranger(id)) {
+			all = append(all, f)
 		}
 	}
 	return all

@@ -9,6 +9,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -112,8 +113,8 @@ func (o *Orders) spare(f custody.Facts, own custody.Copy) bool {
 	if !can || !f.Rewindable(own) {
 		return false
 	}
-	o.ledger.noteTrouble(fmt.Sprintf("node %s keeps data that is not the cluster's, and copies it aside before a rewind",
-		o.cfg.Local))
+	o.ledger.noteTrouble(findings.New(findings.ForeignData, o.cfg.Local,
+		fmt.Sprintf("node %s keeps data that is not the cluster's, and copies it aside before a rewind", o.cfg.Local)))
 	err := db.KeepCopy(o.life)
 	if err != nil && o.life.Err() == nil {
 		o.cfg.Logger.Warn("cannot keep a copy of the data, so it is set aside and not rewound", "error", err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -35,7 +36,8 @@ type report struct {
 	Unread    *custody.Copy                    `json:"unread,omitempty"` // what is known of it then
 	Marks     map[protocol.NodeID]custody.Mark `json:"marks,omitempty"`
 	Committed uint64                           `json:"committed,omitempty"`
-	Trouble   string                           `json:"trouble,omitempty"`  // see Custodian.Trouble
+	Trouble   string                           `json:"trouble,omitempty"`  // the text of Finding, for earlier releases
+	Finding   findings.Finding                 `json:"finding,omitzero"`   // see Custodian.Trouble
 	Discards  bool                             `json:"discards,omitempty"` // the database is a failover.Discarder
 
 	// For `aiondb-ha recover`; see custody.View.
@@ -56,8 +58,8 @@ type ledger struct {
 	unread    error        // why copy has no current position
 	reads     uint64       // of the position that have ended
 	marks     map[protocol.NodeID]custody.Mark
-	trouble   string // as the Custodian has last judged
-	movedFrom string // the address of the last start, until another node has answered
+	trouble   findings.Finding // as the Custodian has last judged
+	movedFrom string           // the address of the last start, until another node has answered
 
 	saved Memo // owned by the start, and then by Custodian.keep
 }
@@ -150,7 +152,8 @@ func (l *ledger) report(own Identity) *report {
 	applied := l.fsm.Applied()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	r.Marks, r.Committed, r.Trouble = maps.Clone(l.marks), max(l.memo.Committed, applied), l.trouble
+	r.Marks, r.Committed, r.Trouble = maps.Clone(l.marks), max(l.memo.Committed, applied), l.trouble.Text
+	r.Finding = l.trouble
 	if own.Joined {
 		r.Marks[l.cfg.Local] = l.memo.Mark
 	}
@@ -228,12 +231,12 @@ func (l *ledger) started() {
 }
 
 // noteTrouble records why this node's disk does not count, and returns the last reason.
-func (l *ledger) noteTrouble(now string) (before string) {
+func (l *ledger) noteTrouble(now findings.Finding) (before findings.Finding) {
 	l.locked(func() { before, l.trouble = l.trouble, now })
 	return before
 }
 
-func (l *ledger) ownTrouble() (trouble string) {
+func (l *ledger) ownTrouble() (trouble findings.Finding) {
 	l.locked(func() { trouble = l.trouble })
 	return trouble
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -89,7 +90,7 @@ func (r *Reports) watchPackets() {
 		narrow := slices.DeleteFunc(slices.Clone(now), isNew)
 		for _, id := range narrow {
 			if !slices.Contains(before, id) {
-				r.cfg.Logger.Warn(NarrowLink(r.cfg.Local, id) + NarrowCure)
+				r.cfg.Logger.Warn(findings.BlackHole(r.cfg.Local, id).Text)
 			}
 		}
 		r.mu.Lock()
@@ -118,15 +119,6 @@ func (r *Reports) dropsLarge(link sizer, id protocol.NodeID) bool {
 	passes, _ := try(link.TrySmall, r.dialTimeout(id))
 	return passes
 }
-
-// NarrowLink names a link that drops large packets.
-func NarrowLink(a, b protocol.NodeID) string {
-	return fmt.Sprintf("the link between node %s and node %s drops large packets", min(a, b), max(a, b))
-}
-
-// NarrowCure follows NarrowLink in a warning.
-const NarrowCure = ", although small ones pass: lower the MTU of both machines to that of the path, or let ICMP " +
-	"\"fragmentation needed\" and \"packet too big\" through"
 
 // lastSignOfLife returns when the last report or heartbeat of another node has arrived.
 func (r *Reports) lastSignOfLife(id protocol.NodeID) time.Time {

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -260,16 +261,16 @@ func (m *Members) ChangeVoters(ctx context.Context, change consensus.VoterChange
 }
 
 // Pending describes the changes of members that are not carried out yet.
-func (m *Members) Pending() (all []string) {
+func (m *Members) Pending() (all []findings.Finding) {
 	for _, c := range m.planner().Unfinished() {
-		what := "is being removed"
+		code, what := findings.NodeLeaving, "is being removed"
 		if c.Identity != "" {
-			what = "has no vote yet: it is catching up"
+			code, what = findings.NodeJoining, "has no vote yet: it is catching up"
 		}
 		if why, is := m.delays.Load(c.NodeID); is {
 			what += fmt.Sprintf(" (%s)", why)
 		}
-		all = append(all, fmt.Sprintf("node %s %s", c.NodeID, what))
+		all = append(all, findings.New(code, c.NodeID, fmt.Sprintf("node %s %s", c.NodeID, what)))
 	}
 	return all
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -187,14 +188,15 @@ func (r *Recoverer) Awaits() string {
 }
 
 // Warnings describes what is left to do after a recovery.
-func (r *Recoverer) Warnings() (all []string) {
+func (r *Recoverer) Warnings() (all []findings.Finding) {
 	if why := r.Awaits(); why != "" {
-		return []string{why}
+		return findings.Each(findings.RecoveryPending, r.cfg.Local, why)
 	}
 	for _, c := range lostMembers(r.state()) {
-		all = append(all, fmt.Sprintf("node %s was lost in the recovery of %s: start it, and it returns without a vote. "+
+		text := fmt.Sprintf("node %s was lost in the recovery of %s: start it, and it returns without a vote. "+
 			"If its disk is gone, start it empty and run `aiondb-ha node replace %[1]s`, or run `aiondb-ha node remove %[1]s`",
-			c.NodeID, c.At.Format(time.RFC3339)))
+			c.NodeID, c.At.Format(time.RFC3339))
+		all = append(all, findings.New(findings.LostInRecovery, c.NodeID, text))
 	}
 	return all
 }

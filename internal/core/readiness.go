@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
@@ -80,8 +81,9 @@ type Fitness struct {
 	// Storage is why the node cannot store entries of Raft's log, "" if it can.
 	Storage string `json:"storage,omitempty"`
 	// Restart is why the node would not come back from a restart, "" if it would.
-	Restart  string   `json:"restart,omitempty"`
-	Warnings []string `json:"warnings,omitempty"`
+	Restart  string             `json:"restart,omitempty"`
+	Warnings []string           `json:"warnings,omitempty"` // the texts of Findings, for earlier releases
+	Findings []findings.Finding `json:"findings,omitempty"`
 }
 
 // Reports compiles the readiness of this node, and keeps what the others have reported. It is safe for
@@ -126,6 +128,8 @@ func (r *Reports) Condition() *failover.Condition {
 	case failover.ConditionReporter:
 		c = db.Condition()
 	}
+	c.Findings = findings.Merge(c.Warnings, c.Findings)
+	c.Warnings = findings.Texts(c.Findings)
 	if (c.Fault == "" || c.Disconnected) && (r.custodian.Trouble(r.cfg.Local) != "" || r.custodian.HasAnotherDatabase()) {
 		c.Fault, c.Disconnected = cmp.Or(c.Fault, "it does not have the data of the cluster"), false
 	}

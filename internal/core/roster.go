@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -234,14 +235,15 @@ func (r *Roster) LostVoters() (lost []protocol.NodeID) {
 
 // Downgraded warns of members that run a version without the revisions that a restore has begun. Such a
 // version takes the reserved key for a plain one, so it cannot notice that itself.
-func (r *Roster) Downgraded() (warnings []string) {
+func (r *Roster) Downgraded() (warnings []findings.Finding) {
 	s := r.state()
 	index, _ := s.Applied()
 	begun := s.Revision() != index
 	for _, id := range r.listed() {
 		if other := r.last(id); begun && other.Joined && !slices.Contains(other.Commands, command.RevisionOffsetKey) {
-			warnings = append(warnings, fmt.Sprintf("node %s runs a version that is too old for the cluster's state, and "+
-				"reports wrong revisions: upgrade it, empty its directory, and run `aiondb-ha node replace %s`", id, id))
+			text := fmt.Sprintf("node %s runs a version that is too old for the cluster's state, and "+
+				"reports wrong revisions: upgrade it, empty its directory, and run `aiondb-ha node replace %s`", id, id)
+			warnings = append(warnings, findings.New(findings.VersionTooOld, id, text))
 		}
 	}
 	return warnings

@@ -59,7 +59,7 @@ func TestEachActionHasOneOwner(t *testing.T) {
 		`(raft|Consensus)\.Restart\b`:                                   "timing.go",
 
 		// No owner knows the node.
-		`\*Node\b`: "backup.go clients.go failovers.go node.go serve.go",
+		`\*Node\b`: "backup.go clients.go failovers.go node.go observe.go serve.go",
 	} {
 		found := slices.DeleteFunc(slices.Sorted(maps.Keys(files)), func(file string) bool {
 			return !regexp.MustCompile(pattern).MatchString(files[file])
@@ -73,7 +73,7 @@ func TestEachActionHasOneOwner(t *testing.T) {
 func TestPlannersHaveNoClockAndNoIO(t *testing.T) {
 	impure := regexp.MustCompile(
 		`time\.(Now|Since|Until|After|Sleep|New|Tick)|"(context|io|log|net|os|sync|\w+/rand)["/]|\tgo `)
-	for _, dir := range []string{"../plan", "../plan/succession"} {
+	for _, dir := range []string{"../plan", "../plan/succession", "../findings"} {
 		for file, code := range sources(t, dir) {
 			if found := impure.FindString(code); found != "" {
 				t.Errorf("%s has %q", file, found)

@@ -90,7 +90,7 @@ func (u *Upgrades) Begin(ctx context.Context, r upgrade.Request) (upgrade.Order,
 		case s.Move().Pending():
 			return o, errors.New("the cluster moves to other nodes: try again when `aiondb-ha status` shows no move")
 		case len(pending) > 0:
-			return o, fmt.Errorf("the members are changing, so try again later: %s", pending[0])
+			return o, fmt.Errorf("the members are changing, so try again later: %s", pending[0].Text)
 		}
 		return o, err
 	})

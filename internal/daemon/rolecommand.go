@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	ha "github.com/aiondb/aiondb-ha"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/priority"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -49,7 +50,7 @@ func (c roleCommand) follow(node *ha.Node, log hclog.Logger) (wait func()) {
 		for open := true; open; {
 			if status := node.Status(); status.Role != last {
 				last = status.Role
-				node.SetWarning(c.run(last.String(), status.Epoch, log))
+				node.SetFindings(ha.Finding{Code: findings.RoleCommandFailed, Text: c.run(last.String(), status.Epoch, log)})
 			}
 			select {
 			case _, open = <-events:

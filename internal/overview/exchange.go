@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -29,10 +30,10 @@ func (r *Recorder) Answer(m protocol.Message) (protocol.Message, bool) {
 	}
 	r.observe()
 	r.Failovers()
-	warnings := warningsOf(r.cfg.Status())
+	warnings := findings.Firsthand(r.cfg.Status())
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.history.Warnings = warnings
+	r.history.Findings, r.history.Warnings = warnings, findings.Texts(warnings)
 	payload, err := json.Marshal(r.history.record)
 	return protocol.ForwardReply{Status: protocol.ForwardOK, Payload: payload}, err == nil
 }
@@ -51,7 +52,7 @@ func (r *Recorder) exchange(ctx context.Context) {
 	if !lead {
 		return
 	}
-	warnings := map[protocol.NodeID][]string{}
+	warnings := map[protocol.NodeID][]findings.Finding{}
 	var calls sync.WaitGroup
 	for _, n := range r.observe() {
 		if n.NodeID == r.cfg.Local || !n.Alive {
@@ -62,7 +63,7 @@ func (r *Recorder) exchange(ctx context.Context) {
 				r.mu.Lock()
 				defer r.mu.Unlock()
 				r.history.merge(n.NodeID, answer)
-				warnings[n.NodeID] = answer.Warnings
+				warnings[n.NodeID] = findings.Received(answer.Findings, n.NodeID, answer.Warnings...)
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -23,7 +24,8 @@ type record struct {
 	Lanes     Lanes               `json:"lanes"`
 	Progress  Progress            `json:"progress"`
 	Failovers []failover.Failover `json:"failovers"`
-	Warnings  []string            `json:"warnings"`
+	Warnings  []string            `json:"warnings"` // the texts of Findings, for earlier releases
+	Findings  []findings.Finding  `json:"findings,omitempty"`
 }
 
 // history is the record of one node and the rules that change it. It has no clock and no I/O.

@@ -9,6 +9,7 @@ package overview
 import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -22,13 +23,13 @@ const (
 
 // Overview is everything on the dashboard.
 type Overview struct {
-	NowMS     int64          `json:"now_ms"` // Unix time, as all times of the timeline
-	Verdict   Verdict        `json:"verdict"`
-	Status    api.Status     `json:"status"`
-	Nodes     []api.NodeInfo `json:"nodes"`
-	Lanes     Lanes          `json:"lanes"`
-	Progress  Progress       `json:"progress"`
-	Failovers []api.Failover `json:"failovers"` // oldest first
+	NowMS     int64            `json:"now_ms"` // Unix time, as all times of the timeline
+	Verdict   findings.Verdict `json:"verdict"`
+	Status    api.Status       `json:"status"`
+	Nodes     []api.NodeInfo   `json:"nodes"`
+	Lanes     Lanes            `json:"lanes"`
+	Progress  Progress         `json:"progress"`
+	Failovers []api.Failover   `json:"failovers"` // oldest first
 }
 
 // State is what a node was for some time.

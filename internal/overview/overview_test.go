@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"reflect"
-	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -25,53 +25,6 @@ func view(letters string) (nodes []api.NodeInfo) {
 			Primary: c == 'P' || c == 'F', Condition: &api.Condition{Serving: c != 'f' && c != 'F'}})
 	}
 	return nodes
-}
-
-func TestVerdicts(t *testing.T) {
-	type answers = map[protocol.NodeID][]string
-	quiet := answers{1: nil, 2: nil, 3: nil, 4: nil, 5: nil}
-	for _, c := range []struct {
-		nodes      string
-		warnings   answers
-		tone, says string
-	}{
-		{"Prr", quiet, Good, "Node 1 is primary"},
-		{"P", quiet, Good, "Node 1 is primary"},
-		{"Prx", quiet, Warn, "one more loss stops writes"},
-		{"Prf", quiet, Warn, "one more loss stops writes"},
-		{"Prrrx", quiet, Warn, "with warnings  [node 5 does not answer]"},
-		{"Prr", answers{1: nil, 2: nil}, Warn, "node 3 does not answer"},
-		{"Prr", answers{1: nil, 2: nil, 3: {"the role command failed"}}, Warn, "[node 3: the role command failed]"},
-		{"Prr", answers{1: {"paused"}, 2: {"paused"}, 3: {"paused"}}, Warn, "[paused]"},
-		{"Pff", quiet, Bad, "writes may have stopped"},
-		{"rxx", quiet, Bad, "help recover"},
-		{"rrx", quiet, Bad, "No primary"},
-		{"rrr", answers{1: {"run `aiondb-ha timing reset 1s`"}}, Bad, "may not help: node 1: run `aiondb-ha timing reset"},
-		{"Frr", quiet, Bad, "switchover"},
-	} {
-		n := len(c.nodes)
-		s := api.Status{Primary: protocol.NodeID(strings.IndexAny(c.nodes, "PF") + 1),
-			Quorum: api.Quorum{Voters: n, Needed: n/2 + 1, Reachable: n - strings.Count(c.nodes, "x")}}
-		v := Judge(s, view(c.nodes), c.warnings)
-		if v.Tone != c.tone || !strings.Contains(fmt.Sprint(v), c.says) || (v.Tone == Bad) != (v.Next != "") {
-			t.Errorf("%s: %v, want %s with %q", c.nodes, v, c.tone, c.says)
-		}
-	}
-}
-
-func TestVerdictOnANodeThatWaitsToJoin(t *testing.T) {
-	nodes := append(view("P"), api.NodeInfo{NodeID: 2, Alive: true, Address: "10.0.0.2:7600"})
-	got := reasons(nodes, map[protocol.NodeID][]string{1: nil})
-	if len(got) != 1 || !strings.Contains(got[0], "node add 10.0.0.2:7600") {
-		t.Errorf("reasons: %q", got)
-	}
-}
-
-func TestVerdictOfAReinstalledMember(t *testing.T) {
-	v := Judge(api.Status{Blocked: "it takes no part: its directory is empty. Run `aiondb-ha node replace 2`"}, nil, nil)
-	if !strings.Contains(v.Next, "node replace 2") || strings.Contains(v.Next, "node add") {
-		t.Errorf("the next step: %s", v.Next)
-	}
 }
 
 func TestNodesAgreeOnTheTimeline(t *testing.T) {
@@ -142,7 +95,7 @@ func TestFirstStartIsNoOutage(t *testing.T) {
 		r.Failovers(failover.Failover{Epoch: 2})
 		o := r.Overview(t.Context())
 		last := o.Lanes[3][len(o.Lanes[3])-1].State
-		if (o.Verdict.Tone == Bad) != c.red || (last != Waiting) != c.red || o.Verdict.Next == "" {
+		if (o.Verdict.Tone == findings.Bad) != c.red || (last != Waiting) != c.red || o.Verdict.Next == "" {
 			t.Errorf("%+v: %v, and node 3 is %s", c, o.Verdict, last)
 		}
 		for _, f := range o.Failovers {

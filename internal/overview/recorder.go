@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -51,18 +52,19 @@ type Recorder struct {
 
 	mu        sync.Mutex
 	history   *history
-	journaled uint64                       // the last record of the journal that history has
-	due       int                          // exchanges that the last change still needs
-	next      time.Time                    // when the first of them is due
-	warnings  map[protocol.NodeID][]string // of the peers that answered last time
-	exchanged time.Time                    // when the last exchange ended
-	running   chan struct{}                // closed at the end of the current exchange; nil: none
+	journaled uint64                                 // the last record of the journal that history has
+	due       int                                    // exchanges that the last change still needs
+	next      time.Time                              // when the first of them is due
+	warnings  map[protocol.NodeID][]findings.Finding // of the peers that answered last time
+	exchanged time.Time                              // when the last exchange ended
+	running   chan struct{}                          // closed at the end of the current exchange; nil: none
 }
 
 // New returns a recorder with the failovers that the directory has. A damaged file does not
 // keep a node from starting: its peers have the same.
 func New(cfg Config) *Recorder {
-	r := &Recorder{cfg: cfg, history: newHistory(cfg.Local, time.Now()), warnings: map[protocol.NodeID][]string{}}
+	r := &Recorder{cfg: cfg, history: newHistory(cfg.Local, time.Now()),
+		warnings: map[protocol.NodeID][]findings.Finding{}}
 	if err := durable.ReadJSON(filepath.Join(cfg.Dir, fileName), &r.saved); err == nil {
 		r.history.addFailovers(r.saved)
 	} else if !errors.Is(err, fs.ErrNotExist) {
@@ -148,10 +150,10 @@ func (r *Recorder) Overview(ctx context.Context) Overview {
 	o, failovers := Overview{Nodes: r.observe(), Status: r.cfg.Status()}, r.Failovers()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.warnings[r.cfg.Local] = warningsOf(o.Status)
+	r.warnings[r.cfg.Local] = findings.Firsthand(o.Status)
 	now, start := time.Now(), r.history.start
 	o.NowMS, o.Failovers = now.UnixMilli(), Describe(failovers, start)
-	o.Verdict = start.soften(Judge(o.Status, o.Nodes, r.warnings), o.Status, r.history.uptime(now))
+	o.Verdict = start.soften(findings.Judge(o.Status, o.Nodes, r.warnings), o.Status, r.history.uptime(now))
 	o.Lanes, o.Progress = r.history.lanes(), maps.Clone(r.history.Progress)
 	return o
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -33,14 +34,14 @@ func StartOf(s *fsm.State) Start {
 func (s Start) recent(uptime time.Duration) bool { return !s.Over && uptime < startPatience }
 
 // soften returns the verdict of a node whose cluster may be starting. Writes do not work yet, but nothing has failed.
-func (s Start) soften(v Verdict, status api.Status, uptime time.Duration) Verdict {
-	if v.Tone != Bad || s.Served || !s.recent(uptime) || status.Halted != "" {
+func (s Start) soften(v findings.Verdict, status api.Status, uptime time.Duration) findings.Verdict {
+	if v.Tone != findings.Bad || s.Served || !s.recent(uptime) || status.Halted != "" {
 		return v
 	}
 	if status.Quorum.Voters > 0 { // otherwise the verdict says which nodes to start or add
 		v.Title, v.Next = "The cluster starts for the first time", "Start all nodes, and wait for the first primary."
 	}
-	v.Tone = Warn
+	v.Tone = findings.Warn
 	return v
 }
 

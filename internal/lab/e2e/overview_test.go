@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -38,7 +39,7 @@ func TestEveryNodeShowsTheSameHistory(t *testing.T) {
 			} else if id == 1 {
 				first = o
 			}
-			if o.Verdict.Tone != overview.Warn || !reflect.DeepEqual(o.Failovers, first.Failovers) ||
+			if o.Verdict.Tone != findings.Warn || !reflect.DeepEqual(o.Failovers, first.Failovers) ||
 				!reflect.DeepEqual(o.Lanes, first.Lanes) ||
 				!strings.Contains(strings.Join(o.Verdict.Reasons, " "), "node "+old.NodeID.String()+": the role command") {
 				return false
@@ -59,7 +60,7 @@ func TestEveryNodeShowsTheSameHistory(t *testing.T) {
 	n.must(n.Start(old.NodeID)) // it was dead during that failover, and is alone now
 	var after api.Failovers
 	await(t, "it answers", func() bool { return n.get(old.NodeID, "/v1/failovers", &after) })
-	if o := new(overview.Overview); !n.get(old.NodeID, "/v1/overview", o) || o.Verdict.Tone != overview.Bad {
+	if o := new(overview.Overview); !n.get(old.NodeID, "/v1/overview", o) || o.Verdict.Tone != findings.Bad {
 		t.Errorf("a restart without a quorum passes for a first start: %+v", o.Verdict)
 	}
 	for _, f := range after.Failovers {

@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -247,7 +248,7 @@ func (n *Node) Failovers(context.Context) ([]failover.Failover, map[protocol.Nod
 // Overview implements httpapi.Backend.
 func (n *Node) Overview(ctx context.Context) overview.Overview {
 	all, _ := n.Failovers(ctx)
-	return overview.Overview{Verdict: overview.Judge(n.Status(), n.Nodes(), nil), Status: n.Status(), Nodes: n.Nodes(),
+	return overview.Overview{Verdict: findings.Judge(n.Status(), n.Nodes(), nil), Status: n.Status(), Nodes: n.Nodes(),
 		Lanes: overview.Lanes{}, Progress: overview.Progress{}, Failovers: overview.Describe(all, overview.Start{})}
 }
 

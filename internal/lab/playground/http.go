@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/internal/overview"
@@ -186,7 +187,7 @@ func (p *Playground) overview(ctx context.Context) overview.Overview {
 	defer p.mu.Unlock()
 	o := overview.Overview{NowMS: time.Now().UnixMilli(), Status: p.last.Status, Nodes: []api.NodeInfo{},
 		Lanes: overview.Lanes{}, Progress: overview.Progress{}, Failovers: append([]api.Failover{}, p.last.Failovers...),
-		Verdict: overview.Verdict{Tone: overview.Bad, Title: "No node answers", Next: "Revive them.", Reasons: []string{}}}
+		Verdict: findings.Verdict{Tone: findings.Bad, Title: "No node answers", Next: "Revive them.", Reasons: []string{}}}
 	o.Status.Primary, o.Status.Quorum.Reachable = protocol.NoNode, 0
 	for id, lane := range p.last.Lanes {
 		o.Lanes[id] = append(slices.Clip(lane), overview.Mark{AtMS: p.last.NowMS, State: overview.Down})

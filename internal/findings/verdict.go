@@ -1,15 +1,11 @@
-package overview
+package findings
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/aiondb/aiondb-ha/api"
-	"github.com/aiondb/aiondb-ha/internal/failstop"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -28,10 +24,11 @@ type Verdict struct {
 	Reasons []string `json:"reasons"`
 }
 
-// Judge returns the verdict of one node. warnings has those of every node that has answered.
-func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) Verdict {
-	v := Verdict{Tone: Bad, Reasons: reasons(nodes, warnings)}
-	if v.Title, v.Next = outage(s, nodes, v.Reasons); v.Title != "" {
+// Judge returns the verdict of one node. warnings has the Firsthand findings of every node that has answered.
+func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]Finding) Verdict {
+	list, blocker := reasons(nodes, warnings)
+	v := Verdict{Tone: Bad, Reasons: list}
+	if v.Title, v.Next = outage(s, nodes, blocker); v.Title != "" {
 		return v
 	}
 	v.Title = fmt.Sprintf("Node %s is primary", s.Primary)
@@ -51,7 +48,7 @@ func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]st
 func serves(n api.NodeInfo) bool { return n.Condition == nil || n.Condition.Serving }
 
 // working counts the voters that answer and whose database serves.
-func working(nodes []api.NodeInfo, answers map[protocol.NodeID][]string) (count int) {
+func working(nodes []api.NodeInfo, answers map[protocol.NodeID][]Finding) (count int) {
 	for _, n := range nodes {
 		if _, answered := answers[n.NodeID]; n.Voter && n.Alive && answered && serves(n) {
 			count++
@@ -60,21 +57,19 @@ func working(nodes []api.NodeInfo, answers map[protocol.NodeID][]string) (count 
 	return count
 }
 
-// remedy matches a warning that names a command which can bring a primary back.
-var remedy = regexp.MustCompile(`aiondb-ha (timing reset|timing auto|failover|recover|help recover|resume)`)
-
 // outage returns why writes do not work and the next step, or "".
-func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next string) {
+func outage(s api.Status, nodes []api.NodeInfo, blocker string) (title, next string) {
 	i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == s.Primary && n.Alive })
+	_, failed := Find(s.Findings, NodeFailed)
+	outside, waits := Find(s.Findings, NotJoined)
 	switch q := s.Quorum; {
-	case strings.HasPrefix(s.Halted, failstop.ErrFailed.Error()):
+	case failed:
 		return "This node has failed", "Use another node. Repair the disk of this one, and start it again."
 	case s.Halted != "":
 		return "This node has stopped applying commands",
 			"Use another node. Upgrade this one, or check it with `aiondb-ha log verify`."
-	case q.Voters == 0 && strings.Contains(s.Blocked, "`aiondb-ha node "): // the node knows which command works
-		_, why, _ := strings.Cut(s.Blocked, ": ")
-		return "This node is not in a cluster yet", "It waits, because " + why + "."
+	case q.Voters == 0 && waits:
+		return "This node is not in a cluster yet", "It waits, because " + outside.Next + "."
 	case q.Voters == 0:
 		return "This node is not in a cluster yet", "Start all nodes of a new cluster, or run `aiondb-ha node add`."
 	case q.Reachable < q.Needed:
@@ -82,9 +77,8 @@ func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next s
 			"Start the missing nodes, or repair the network. If they are lost for good, see `aiondb-ha help recover`."
 	case i < 0 && s.Rules.Pause != nil:
 		return "No primary, and failover is paused", "Run `aiondb-ha resume`, or choose a node with `aiondb-ha failover`."
-	case i < 0 && slices.ContainsFunc(reasons, remedy.MatchString):
-		return "No primary: writes are paused",
-			"Waiting may not help: " + reasons[slices.IndexFunc(reasons, remedy.MatchString)]
+	case i < 0 && blocker != "":
+		return "No primary: writes are paused", "Waiting may not help: " + blocker
 	case i < 0:
 		return "No primary: writes are paused",
 			"Wait for the election. If this stays, `aiondb-ha events` shows what holds it up."
@@ -95,26 +89,23 @@ func outage(s api.Status, nodes []api.NodeInfo, reasons []string) (title, next s
 	return "", ""
 }
 
-// relayed matches a warning about another node that the verdict has from that node, or from its silence.
-var relayed = regexp.MustCompile(`^node \d+ (warns|does not answer): `)
-
-// warningsOf returns what a node's own status has to complain of.
-func warningsOf(s api.Status) []string {
-	own := slices.DeleteFunc(slices.Clone(s.Warnings), relayed.MatchString)
-	if text := cmp.Or(s.Halted, s.Blocked); text != "" {
-		return append([]string{text}, own...)
-	}
-	return own
+// Firsthand returns the findings in the status of a node, without those that it only repeats for another node.
+func Firsthand(s api.Status) []Finding {
+	return slices.DeleteFunc(slices.Clone(s.Findings), func(f Finding) bool {
+		return f.Node != s.NodeID && kindOf(f.Code).relayed
+	})
 }
 
-// reasons lists each warning once. It names the nodes that have it, unless all do.
-func reasons(nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) []string {
+// reasons lists each warning once. It names the nodes that have it, unless all do. blocker is the first one that can
+// keep the cluster without a primary, or "".
+func reasons(nodes []api.NodeInfo, warnings map[protocol.NodeID][]Finding) (_ []string, blocker string) {
+	blocks := map[string]bool{}
 	list, by, answers := []string{}, map[string][]protocol.NodeID{}, 0
 	for _, n := range nodes {
 		if n.Maintenance {
 			list = append(list, fmt.Sprintf("node %s is in maintenance", n.NodeID))
 		}
-		texts, answered := warnings[n.NodeID]
+		found, answered := warnings[n.NodeID]
 		if n.Alive && !answered && !n.Voter {
 			list = append(list, fmt.Sprintf("node %s runs, but has no vote and sends no report: if it is new, "+
 				"run `aiondb-ha node add %s`; if it has lost its directory, `aiondb-ha node replace %[1]s`",
@@ -126,17 +117,21 @@ func reasons(nodes []api.NodeInfo, warnings map[protocol.NodeID][]string) []stri
 			continue
 		}
 		answers++
-		for _, text := range texts {
-			by[text] = append(by[text], n.NodeID)
+		for _, f := range found {
+			by[f.Text] = append(by[f.Text], n.NodeID)
+			blocks[f.Text] = blocks[f.Text] || kindOf(f.Code).blocks && f.Severity != info
 		}
 	}
 	for _, text := range slices.Sorted(maps.Keys(by)) {
+		first := blocker == "" && blocks[text]
 		if ids := by[text]; len(ids) == 1 {
 			text = fmt.Sprintf("node %s: %s", ids[0], text)
 		} else if len(ids) < answers {
 			text = fmt.Sprintf("nodes %s: %s", protocol.ListNodes(ids), text)
 		}
-		list = append(list, text)
+		if list = append(list, text); first {
+			blocker = text
+		}
 	}
-	return list
+	return list, blocker
 }

@@ -1,0 +1,41 @@
+package core
+
+import (
+	"slices"
+
+	"github.com/aiondb/aiondb-ha/internal/findings"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Observe adds what the owners know to a snapshot that has the voters.
+func (n *Node) Observe(s *findings.Snapshot) {
+	local := n.env.cfg.Local
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(append([]protocol.NodeID{local}, s.Voters...)))) {
+		if r, known := n.Reports.Of(id); known {
+			s.Reports = append(s.Reports, r.report(id))
+		}
+	}
+	for _, r := range n.Replicas.All() {
+		s.NonVoters = append(s.NonVoters, findings.Replica{Node: r.Node, Cut: r.Cut, Behind: r.Behind})
+	}
+	s.Timeouts.Used, s.Timeouts.Latest = n.Timing.Settings().CheckTimeout, n.Timing.Latest().CheckTimeout
+	if committed, there, adopted := n.Timing.Committed(); there {
+		s.Timeouts.Committed, s.Timeouts.Adopted = &committed, adopted
+	}
+	s.Permit, s.Waiting = n.Orders.PendingPermit(), n.Waiting()
+	s.Noted = slices.Concat(s.Noted,
+		findings.Each(findings.TimeoutTooShort, protocol.NoNode, n.Timing.Warning()),
+		findings.Each(findings.RaftLogUnwritable, local, n.Disk.Full()),
+		findings.Each(findings.StateTooLarge, local, n.Disk.SizeWarning()),
+		n.Members.Pending(),
+		findings.Each(findings.UpgradeUnfinished, protocol.NoNode, n.Upgrades.Warning()),
+		n.Custodian.Troubles(), n.Recoverer.Warnings(), n.Roster.Downgraded())
+}
+
+func (r Readiness) report(id protocol.NodeID) findings.Report {
+	return findings.Report{Node: id, At: r.At, Since: r.Since, Primary: r.Heartbeat.Role == protocol.RolePrimary,
+		CannotCommit: r.Database != nil && r.Database.CannotCommit, Resigned: len(r.Resigned) > 0,
+		Storage: r.Storage, Restart: r.Restart, Detour: r.Detour, Findings: findings.Received(r.Findings, id, r.Warnings...),
+		Behind: r.Behind, Peers: r.Peers, Closed: r.Closed, Narrow: r.Narrow, CheckTimeout: r.CheckTimeout,
+		RoundTrips: r.RoundTrips, Links: r.Links}
+}

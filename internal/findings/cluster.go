@@ -1,0 +1,111 @@
+package findings
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// farBehind is how much of the commits a replica without a vote may lack. Bursts of writes cause less.
+const farBehind = 30 * time.Second
+
+// sites describes a pending move, and the replicas without a vote that would not save the latest commits. The texts
+// have no figure that changes, so that the verdict lists each once for all nodes.
+func (s Snapshot) sites() (all []Finding) {
+	if m := s.Move; m != nil {
+		all = Each(MovePending, protocol.NoNode,
+			fmt.Sprintf("the cluster moves to the nodes %s: %s", protocol.ListNodes(m.To), m.Step))
+	}
+	for _, r := range s.NonVoters {
+		begin := fmt.Sprintf("node %s, a replica without a vote, is ", r.Node)
+		if r.Cut {
+			all = append(all, advised(ReplicaCutOff, r.Node, begin+"cut off, so a disaster would lose the commits since then"))
+		} else if r.Behind > farBehind && s.Primary != protocol.NoNode {
+			all = append(all, advised(ReplicaBehind, r.Node,
+				begin+fmt.Sprintf("far behind, so a disaster would lose over %v of commits", farBehind)))
+		}
+	}
+	return all
+}
+
+// lostDirectories says what to do about the voters that have lost their state directories. To replace one, the others
+// need a quorum.
+func (s Snapshot) lostDirectories() (all []Finding) {
+	for _, id := range s.Lost {
+		f := New(StateLost, id, lostDirectory(id))
+		if s.Quorum.Voters-len(s.Lost) >= s.Quorum.Needed {
+			f.Next = fmt.Sprintf("run `aiondb-ha node replace %s`", id)
+		} else {
+			f.Severity = critical
+		}
+		f.Text += ": " + f.Next
+		all = append(all, f)
+	}
+	return all
+}
+
+func lostDirectory(id protocol.NodeID) string {
+	return fmt.Sprintf("node %s has lost its state directory", id)
+}
+
+// permit describes a permit to lose data that no promotion has used yet.
+func (s Snapshot) permit() []Finding {
+	p := s.Permit
+	if p == nil || p.Lossless {
+		return nil
+	}
+	text := fmt.Sprintf("a permit lets node %s become primary, and accepts the loss of the writes after %v",
+		p.NodeID, p.Position)
+	if !p.Expires.IsZero() {
+		text += "; it lapses at " + p.Expires.Format(time.RFC3339)
+	}
+	return Each(PermitPending, p.NodeID, text)
+}
+
+// rules describes what the rules and the kinds of the voters prevent.
+func (s Snapshot) rules() (all []Finding) {
+	if s.Rules.Pause != nil {
+		all = Each(FailoverPaused, protocol.NoNode, "failover is paused: no node takes over if the primary is lost")
+	}
+	if set := s.Rules.WriteSet; set != nil {
+		all = append(all, New(TooFewCopies, protocol.NoNode, "too few voters with data answer in time: only these nodes "+
+			"have every acknowledged write and can be primary: "+protocol.ListNodes(set.Complete)))
+	}
+	if data := s.Quorum.Voters - len(s.Rules.Witnesses); s.Quorum.Voters > 0 && data < s.Quorum.Needed {
+		all = append(all, New(TooManyWitnesses, protocol.NoNode, fmt.Sprintf("no write can reach a quorum: only %d of %d "+
+			"voters have data, %d are needed", data, s.Quorum.Voters, s.Quorum.Needed)))
+	}
+	return all
+}
+
+// ListDiffers returns a warning if Config.Nodes, with so many entries, does not list the voters
+// that the cluster has committed. Nodes that were added or removed since the first start need not
+// be in the list.
+func ListDiffers(listed int, voters []protocol.NodeID, changes []fsm.MemberChange) string {
+	if listed == 0 || len(voters) == 0 {
+		return ""
+	}
+	names := make([]string, len(voters))
+	inOne := map[protocol.NodeID]bool{} // nodes that only one of the two has
+	for i := range listed {
+		inOne[protocol.NodeID(i+1)] = true
+	}
+	for i, id := range voters {
+		names[i] = id.String()
+		inOne[id] = !inOne[id]
+	}
+	for _, c := range changes {
+		delete(inOne, c.NodeID)
+	}
+	for _, is := range inOne {
+		if is {
+			return fmt.Sprintf("the list of cluster nodes has nodes 1 to %d, but the voters are %s: "+
+				"the list is used only at the first start and to find other nodes; give it the same entries on all nodes",
+				listed, strings.Join(names, ", "))
+		}
+	}
+	return ""
+}

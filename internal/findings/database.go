@@ -1,0 +1,80 @@
+package findings
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Merge returns the findings of a database, which gives plain warnings, findings, or both. A finding that has the text
+// of a warning takes its place.
+func Merge(warnings []string, coded []Finding) []Finding {
+	var all []Finding
+	for _, text := range warnings {
+		all = append(all, Finding{Text: text})
+	}
+	for _, f := range coded {
+		if i := slices.Index(warnings, f.Text); i >= 0 {
+			all[i] = f
+		} else {
+			all = append(all, f)
+		}
+	}
+	return Complete(all, DatabaseWarning, protocol.NoNode)
+}
+
+// DatabaseFault returns why the database of a node does not serve, "" if it does or nothing is known.
+func DatabaseFault(id protocol.NodeID, c *api.Condition) string {
+	if c == nil || c.Serving {
+		return ""
+	}
+	return fmt.Sprintf("the database of node %s does not serve: %s", id, c.Fault)
+}
+
+// databases returns the faults of all databases, then their warnings. A warning that several nodes have appears once.
+func (s Snapshot) databases() (all []Finding) {
+	var distinct []Finding
+	of := map[string][]protocol.NodeID{}
+	for _, n := range s.Nodes {
+		if n.Condition == nil {
+			continue
+		}
+		if fault := New(DatabaseDown, n.NodeID, DatabaseFault(n.NodeID, n.Condition)); fault.Text != "" {
+			if n.NodeID == s.Primary {
+				fault.Severity = critical
+			}
+			all = append(all, fault)
+		}
+		for _, f := range OfDatabase(n.Condition) {
+			if of[f.Text] == nil {
+				distinct = append(distinct, f)
+			}
+			of[f.Text] = append(of[f.Text], n.NodeID)
+		}
+	}
+	for _, f := range distinct {
+		nodes := of[f.Text]
+		f.Node, f.Text = single(nodes), fmt.Sprintf("the database of node %s warns: %s", protocol.ListNodes(nodes), f.Text)
+		all = append(all, f)
+	}
+	return all
+}
+
+// serverVersions says if the servers of the nodes have several versions.
+func (s Snapshot) serverVersions() []Finding {
+	var each []string
+	distinct := map[string]bool{}
+	for _, n := range s.Nodes {
+		if c := n.Condition; c != nil && c.Version != "" {
+			each, distinct[c.Version] = append(each, fmt.Sprintf("%s on node %s", c.Version, n.NodeID)), true
+		}
+	}
+	if len(distinct) < 2 {
+		return nil
+	}
+	return Each(VersionsDiffer, protocol.NoNode, "the servers have different versions: "+strings.Join(each, ", ")+
+		"; an older one may not read what a newer one writes, so finish the upgrade")
+}

@@ -1,0 +1,47 @@
+package findings
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/api"
+)
+
+const packetLen = 1200
+
+func condition(warnings []string, coded ...Finding) *api.Condition {
+	all := Merge(warnings, coded)
+	return &api.Condition{Serving: true, Warnings: Texts(all), Findings: all}
+}
+
+func TestLongConditionFitsAReport(t *testing.T) {
+	long := condition(slices.Repeat([]string{"w"}, 499), Finding{Code: "c", Text: "t", Next: "n"})
+	long.Fault = strings.Repeat("é<", 5000)
+	report := Pack(long, packetLen)
+	got := Unpack(string(report))
+	if len(report) > packetLen || got == nil || !strings.HasPrefix(got.Fault, "é<é<") ||
+		!strings.HasSuffix(got.Findings[0].Text, "500 more") || long.Warnings[0] != "w" {
+		t.Errorf("the report is %s", report)
+	}
+}
+
+func TestPacketsPassBetweenReleases(t *testing.T) {
+	const restart = "run: aiondb-ha postgres restart /d"
+	sent := condition([]string{"a", restart}, Finding{Code: "y", Text: "b", Severity: "loud"}, Finding{Code: "no_text"},
+		Finding{Code: "x", Text: "a", Severity: critical, Next: "n"})
+	want := []Finding{{Code: "x", Text: "a", Severity: critical, Next: "n"}, New(DatabaseWarning, 0, restart),
+		{Code: "y", Text: "b", Severity: warning}}
+	report := Pack(sent, packetLen)
+	if got := OfDatabase(Unpack(string(report))); !slices.Equal(got, want) {
+		t.Errorf("%+v, want %+v", got, want)
+	}
+	var older struct{ Warnings []string }
+	if err := json.Unmarshal(report, &older); err != nil || !slices.Equal(older.Warnings, Texts(want)) {
+		t.Errorf("an older node reads %q: %v", older.Warnings, err)
+	}
+	if got := OfDatabase(Unpack(`{"warnings":["` + restart + `"]}`)); got[0].Code != DatabaseUpdated {
+		t.Errorf("from an older node: %+v", got)
+	}
+}

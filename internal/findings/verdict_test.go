@@ -1,0 +1,70 @@
+package findings
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// view returns nodes from a letter each: Primary, replica, x for down, and F or f for a primary
+// or replica whose database fails.
+func view(letters string) (nodes []api.NodeInfo) {
+	for i, c := range letters {
+		nodes = append(nodes, api.NodeInfo{NodeID: protocol.NodeID(i + 1), Voter: true, Alive: c != 'x',
+			Primary: c == 'P' || c == 'F', Condition: &api.Condition{Serving: c != 'f' && c != 'F'}})
+	}
+	return nodes
+}
+
+func TestVerdicts(t *testing.T) {
+	type answers = map[protocol.NodeID][]Finding
+	quiet := answers{1: nil, 2: nil, 3: nil, 4: nil, 5: nil}
+	for _, c := range []struct {
+		nodes      string
+		warnings   answers
+		tone, says string
+	}{
+		{"Prr", quiet, Good, "Node 1 is primary"},
+		{"P", quiet, Good, "Node 1 is primary"},
+		{"Prx", quiet, Warn, "one more loss stops writes"},
+		{"Prf", quiet, Warn, "one more loss stops writes"},
+		{"Prrrx", quiet, Warn, "with warnings  [node 5 does not answer]"},
+		{"Prr", answers{1: nil, 2: nil}, Warn, "node 3 does not answer"},
+		{"Prr", answers{1: nil, 2: nil, 3: {{Text: "the role command failed"}}}, Warn, "[node 3: the role command failed]"},
+		{"Prr", answers{1: {{Text: "paused"}}, 2: {{Text: "paused"}}, 3: {{Text: "paused"}}}, Warn, "[paused]"},
+		{"Pff", quiet, Bad, "writes may have stopped"},
+		{"rxx", quiet, Bad, "help recover"},
+		{"rrx", quiet, Bad, "No primary"},
+		{"rrr", answers{1: Each(TimeoutTooLong, 0, "too long")}, Bad, "may not help: node 1: too long"},
+		{"rrr", answers{1: Each(EmbedderWarning, 1, "run `aiondb-ha timing reset 1s`")}, Bad, "Wait for the election"},
+		{"rrr", answers{1: {{Code: DataMissing, Severity: info, Text: "just started"}}}, Bad, "Wait for the election"},
+		{"rrr", answers{1: Received(nil, 1, "node 1 lacks writes")}, Bad, "may not help: node 1: node 1 lacks"},
+		{"Frr", quiet, Bad, "switchover"},
+	} {
+		n := len(c.nodes)
+		s := api.Status{Primary: protocol.NodeID(strings.IndexAny(c.nodes, "PF") + 1),
+			Quorum: api.Quorum{Voters: n, Needed: n/2 + 1, Reachable: n - strings.Count(c.nodes, "x")}}
+		v := Judge(s, view(c.nodes), c.warnings)
+		if v.Tone != c.tone || !strings.Contains(fmt.Sprint(v), c.says) || (v.Tone == Bad) != (v.Next != "") {
+			t.Errorf("%s: %v, want %s with %q", c.nodes, v, c.tone, c.says)
+		}
+	}
+}
+
+func TestVerdictOnANodeThatWaitsToJoin(t *testing.T) {
+	nodes := append(view("P"), api.NodeInfo{NodeID: 2, Alive: true, Address: "10.0.0.2:7600"})
+	got, _ := reasons(nodes, map[protocol.NodeID][]Finding{1: nil})
+	if len(got) != 1 || !strings.Contains(got[0], "node add 10.0.0.2:7600") {
+		t.Errorf("reasons: %q", got)
+	}
+}
+
+func TestVerdictOfAReinstalledMember(t *testing.T) {
+	v := Judge(Snapshot{Waiting: "its directory is empty. Run `aiondb-ha node replace 2`"}.Tell(), nil, nil)
+	if !strings.Contains(v.Next, "node replace 2") || strings.Contains(v.Next, "node add") {
+		t.Errorf("the next step: %s", v.Next)
+	}
+}
