@@ -31,13 +31,16 @@ import (
 
 var errHandover = errors.New("this server hands over")
 
+// attached has each *raft.Raft with a Leader. A second Leader would run a second job beside the first.
+var attached sync.Map
+
 // Leader holds the lease and runs the job whenever its Raft leads. It is safe for concurrent use.
 type Leader struct {
-	cfg    Config
-	raft   *raft.Raft
-	lease  *lease
-	runner *leader.Runner
-	token  atomic.Uint64 // of the last call of the job
+	cfg       Config
+	transfers *transfers
+	lease     *lease
+	runner    *leader.Runner
+	token     atomic.Uint64 // of the last call of the job
 
 	life  context.Context // ends when Close begins or Raft shuts down
 	turn  chan struct{}   // semaphore: one handover or start of the job at a time
@@ -60,16 +63,28 @@ func start(r *raft.Raft, cfg Config, guard *fencing.Guard) (*Leader, error) {
 	case r.State() == raft.Shutdown:
 		return nil, fmt.Errorf("attach: %w", raft.ErrRaftShutdown)
 	}
+	if _, twice := attached.LoadOrStore(r, nil); twice {
+		return nil, errors.New("attach: this Raft has a Leader already: close that one first, or let one job do all work")
+	}
 	life, end := context.WithCancel(context.Background())
-	l := &Leader{cfg: cfg, raft: r, life: life, turn: make(chan struct{}, 1),
-		lease: &lease{raft: r, guard: guard, length: cfg.Lease, longest: cfg.MaxLease, opened: make(chan struct{}, 1)}}
+	l := &Leader{cfg: cfg, life: life, turn: make(chan struct{}, 1),
+		transfers: &transfers{raft: r, voters: map[raft.ServerID]voter{}},
+		lease: &lease{raft: r, guard: guard, length: cfg.Lease, longest: cfg.MaxLease, log: cfg.Logger,
+			opened: make(chan struct{}, 1)}}
 	l.runner = leader.New(func(ctx context.Context, token uint64) error {
 		l.token.Store(token)
 		return cfg.Job(ctx, token)
 	})
 	var tasks sync.WaitGroup
 	leased, release := context.WithCancel(context.Background()) // outlasts life, for the drain
-	tasks.Go(func() { l.lease.run(leased); end() })
+	observer := raft.NewObserver(nil, false, l.transfers.observe)
+	r.RegisterObserver(observer)
+	tasks.Go(func() {
+		l.lease.run(leased)
+		end()
+		r.DeregisterObserver(observer)
+		attached.Delete(r)
+	})
 	tasks.Go(l.supervise)
 	l.close = sync.OnceValue(func() error {
 		end()
@@ -86,7 +101,9 @@ func start(r *raft.Raft, cfg Config, guard *fencing.Guard) (*Leader, error) {
 func (l *Leader) Token() (uint64, error) {
 	last := l.token.Load()
 	epoch, _ := l.lease.guard.Epoch()
-	if err := l.lease.guard.Check(epoch); err != nil {
+	if err := l.lease.guard.Check(epoch); err != nil && l.lease.overdue() {
+		return 0, fencing.ErrLeaseExpired
+	} else if err != nil {
 		return 0, err
 	}
 	return max(last, uint64(epoch)*leader.TokensPerEpoch), nil
@@ -117,11 +134,10 @@ func (l *Leader) Guard() *fencing.Guard { return l.lease.guard }
 func (l *Leader) Switchover(ctx context.Context, to raft.ServerID) error {
 	return l.runner.HandOver(ctx, func(ctx context.Context) error {
 		return l.inTurn(ctx, func() error {
-			targets, err := successors(l.raft, to)
-			if err != nil {
+			if _, err := l.transfers.successors(to); err != nil {
 				return err
 			}
-			return l.handOver(ctx, targets)
+			return l.handOver(ctx, to)
 		})
 	})
 }
@@ -151,20 +167,21 @@ func (l *Leader) inTurn(ctx context.Context, f func() error) error {
 }
 
 // handOver ends the job and its epoch, and transfers the leadership. The caller has the turn.
-func (l *Leader) handOver(ctx context.Context, targets []raft.Server) error {
+func (l *Leader) handOver(ctx context.Context, to raft.ServerID) (err error) {
+	defer func() {
+		if err != nil { // a job that has asked for the handover gets no result
+			l.cfg.Logger.Warn("not handed over", "error", err)
+		}
+	}()
 	defer l.runner.ResumeWrites()
 	if err := l.drain(ctx); ctx.Err() != nil {
-		return fmt.Errorf("this server still leads, because the request has ended before the job: %w", ctx.Err())
+		return fmt.Errorf("nothing was transferred, because the request has ended before the job: %w", ctx.Err())
 	} else if err != nil {
 		l.cfg.Logger.Warn("handing over all the same", "error", err)
 	}
 	l.lease.suspend(errHandover)
 	defer l.lease.resume()
-	err := transfer(ctx, l.raft, targets)
-	if err != nil {
-		l.cfg.Logger.Warn("not handed over", "error", err)
-	}
-	return err
+	return l.transfers.transfer(ctx, to)
 }
 
 // resign ends the job for good, and transfers the leadership.
@@ -172,10 +189,8 @@ func (l *Leader) resign() error {
 	l.turn <- struct{}{}
 	stuck := l.drain(context.Background())
 	l.lease.suspend(failover.ErrClosed)
-	if targets, err := successors(l.raft, ""); err == nil {
-		if err := transfer(context.Background(), l.raft, targets); err != nil {
-			l.cfg.Logger.Warn("closing without a successor", "error", err)
-		}
+	if err := l.transfers.transfer(context.Background(), ""); err != nil && !errors.Is(err, raft.ErrNotLeader) {
+		l.cfg.Logger.Warn("closing without a successor", "error", err)
 	}
 	return stuck
 }

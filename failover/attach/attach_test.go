@@ -27,6 +27,9 @@ func TestProgramKeepsItsRaft(t *testing.T) {
 		if token, err := s.Token(); err != nil || token != first.token || s.Check(token) != nil || first.ctx.Err() != nil {
 			t.Errorf("Token returns %d and %v, the job has %d and %v", token, err, first.token, first.ctx.Err())
 		}
+		if _, err := Start(s.raft, Config{}); err == nil {
+			t.Fatal("a second Leader runs on the same Raft")
+		}
 		_, err := r.other(s).Token()
 		r.want(err, fencing.ErrNotPrimary)
 		r.must(s.raft.LeadershipTransfer().Error())
@@ -198,6 +201,53 @@ func TestSwitchoverWithoutItsTarget(t *testing.T) {
 		second := r.next(first)
 		r.must(s.Switchover(ctx, ""))
 		r.next(second)
+	})
+}
+
+func TestVoterThatIsSilentOrLagsGetsNoOffers(t *testing.T) {
+	withRig(t, 1, 5, func(r *rig) {
+		first, ctx := r.attach(patient), r.t.Context()
+		s, dead, slow := first.on, r.other(first.on), r.other(r.other(first.on))
+		dead.crash()
+		r.pass(time.Second)
+		r.want(s.Switchover(ctx, dead.id), failover.ErrNoSuccessor)
+		r.must(first.ctx.Err())
+
+		slow.crash() // Raft goes on to back off from it, and only its heartbeats notice its return
+		r.pass(25 * time.Second)
+		slow.boot()
+		slow.attach(patient)
+		r.pass(2 * timeout)
+		if err := s.Switchover(ctx, slow.id); err == nil || errors.Is(err, failover.ErrNoSuccessor) {
+			t.Fatalf("the first offer: %v", err)
+		}
+		r.want(s.Switchover(ctx, slow.id), failover.ErrNoSuccessor)
+		r.must(s.Switchover(ctx, ""))
+	})
+}
+
+func TestFirstLeaseCanBeOverdue(t *testing.T) {
+	withRig(t, 1, 3, func(r *rig) {
+		s := r.attach(Config{}).on
+		to := r.other(s)
+		r.must(s.Switchover(r.t.Context(), to.id))
+		to.hung.Store(true)
+		r.want(to.Check(0), fencing.ErrNotPrimary)
+		r.pass(3 * DefaultLease)
+		r.want(to.Check(0), fencing.ErrLeaseExpired)
+		r.want(s.Check(0), fencing.ErrNotPrimary)
+	})
+}
+
+func TestJobHasItsTimeAfterAGapInTheLease(t *testing.T) {
+	withRig(t, 1, 3, func(r *rig) {
+		r.work = stopsIn(3 * time.Second)
+		first := r.attach(patient)
+		first.on.lag.Store(int64(time.Second))
+		<-first.ctx.Done()
+		if r.heal(); r.next(first).on != first.on {
+			t.Error("the leadership has moved")
+		}
 	})
 }
 

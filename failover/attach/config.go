@@ -28,8 +28,9 @@ type Config struct {
 	// after a freeze a derived context ends a moment later. token is higher than that of every earlier call in the
 	// cluster. Send it with each write, and let the receiver refuse one below the highest that it has seen.
 	//
-	// If Job returns after ctx has ended, its result is ignored. If it returns nil earlier, the next call is that of
-	// the next leader. If it returns an error earlier, the leadership is transferred. A panic is not recovered.
+	// If Job returns after ctx has ended, its result is ignored. If it returns nil earlier, the next call follows
+	// the next election or attempt at a transfer, so record finished work. If it returns an error earlier, the
+	// leadership is transferred. A panic is not recovered.
 	Job func(ctx context.Context, token uint64) error
 
 	// Lease is how long a leader may act after it has submitted a barrier, from 10 ms to an hour. 0: DefaultLease.

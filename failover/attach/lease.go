@@ -8,6 +8,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/raftfuture"
 	"github.com/aiondb/aiondb-ha/protocol"
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 )
 
@@ -27,10 +28,12 @@ type lease struct {
 	raft            *raft.Raft
 	guard           *fencing.Guard
 	length, longest time.Duration
+	log             hclog.Logger
 	opened          chan struct{} // holds a value after the guard was opened
 
 	mu        sync.Mutex
-	suspended bool // the guard stays closed
+	suspended bool          // the guard stays closed
+	due       time.Duration // when the next renewal is overdue, on the guard's clock; 0: Raft does not lead
 }
 
 // run follows Raft's state until ctx ends or Raft shuts down.
@@ -56,13 +59,18 @@ func (l *lease) run(ctx context.Context) {
 		}
 		leading, end := context.WithCancel(ctx)
 		var renewing sync.WaitGroup
+		l.mu.Lock()
+		l.due = l.guard.Now() + fencing.ExpiredAfter(l.longest) + l.length
+		l.mu.Unlock()
 		renewing.Go(func() { l.renew(leading, term) })
+		renewing.Go(func() { l.warn(leading) })
 		for ctx.Err() == nil && l.leadsIn(term) {
 			awaitChange()
 		}
 		end()
 		l.mu.Lock()
 		l.guard.Close(raft.ErrNotLeader)
+		l.due = 0
 		l.mu.Unlock()
 		renewing.Wait()
 	}
@@ -94,14 +102,36 @@ func (l *lease) renew(ctx context.Context, term uint64) {
 func (l *lease) grant(ctx context.Context, epoch protocol.Epoch, until time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if ctx.Err() != nil { // the term has ended
+		return
+	}
+	l.due = until
 	if open, is := l.guard.Epoch(); is {
 		l.guard.Extend(open, until)
-	} else if !l.suspended && ctx.Err() == nil && l.guard.Open(epoch) == nil {
+	} else if !l.suspended && l.guard.Open(epoch) == nil {
 		l.guard.Extend(epoch, until)
 		select {
 		case l.opened <- struct{}{}:
 		default:
 		}
+	}
+}
+
+// overdue reports whether Raft leads and should have a lease by now, but has none. That includes a first lease.
+func (l *lease) overdue() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.due != 0 && !l.suspended && l.guard.Now() >= l.due
+}
+
+// warn logs each time that the lease becomes overdue, until ctx ends.
+func (l *lease) warn(ctx context.Context) {
+	for before := false; pause(ctx, l.length/renewalsPerLease); {
+		now := l.overdue()
+		if now && !before {
+			l.log.Warn("the leader has no lease, so no job runs: check the disks, the network and the FSM", "lease", l.length)
+		}
+		before = now
 	}
 }
 

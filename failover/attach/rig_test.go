@@ -144,10 +144,10 @@ func (s *server) attach(cfg Config) {
 	r, began, percent := s.rig, time.Now(), s.percent
 	guard := fencing.NewGuard(func() time.Duration { return time.Since(began) * percent / 100 })
 	cfg.Logger = hclog.NewNullLogger()
-	attached := make(chan struct{})
-	defer close(attached)
+	started := make(chan struct{})
+	defer close(started)
 	cfg.Job = func(ctx context.Context, token uint64) error {
-		<-attached
+		<-started
 		c := &call{on: s, guard: guard, ctx: ctx, token: token}
 		defer c.returned.Store(true)
 		if r.begin(c); r.work != nil {

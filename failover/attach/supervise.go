@@ -3,14 +3,11 @@ package attach
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
-	"github.com/hashicorp/raft"
 )
 
 // retries keeps a job that fails everywhere from moving the program's leadership all the time. A job that has run for
@@ -20,7 +17,7 @@ var retries = pace.Backoff{First: time.Second, Most: 30 * time.Second}
 // supervise starts the job in each epoch, and hands over when it fails.
 func (l *Leader) supervise() {
 	var backoff time.Duration
-	for failedBefore := false; ; {
+	for {
 		select {
 		case <-l.lease.opened:
 		case <-l.life.Done():
@@ -38,15 +35,7 @@ func (l *Leader) supervise() {
 		backoff = retries.After(backoff)
 		l.cfg.Logger.Error("this server hands over if it can, and waits before it calls the job again",
 			"wait", backoff, "error", err)
-		_ = l.inTurn(l.life, func() error { // handOver logs its error
-			targets, _ := successors(l.raft, "") // without one, the job begins again here
-			if failedBefore {
-				// Raft prefers the first servers, so two that fail would hand over to each other for ever.
-				targets = slices.DeleteFunc(targets, func(s raft.Server) bool { return s.ID == "" })
-			}
-			return l.handOver(l.life, targets)
-		})
-		failedBefore = true
+		_ = l.inTurn(l.life, func() error { return l.handOver(l.life, "") }) // that logs its error
 		pause(l.life, backoff)
 	}
 }
@@ -70,7 +59,7 @@ func (l *Leader) serve(epoch protocol.Epoch) error {
 	}); err != nil && open.Err() == nil {
 		return err
 	}
-	for look, warned := time.Tick(pace.Poll), false; ; {
+	for look, sound := time.Tick(pace.Poll), time.Now(); ; {
 		select {
 		case err := <-failed:
 			return err
@@ -80,14 +69,10 @@ func (l *Leader) serve(epoch protocol.Epoch) error {
 			return nil
 		case <-look:
 		}
-		if c := l.runner.Condition(); c.CannotCommit {
+		if c := l.runner.Condition(); !c.CannotCommit {
+			sound = time.Now()
+		} else if time.Since(sound) > l.cfg.DrainTimeout {
 			return errors.New(c.Fault)
 		}
-		expired := errors.Is(guard.Check(epoch), fencing.ErrLeaseExpired)
-		if expired && !warned {
-			l.cfg.Logger.Warn("the lease has expired, so no job runs: check the disks, the network and the FSM",
-				"lease", l.cfg.Lease)
-		}
-		warned = expired
 	}
 }
