@@ -115,8 +115,9 @@ func TestAccess(t *testing.T) {
 	dir := t.TempDir()
 	var commands [2]string // before and after the start of the node
 	var settings string
-	for line := range strings.Lines(section(t, "Access from other machines", "aiondb-ha status", "status",
-		"sudo ", "", "chown aiondb-ha", "chown root", "/etc/aiondb-ha", dir)) {
+	local := []string{"aiondb-ha status", "status", "sudo ", "", "chown aiondb-ha", "chown root", "/etc/aiondb-ha", dir}
+	text := section(t, "Open the API without setup", local...) + section(t, "Access from other machines", local...)
+	for line := range strings.Lines(text) {
 		line, is := strings.CutPrefix(line, "    ")
 		switch {
 		case strings.HasPrefix(line, `"`):
@@ -174,14 +175,15 @@ func TestAddAndRemoveNodes(t *testing.T) {
 	}
 	await(t, "node 1 is primary", func() bool { _ = n.Switchover(t.Context(), 1, 1); return n.primary() == 1 })
 
-	const chapter = "Adding and removing nodes"
+	const chapter = "Add a node without setup"
 	machines := []string{"10.0.0.1:7600", n.Node(1).Addr, "10.0.0.2:7600", n.Node(2).Addr, "10.0.0.4:7600", n.Node(4).Addr,
 		"/etc/aiondb-ha/secret", n.SecretPath(), "/var/lib/aiondb-ha", n.Node(4).DataDir}
 	n.settings[4] = []string{"AIONDB_HA_CONFIG=" + configFile(t, chapter, machines...), "AIONDB_HA_CLUSTER_NODES=",
 		"AIONDB_HA_NODE_ID=", "AIONDB_HA_AUTH_TOKEN_FILE=", "AIONDB_HA_DATA_DIR="}
 	n.must(n.Start(4))
 	await(t, "node 4 answers", func() bool { _, err := n.Status(t.Context(), 4); return err == nil })
-	for _, command := range guide(t, chapter, machines...) {
+	for _, command := range slices.Concat(guide(t, chapter, machines...), guide(t, "Keep a node from being primary"),
+		guide(t, "Remove a node")) {
 		if r := cli(t, n.Node(2), command...); r.code != 0 {
 			t.Fatalf("aiondb-ha %s: status %d: %s", strings.Join(command, " "), r.code, r.stderr)
 		}
