@@ -50,6 +50,9 @@ type Config struct {
 	// ColdStandby saves the memory of a standby server, so a promotion includes the whole start of a server. Default:
 	// a standby keeps a child process that has loaded the database and follows the mirror.
 	ColdStandby bool
+	// Unscheduled passes writes to the server as they come. It is only for a server whose races between inserts are
+	// cured. Default: writes take turns where the server would lose or duplicate rows.
+	Unscheduled bool
 	// Host runs a server in this process whenever no standby server is there to promote. Default: every server is a
 	// child process.
 	Host Host

@@ -10,6 +10,7 @@ import (
 
 	"github.com/hashicorp/go-hclog"
 
+	"github.com/aiondb/aiondb-ha/aiondb/internal/gate"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -41,6 +42,8 @@ type server struct {
 	tail    *mirror.Tail
 	epoch   protocol.Epoch // the last one in which it has served
 	forgets sync.Map       // has a key for each kind of object that clients have created and a start forgets
+
+	scheduler *gate.Scheduler // set by attach
 
 	attached bool
 	prepared bool
@@ -166,7 +169,7 @@ func (s *server) attach(ctx context.Context) (err error) {
 	}
 	_ = os.Remove(filepath.Join(filepath.Dir(s.dir), startingName)) // if it stays, the next start is rehearsed
 	err = s.tail.Attach()
-	s.attached = err == nil
+	s.attached, s.scheduler = err == nil, gate.NewScheduler(s.tail.Reach())
 	return err
 }
 

@@ -42,6 +42,10 @@ type tenure struct {
 func (db *DB) newTenure(p failover.Promotion) *tenure {
 	t := &tenure{db: db, Promotion: p, done: make(chan struct{})}
 	t.ctx, t.end = context.WithCancelCause(context.Background())
+	var scheduler func() *gate.Scheduler
+	if !db.cfg.Unscheduled {
+		scheduler = func() *gate.Scheduler { return t.server.scheduler }
+	}
 	t.gate = gate.New(gate.Config{
 		Epoch: p.Epoch, TLS: db.tls.config(), RequireTLS: db.requireTLS, ReservedUser: rolePrefix, Confirm: t.confirm,
 		Dial: func(ctx context.Context, client net.Addr, cancels bool) (net.Conn, error) {
@@ -51,7 +55,7 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 		Mark:    func() (uint64, error) { return t.server.control.mark(t.ctx) },
 		Undo:    func(transaction, from, to uint64) { t.server.tail.Undo(transaction, from, to) },
 		Forgets: func(what string) { t.server.forgets.Store(what, nil) },
-		Logger:  db.logger, Traffic: &db.traffic,
+		Logger:  db.logger, Traffic: &db.traffic, Scheduler: scheduler,
 	})
 	shipping := mirror.Shipping{Append: t.append, QuietBytes: db.checkpointBytes, MaxLogBytes: db.cfg.maxLogBytes,
 		AwaitCommits:     func() error { return t.server.control.awaitCommits(t.ctx) },

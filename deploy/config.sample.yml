@@ -108,6 +108,10 @@ data_dir: /var/lib/aiondb-ha
 # (default: false)
 #aiondb_cold_standby: BOOL
 
+# turn the write scheduler off; only for a server whose races are cured, or concurrent inserts lose
+# rows (default: false)
+#aiondb_unscheduled: BOOL
+
 # directory of PostgreSQL's programs, for the engine postgres (default: what pg_config names, or the
 # newest installed version)
 #pg_bin: DIR

@@ -37,7 +37,7 @@ func aiondbConfig(n Node, dir string) aiondb.Config {
 	return aiondb.Config{
 		NodeID: s.Node.NodeID, Dir: dir, Bin: s.AionDBBin, Addr: s.DataAddr, Environ: n.Environ,
 		Adopt:           cmp.Or(s.AionDBAdopt, Getenv(n.Environ, "AIONDB_STORAGE_DATA_DIR"), s.Node.DataDir),
-		CheckpointBytes: s.AionDBCheckpointBytes, ColdStandby: s.AionDBColdStandby,
+		CheckpointBytes: s.AionDBCheckpointBytes, ColdStandby: s.AionDBColdStandby, Unscheduled: s.AionDBUnscheduled,
 		Certificate: func() *tls.Certificate { return new(tls.Certificate) }, // for checks; an open node issues one
 	}
 }

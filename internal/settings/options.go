@@ -139,6 +139,8 @@ func optionTable() []Option {
 			Help: "growth of AionDB's log between two checkpoints; less makes a failover faster"},
 		{Name: "aiondb-cold-standby", Value: "BOOL", Default: "false", Field: "AionDBColdStandby", Engine: EngineAionDB,
 			Help: "keep no loaded server on a standby: saves its memory, and a failover includes a whole start"},
+		{Name: "aiondb-unscheduled", Value: "BOOL", Default: "false", Field: "AionDBUnscheduled", Engine: EngineAionDB,
+			Help: "turn the write scheduler off; only for a server whose races are cured, or concurrent inserts lose rows"},
 		{Name: "pg-bin", Value: "DIR", Default: "what pg_config names, or the newest installed version",
 			Field: "PGBin", Engine: EnginePostgres,
 			Help: "directory of PostgreSQL's programs, for the engine postgres"},

@@ -36,6 +36,7 @@ type Settings struct {
 	AionDBAdopt           string
 	AionDBCheckpointBytes int64
 	AionDBColdStandby     bool
+	AionDBUnscheduled     bool
 	// APIAddr and DataAddr are where to listen.
 	APIAddr  string
 	DataAddr string

@@ -22,15 +22,24 @@ const (
 type request struct {
 	kind byte // the type of the message
 	effects
-	hidden    bool // it is the gate's own, and the client gets none of its answers
-	continued bool // another part of the same script follows unless this one fails
+	hidden    bool    // it is the gate's own, and the client gets none of its answers
+	continued bool    // another part of the same script follows unless this one fails
+	held      bool    // it is wrapped, and its answers wait for the commit
+	denial    *denial // what the client gets in place of the server's error
 
 	// Under answers.mu.
 	done, failed       bool
 	copying, copyEnded bool
 	lastTag            string // if it is about a savepoint
 	value              string // the first of a hidden request's last row
+	suspended          bool   // its portal has more rows
+	rolledBack         bool   // it was completed with the tag ROLLBACK
+	answer             []byte // of a held request, without its error
+	failure            []byte // the ErrorResponse of a held or hidden request
 }
+
+// takesData reports whether the server waits for the data of a COPY. The caller holds answers.mu.
+func (r *request) takesData() bool { return r.copying && !r.copyEnded && !r.failed && !r.done }
 
 func (r *request) executes() bool { return r.kind == 'Q' || r.kind == 'E' }
 
@@ -46,13 +55,23 @@ type answers struct {
 	status   byte          // of the last ReadyForQuery; 0 if the transaction may have changed since
 	begun    bool          // a transaction is certainly open
 	aborted  bool          // the server refuses all but the end of the transaction
-	passing  bool          // the result of filter has not reached the client yet
+	unsure   bool          // begun may be false although a transaction is open
 	erred    bool          // a statement of the transaction has failed
+	owed     int           // see owe
+	steered  bool          // see requests.steer
+
+	backlog    []byte        // for the client
+	arrived    chan struct{} // has an element when take has news
+	confirming bool          // the result of take waits for a confirmation
+	passing    bool          // it has not reached the client yet
+	closed     bool          // the server sends no more
+	fault      error         // of filter
 
 	head   [keptBytes]byte
-	seen   int64 // bytes of the present message
-	adrift bool  // a COPY has broken off, and the server answers an unknown number of its messages
-	hiding bool  // the present message
+	seen   int64   // bytes of the present message
+	adrift bool    // a COPY has broken off, and the server answers an unknown number of its messages
+	hiding bool    // the present message
+	keeper *[]byte // where a hidden message is kept; may be nil
 }
 
 // expect adds a request before it is sent.
@@ -71,8 +90,10 @@ func (a *answers) await(ctx context.Context, condition func() bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for !condition() {
-		changed := make(chan struct{})
-		a.changed = changed
+		if a.changed == nil {
+			a.changed = make(chan struct{})
+		}
+		changed := a.changed
 		a.mu.Unlock()
 		select {
 		case <-changed:
@@ -89,14 +110,31 @@ func (a *answers) await(ctx context.Context, condition func() bool) error {
 func (a *answers) idle() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.seen == 0 && len(a.open) == 0 && a.status == 'I'
+	return a.quiet()
+}
+
+// quiet is idle for a caller that holds mu.
+func (a *answers) quiet() bool { return a.seen == 0 && len(a.open)+a.owed == 0 && a.status == 'I' }
+
+// outside reports whether the server certainly has no request and no transaction.
+func (a *answers) outside() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.open) == 0 && a.status == 'I'
+}
+
+// ended reports whether a request has failed or is done.
+func (a *answers) ended(r *request) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return r.done || r.failed
 }
 
 // waiting reports whether the client lacks an answer.
 func (a *answers) waiting() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return !a.delivered()
+	return !a.delivered() || a.owed > 0
 }
 
 // size returns the size of the present message, as far as it is known.
@@ -107,11 +145,9 @@ func (a *answers) size() int64 {
 	return max(headerBytes, 1+int64(binary.BigEndian.Uint32(a.head[1:])))
 }
 
-// filter takes the next bytes of the server, and appends those for the client to out.
+// filter takes the next bytes of the server, and appends those for the client to out. The caller holds mu.
 func (a *answers) filter(out, b []byte) ([]byte, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	for a.passing = true; len(b) > 0; {
+	for len(b) > 0 {
 		if a.seen == 0 {
 			out = a.begin(out, b[0])
 		}
@@ -119,6 +155,8 @@ func (a *answers) filter(out, b []byte) ([]byte, error) {
 		copy(a.head[min(a.seen, keptBytes):], b[:n])
 		if !a.hiding {
 			out = append(out, b[:n]...)
+		} else if a.keeper != nil {
+			*a.keeper = append(*a.keeper, b[:n]...)
 		}
 		if a.seen, b = a.seen+n, b[n:]; a.seen < a.size() {
 			continue
@@ -134,32 +172,23 @@ func (a *answers) filter(out, b []byte) ([]byte, error) {
 	return out, nil
 }
 
-// defining reports whether the server executes a request of requests.define. Its answers are passed on together.
-func (a *answers) defining() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return len(a.open) > 0 && a.open[0].kind == 'E' && a.open[0].defines
-}
-
-// delivered reports whether the client has the answers to all requests. The caller holds mu.
-func (a *answers) delivered() bool { return len(a.open) == 0 && !a.passing }
-
-// passed records that the result of filter has reached the client.
-func (a *answers) passed() {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.passing = false
-	a.finish(0)
-}
-
 // begin decides whether the client gets a message, and adds what the gate has to say before it.
 func (a *answers) begin(out []byte, kind byte) []byte {
-	if a.hiding = false; len(a.open) == 0 || kind == 'A' || kind == 'N' || kind == 'S' { // those come at any time
+	if a.hiding, a.keeper = false, nil; len(a.open) == 0 || kind == 'A' || kind == 'S' { // those come at any time
 		return out
 	}
-	switch r := a.open[0]; {
+	r := a.open[0]
+	if r.held {
+		out = a.hold(r, out, kind)
+	}
+	switch {
+	case kind == 'N':
+	case r.hidden && kind == 'E':
+		a.hiding, a.keeper = true, &r.failure
 	case r.hidden, kind == 'Z' && r.continued && !r.failed:
 		a.hiding = true
+	case kind == 'E' && r.denial != nil:
+		a.hiding, out = true, append(out, r.denial.message()...)
 	case kind == 'E' && r.refusal != "":
 		a.hiding = true
 		out, _ = report("ERROR", stateUnsupported, r.refusal).Encode(out) // cannot fail
@@ -168,6 +197,21 @@ func (a *answers) begin(out []byte, kind byte) []byte {
 		out, _ = (*pgproto3.NoticeResponse)(report("WARNING", stateWarning, "AionDB keeps "+r.forgotten+
 			" only in memory: this change is lost at the next failover or restart")).Encode(out) // cannot fail
 		r.forgotten = ""
+	}
+	return out
+}
+
+// hold keeps a message of a wrapped statement, unless the client needs it for its part in COPY.
+func (a *answers) hold(r *request, out []byte, kind byte) []byte {
+	switch {
+	case kind == 'G', kind == 'E' && r.takesData():
+		out, r.answer = append(out, r.answer...), nil
+	case kind == 'E':
+		a.hiding, a.keeper = true, &r.failure
+	case kind == 'Z':
+		a.hiding = true
+	default:
+		a.hiding, a.keeper = true, &r.answer
 	}
 	return out
 }
@@ -187,6 +231,8 @@ func (a *answers) end(r *request, kind byte, body []byte) error {
 		if r.hidden {
 			r.value = string(body[min(2+4, len(body)):])
 		}
+	case 's':
+		r.suspended = true
 	case 'G':
 		r.copying, r.copyEnded = true, false
 		a.finish(0)
@@ -197,8 +243,10 @@ func (a *answers) end(r *request, kind byte, body []byte) error {
 		return nil
 	case 'Z':
 		a.status = a.head[headerBytes]
-		a.begun, a.aborted = a.status != 'I', a.status == 'E'
-		a.erred = a.erred && a.aborted
+		a.begun, a.aborted, a.unsure = a.status != 'I', a.status == 'E', false
+		if a.erred = a.erred && a.aborted; len(a.open) > 1 { // the next request may begin a transaction
+			a.status = 0
+		}
 	}
 	if r.kind == 0 || kind == 'Z' && !extended || bytes.IndexByte([]byte(last), kind) >= 0 {
 		a.finish(1)
@@ -209,6 +257,7 @@ func (a *answers) end(r *request, kind byte, body []byte) error {
 // complete takes the tag of a statement. It fails for a savepoint that the gate has not seen coming.
 func (a *answers) complete(r *request, tag []byte) error {
 	a.begun = string(tag) == "BEGIN" || a.begun && !r.ends
+	a.unsure, r.rolledBack = a.unsure || r.ends, string(tag) == tagRollback
 	switch r.lastTag = ""; string(tag) {
 	case tagRollback:
 		if a.aborted, a.erred = false, false; r.ends && r.tag != tagRollback {
@@ -240,7 +289,7 @@ func (a *answers) fail(r *request, extended, aborted bool) {
 	case !extended:
 	case aborted && a.aborted && r.kind != 'D': // AionDB then sends ReadyForQuery at once, and skips nothing
 		a.finish(1)
-		a.open = slices.Insert(a.open, 0, &request{kind: 'S'})
+		a.open = slices.Insert(a.open, 0, &request{kind: 'S', hidden: r.hidden || r.held})
 	default:
 		n := slices.IndexFunc(a.open, func(r *request) bool { return r.kind == 'S' })
 		if a.skipping = n < 0; a.skipping {

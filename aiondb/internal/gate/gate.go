@@ -1,11 +1,13 @@
 // Package gate is the proxy between SQL clients and the server of a primary. It holds each answer until the
 // cluster may give it. It reads as much SQL as it needs to see what the server's log will not replay: rollbacks to
-// savepoints, which it reports, and objects that a start forgets, of which it warns.
+// savepoints, which it reports, and objects that a start forgets, of which it warns. It also lets writes take
+// turns where the server would lose or duplicate rows; see package schedule.
 package gate
 
 import (
 	"cmp"
 	"context"
+	"crypto/subtle"
 	"crypto/tls"
 	"net"
 	"sync"
@@ -45,6 +47,8 @@ type Config struct {
 	Undo func(transaction, savepointMark, rollbackMark uint64)
 	// Forgets receives the name of something that a client has created, and that a start of the server forgets.
 	Forgets func(what string)
+	// Scheduler returns that of the server. If it is nil, writes pass as they come.
+	Scheduler func() *Scheduler
 	// Traffic may be nil.
 	Traffic *Traffic
 	Logger  hclog.Logger
@@ -87,7 +91,7 @@ func (g *Gate) Serve(ctx context.Context, l net.Listener) {
 			continue
 		}
 		if s := g.admit(ctx, conn); s != nil {
-			sessions.Go(s.serve)
+			sessions.Go(func() { s.serve(ctx.Done()) })
 		} else {
 			conn.Close()
 		}
@@ -102,7 +106,10 @@ func (g *Gate) admit(ctx context.Context, conn net.Conn) *session {
 	}
 	s := &session{gate: g, client: conn, readOnly: g.readOnly}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
-	s.answers.forgets, s.answers.status = g.cfg.Forgets, 'I'
+	s.answers.forgets, s.answers.status, s.answers.arrived = g.cfg.Forgets, 'I', make(chan struct{}, 1)
+	if g.cfg.Scheduler != nil {
+		s.scheduler = g.cfg.Scheduler()
+	}
 	g.sessions[s] = struct{}{}
 	return s
 }
@@ -112,6 +119,18 @@ func (g *Gate) forget(s *session) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	delete(g.sessions, s)
+}
+
+// cancelWait cancels the statement of the session with a key, if it waits for a turn.
+func (g *Gate) cancelWait(key []byte) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for s := range g.sessions {
+		if s.claims.Load() && len(key) > 0 && subtle.ConstantTimeCompare(s.key, key) == 1 && s.scheduler.cancel(s) {
+			return true
+		}
+	}
+	return false
 }
 
 // SetReadOnly sets whether the transactions of sessions are read-only by default. It ends the other sessions.

@@ -3,6 +3,7 @@ package gate
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -31,6 +32,7 @@ type requests struct {
 	savepoints          []savepoint
 	executing           *request // the last one with statements
 	unsettled           *request // a statement about a savepoint, whose result the gate has not looked at
+	turns
 }
 
 func newRequests(s *session) *requests {
@@ -53,6 +55,10 @@ func (q *requests) run() error {
 
 // read returns the next message, which is valid until the next call.
 func (q *requests) read() ([]byte, error) {
+	if message := q.unread; message != nil {
+		q.unread = nil
+		return message, nil
+	}
 	header, err := q.peek(headerBytes)
 	if err != nil {
 		return nil, err
@@ -102,9 +108,7 @@ func (q *requests) send(r *request, message []byte) {
 		if r.executes() {
 			q.executing = r
 		}
-		if r.executes() && !r.hidden && !r.continued {
-			q.gate.cfg.Traffic.Queries.Add(1)
-		}
+		q.gate.cfg.Traffic.count(r)
 		q.answers.expect(r)
 	}
 	_, _ = q.out.Write(message) // flush gets the error too
@@ -123,10 +127,7 @@ func (q *requests) await(condition func() bool) error {
 	return q.answers.await(q.ctx, condition)
 }
 
-func query(sql string) []byte {
-	message, _ := (&pgproto3.Query{String: sql}).Encode(nil) // fails only for a gigabyte
-	return message
-}
+func query(sql string) []byte { return encode(&pgproto3.Query{String: sql}) }
 
 // cut returns the string at the start of b, and the bytes after it.
 func cut(b []byte) (text string, rest []byte) {
@@ -136,6 +137,9 @@ func cut(b []byte) (text string, rest []byte) {
 
 func (q *requests) pass(message []byte) error {
 	kind := message[0]
+	if q.skips = q.skips && kind != 'S' && kind != 'X'; q.skips {
+		return nil
+	}
 	switch kind {
 	case 'X': // Terminate: the client may close its side next, which ends the session
 		err := q.await(q.answers.delivered)
@@ -155,8 +159,8 @@ func (q *requests) pass(message []byte) error {
 			return err
 		}
 	}
-	if len(q.savepoints) > 0 && q.answers.idle() {
-		q.savepoints = nil
+	if (len(q.savepoints) > 0 || q.began != nil || q.defined) && q.answers.idle() {
+		q.savepoints, q.began, q.defined = nil, nil, false
 	}
 	if kind == 'Q' {
 		return q.passScript(message)
@@ -172,7 +176,7 @@ func (q *requests) passData(message []byte) error {
 		return nil
 	}
 	started := func() bool {
-		takes = r.copying && !r.copyEnded && !r.failed && !r.done
+		takes = r.takesData()
 		r.copyEnded = r.copyEnded || takes && message[0] != 'd' && q.answers.open[len(q.answers.open)-1] == r
 		return r.copying || r.failed || r.done
 	}
@@ -193,28 +197,54 @@ func (q *requests) divide(sql string) []part {
 	return parts
 }
 
-// passScript sends a script in parts, so that the gate gets a turn after each statement about a savepoint.
+// passScript sends a script in parts, so that the gate can act after each statement about a savepoint, and before each
+// commit.
 func (q *requests) passScript(message []byte) error {
 	sql, _ := cut(message[headerBytes:])
 	parts := q.divide(sql)
-	for i, p := range parts {
-		r := &request{kind: 'Q', effects: p.effects, continued: i < len(parts)-1}
-		if p.refusal != "" {
-			message = query(refusedSQL)
-		} else if len(parts) > 1 {
-			message = query(p.sql)
-		}
-		if err := q.guardCommit(p.effects); err != nil {
-			return err
-		}
-		if q.send(r, message); !r.continued {
-			break
-		}
-		if err := q.settle(); err != nil || r.failed {
-			return err
+	if q.scheduler != nil && parts[0].refusal == "" {
+		if pieces := split(sql); len(pieces) > 1 {
+			parts = nil
+			for _, piece := range pieces {
+				parts = append(parts, q.divide(piece)...)
+			}
 		}
 	}
+	if len(parts) == 1 {
+		return q.passPart(&request{kind: 'Q', effects: parts[0].effects}, sql, message)
+	}
+	q.answers.owe(1)
+	for i, p := range parts {
+		r := &request{kind: 'Q', effects: p.effects, continued: i < len(parts)-1}
+		err := q.passPart(r, p.sql, query(p.sql))
+		if err == nil && r.continued {
+			err = cmp.Or(q.complete(r), q.settle())
+		}
+		if err != nil {
+			return err
+		} else if !r.continued || r.failed {
+			break
+		}
+	}
+	q.repay()
 	return nil
+}
+
+func (q *requests) passPart(r *request, sql string, message []byte) error {
+	if r.refusal != "" {
+		q.send(r, query(refusedSQL))
+		return nil
+	}
+	if err := q.guardCommit(r.effects); err != nil {
+		return err
+	}
+	if q.scheduler == nil {
+		q.send(r, message)
+		return nil
+	}
+	err := q.submit(statementRequest{r, message, &text{sql: sql}})
+	q.batch, q.lastBind = q.batch+1, q.lastBind[:0]
+	return err
 }
 
 // passExtended sends a message of the extended protocol, and carries the effects of a text on to its Execute.
@@ -252,16 +282,21 @@ func (q *requests) passExtended(message []byte) error {
 	if err := q.guardCommit(e); err != nil {
 		return err
 	}
-	if r.defines {
+	switch {
+	case q.scheduler != nil && r.kind == 'E':
+		return q.submit(statementRequest{r, message, q.lookUp(&q.bound, name)})
+	case q.scheduler != nil:
+		q.noteTexts(r, message)
+	case r.defines:
 		return q.define(r, message)
 	}
 	q.send(r, message)
 	return nil
 }
 
-// define executes a statement that changes the catalog. Outside a transaction, the extended protocol commits each of
-// its steps alone, so a round that has one waits for the rest; see Gate.AwaitDefinitions. No answer of this session
-// may wait for that round meanwhile.
+// define executes a statement that changes the catalog, if no scheduler wraps it. Outside a transaction, the extended
+// protocol commits each of its steps alone, so a round that has one waits for the rest; see Gate.AwaitDefinitions. No
+// answer of this session may wait for that round meanwhile.
 func (q *requests) define(r *request, message []byte) error {
 	a, inTransaction := &q.answers, false
 	err := q.await(func() bool {

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -37,10 +38,24 @@ type session struct {
 	cancel         context.CancelCauseFunc
 	answers        answers
 
-	busy bool // under Gate.mu
+	scheduler    *Scheduler    // nil if it is off
+	claims       atomic.Bool   // the scheduler may have a claim of this session
+	serializable bool          // the session may use that isolation level
+	redefines    bool          // it counts in Scheduler.defining
+	interrupted  chan struct{} // closed when the end of ctx has interrupted the connection to the server
+
+	// Under Gate.mu.
+	busy bool
+	key  []byte // with which the client cancels
 }
 
-func (s *session) serve() {
+func (s *session) serve(gateEnded <-chan struct{}) {
+	defer func() {
+		if s.server != nil {
+			<-s.interrupted
+			s.hangUp(gateEnded)
+		}
+	}()
 	raw := s.client // to close TLS would wait for the client
 	traffic := s.gate.cfg.Traffic
 	traffic.Connections.Add(1)
@@ -66,7 +81,6 @@ func (s *session) serve() {
 	var requests sync.WaitGroup
 	requests.Go(func() { s.cancel(newRequests(s).run()) })
 	s.passAnswers()
-	s.cancel(nil)
 	raw.Close()
 	requests.Wait()
 }
@@ -81,6 +95,9 @@ func (s *session) start() (relays bool, err error) {
 	if !cancels && hungUp(s.client) {
 		return false, io.EOF
 	}
+	if cancels && s.gate.cancelWait(first[cancelKeyOffset:]) {
+		return false, nil
+	}
 	server, err := s.gate.cfg.Dial(s.ctx, s.client.RemoteAddr(), cancels)
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
 		return false, s.refuse(stateFull, "AionDB has closed the connection, as it does when all are in use: close some, "+
@@ -89,48 +106,15 @@ func (s *session) start() (relays bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	s.server = server
-	context.AfterFunc(s.ctx, func() { server.Close() })
+	s.server, s.interrupted = server, make(chan struct{})
+	context.AfterFunc(s.ctx, func() {
+		_ = server.SetDeadline(time.Unix(1, 0)) // fails only for a closed connection
+		close(s.interrupted)
+	})
 	if _, err := server.Write(first); err != nil || cancels {
 		return false, err
 	}
 	return true, s.logIn()
-}
-
-// passAnswers passes on no byte that was not confirmed after it arrived. Without a confirmation the connection
-// just closes, because the outcome is unknown.
-func (s *session) passAnswers() {
-	var out []byte
-	var whole bool // the client has only whole messages
-	for buf := make([]byte, answerBytes); ; {
-		n, err := s.server.Read(buf)
-		if err != nil {
-			s.farewell()
-			return
-		}
-		s.gate.answered.Add(1)
-		if len(out) == 0 {
-			whole = s.answers.seen == 0
-		}
-		if out, err = s.answers.filter(out, buf[:n]); err != nil {
-			if s.cancel(err); whole {
-				_ = s.refuse(stateRolledBack, err.Error())
-			}
-			return
-		}
-		if s.answers.defining() {
-			continue
-		}
-		if len(out) > 0 && s.gate.cfg.Confirm() != nil {
-			return
-		}
-		s.gate.rest(s, s.answers.idle)
-		if _, err := s.client.Write(out); err != nil || s.answers.adrift {
-			return
-		}
-		out = out[:0]
-		s.answers.passed()
-	}
 }
 
 // farewell tells the client why the gate ends its session, unless a statement has an unknown outcome.
@@ -141,7 +125,7 @@ func (s *session) farewell() {
 		_ = s.refuse(stateRolledBack, cause.Error())
 	case errors.Is(cause, errLimit):
 		_ = s.refuse(stateLimit, cause.Error())
-	case s.answers.idle():
+	case s.answers.resting():
 		_ = s.refuse(stateShutdown, "the cluster has ended this session: connect again")
 	}
 }

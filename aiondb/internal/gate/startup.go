@@ -19,6 +19,9 @@ const (
 	// maxStartupBytes limits each message until the client has logged in.
 	maxStartupBytes = 10000
 
+	// cancelKeyOffset is where a cancel request has the key of a session, after its length and its code.
+	cancelKeyOffset = 8
+
 	codeCancel = 80877102
 	codeTLS    = 80877103
 	codeGSS    = 80877104
@@ -32,8 +35,10 @@ const (
 	stateAborted     = "25P02"
 	stateRefused     = "28000"
 	stateRolledBack  = "40000"
+	stateConflict    = "40001"
 	stateFull        = "53300"
 	stateLimit       = "54000"
+	stateCanceled    = "57014"
 	stateShutdown    = "57P01"
 )
 
@@ -94,6 +99,7 @@ func (s *session) negotiate() (first []byte, cancels bool, err error) {
 func (s *session) checkStartup(message []byte, encrypted bool) error {
 	var startup pgproto3.StartupMessage
 	err := startup.Decode(message[4:])
+	s.serializable = mentionsSerializable(string(message))
 	replication := strings.ToLower(startup.Parameters["replication"])
 	switch {
 	case err != nil:
@@ -115,10 +121,15 @@ func (s *session) logIn() error {
 		if err != nil {
 			return err
 		}
-		if message[0] == 'Z' {
+		switch message[0] {
+		case 'Z':
 			return s.welcome(message)
-		} else if message[0] == 'E' {
+		case 'E':
 			s.gate.cfg.Traffic.noteLoginError(message)
+		case 'K':
+			s.gate.mu.Lock()
+			s.key = message[headerBytes:]
+			s.gate.mu.Unlock()
 		}
 		if _, err := s.client.Write(message); err != nil {
 			return err

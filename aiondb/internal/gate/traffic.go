@@ -13,6 +13,13 @@ type Traffic struct {
 	Logins, FailedLogins, RefusedLogins atomic.Int64
 }
 
+// count counts a request if it ends a statement or a script of a client.
+func (t *Traffic) count(r *request) {
+	if r.executes() && !r.hidden && !r.held && !r.continued {
+		t.Queries.Add(1)
+	}
+}
+
 // noteLoginError counts an error of the server during a login if it is about the role or its password.
 func (t *Traffic) noteLoginError(message []byte) {
 	var refusal pgproto3.ErrorResponse

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
+	"github.com/aiondb/aiondb-ha/aiondb/internal/reach"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
@@ -30,6 +31,7 @@ type collector struct {
 	transactions [format.Logs]*assembler
 	sequences    *sequences
 	functions    functions
+	reach        *reach.Catalog
 	doubtful     []string // names of functions of which one overload was dropped
 	broken       error    // after it, a record may have been skipped
 
@@ -41,6 +43,9 @@ type collector struct {
 	mu    sync.Mutex
 	undos []undo
 }
+
+// Reach returns the server's definitions as of the last round. It may be called beside other methods.
+func (c *collector) Reach() *reach.Catalog { return c.reach }
 
 // undo is the changes of a transaction between two marks.
 type undo struct{ transaction, from, to uint64 }
@@ -207,6 +212,9 @@ func (c *collector) release(n int) {
 	for _, t := range c.ahead[:n] {
 		c.noteSteps(t)
 		c.sequences.apply(t)
+		for _, p := range t.changes {
+			c.reach.Apply(p.Payload)
+		}
 		c.doubtful = append(c.doubtful, c.functions.apply(t, true)...)
 		if i := slices.Index(c.undecided, t.id); i >= 0 {
 			c.undecided = c.undecided[i+1:] // earlier ones have left the lock

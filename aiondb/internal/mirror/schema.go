@@ -10,12 +10,14 @@ import (
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
+	"github.com/aiondb/aiondb-ha/aiondb/internal/reach"
 )
 
 // Schema is the tables and indexes that a catalog describes.
 type Schema struct {
 	tables  map[uint64]Table
 	indexes map[uint64]index
+	reach   *reach.Catalog
 }
 
 // Table is a table of a Schema.
@@ -39,11 +41,12 @@ type index struct {
 	Keys  []column              `json:"key_columns"`
 }
 
-func newSchema() *Schema { return &Schema{map[uint64]Table{}, map[uint64]index{}} }
+func newSchema() *Schema { return &Schema{map[uint64]Table{}, map[uint64]index{}, new(reach.Catalog)} }
 
 // apply takes a transaction of the catalog.
 func (s *Schema) apply(t *transaction) {
 	for _, p := range t.changes {
+		s.reach.Apply(p.Payload)
 		switch p.Kind() { //nolint:exhaustive // others concern neither tables nor indexes
 		case format.DescribeTable:
 			var d Table

@@ -33,6 +33,7 @@ type Tail struct {
 func newTail(s *staging, start [format.Logs]place) *Tail {
 	t := &Tail{mirror: s.mirror}
 	t.dir, t.at, t.sequences, t.functions = s.dir, start, s.catalog.sequences, s.catalog.functions
+	t.reach = s.catalog.schema.reach
 	for l := range format.Logs {
 		t.chains[l], t.transactions[l] = s.at[l].chain, newAssembler(l)
 	}

@@ -40,6 +40,7 @@ var layers = map[string][]string{
 	"postgres": {"protocol", "failover", "postgres/internal/...", "internal/pgwire", "internal/plan/upgrade",
 		"github.com/hashicorp/go-hclog"},
 	"aiondb": {"protocol", "failover", "fencing", "aiondb/internal/format", "aiondb/internal/gate",
+		"aiondb/internal/reach", "aiondb/internal/schedule",
 		"aiondb/internal/catalog", "aiondb/internal/inventory",
 		"aiondb/internal/mirror", "internal/replog", "internal/durable", "internal/clock", "internal/term",
 		"internal/textinput", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5"},

@@ -1,0 +1,196 @@
+package reach
+
+import (
+	"maps"
+	"slices"
+	"strings"
+)
+
+// Level is how far a write reaches. Each level includes those before it.
+type Level uint8
+
+// The levels.
+const (
+	Nothing Level = iota
+	// Time is code that writes nothing, but may run or wait for long.
+	Time
+	Sequences
+	AnyTable
+	Definitions
+)
+
+// builtIn has the server's own functions that do more than compute.
+var builtIn = map[string]Level{"nextval": Sequences, "setval": Sequences, "pg_sleep": Time, "pg_sleep_for": Time,
+	"pg_sleep_until": Time, "pg_advisory_lock": Time, "pg_advisory_lock_shared": Time, "pg_advisory_xact_lock": Time,
+	"pg_advisory_xact_lock_shared": Time}
+
+// verbs has the words with which the body of a function writes.
+var verbs = map[string]Level{"insert": AnyTable, "update": AnyTable, "delete": AnyTable, "merge": AnyTable,
+	"copy": AnyTable, "lock": AnyTable, "truncate": AnyTable, "execute": Definitions, "call": Definitions,
+	"create": Definitions, "alter": Definitions, "drop": Definitions, "grant": Definitions, "revoke": Definitions,
+	"analyze": Definitions, "refresh": Definitions}
+
+// Table is what a write to the tables of one name involves.
+type Table struct {
+	// Always is the reach of every write, through triggers, rules and checks.
+	Always Level
+	// Defaults is the reach of the columns' defaults.
+	Defaults Level
+	// Keys has the columns on which a unique index depends.
+	Keys []string
+	// AnyKey means that a change of any column may change a key, for example through a trigger.
+	AnyKey bool
+	// Checked means that the server checks and stores the rows of an INSERT one by one.
+	Checked bool
+	// Cascades means that a foreign key carries changes on to another table.
+	Cascades bool
+}
+
+// Snapshot is the state of a Catalog at one time. It does not change.
+type Snapshot struct {
+	levels   map[string]Level
+	implicit map[string]bool
+	tables   map[string]Table
+}
+
+// Level returns the reach of a statement that mentions a folded name. A function counts only if it is called.
+func (s *Snapshot) Level(name string, called bool) Level {
+	if !called && !s.implicit[name] {
+		return Nothing
+	}
+	return s.levels[name]
+}
+
+// Table describes the tables with a folded name. A write to a view or an unknown table may reach anything.
+func (s *Snapshot) Table(name string) Table {
+	if t, known := s.tables[name]; known {
+		return t
+	}
+	return Table{Always: AnyTable}
+}
+
+// Snapshot returns the present state. It returns the same pointer until a definition changes.
+func (c *Catalog) Snapshot() *Snapshot {
+	if s := c.current.Load(); s != nil {
+		return s
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.current.Load() == nil {
+		s := &Snapshot{levels: map[string]Level{}, implicit: maps.Clone(c.implicit), tables: map[string]Table{}}
+		if c.rateNames(s); !c.unread {
+			c.describeTables(s)
+		}
+		c.current.Store(s)
+	}
+	return c.current.Load()
+}
+
+func (c *Catalog) rateNames(s *Snapshot) {
+	for function, level := range builtIn {
+		c.raise(s, function, level)
+	}
+	for function := range c.functions {
+		c.raise(s, function, Time)
+		for verb, level := range verbs {
+			if c.mentions[verb][function] {
+				c.raise(s, function, level)
+			}
+		}
+	}
+}
+
+// raise gives a level to an object, and to all that mention it. Definitions are divided into words, so the first word
+// stands for a name that has several.
+func (c *Catalog) raise(s *Snapshot, object string, level Level) {
+	if s.levels[object] >= level {
+		return
+	}
+	s.levels[object] = level
+	if words := Words(object); len(words) > 0 {
+		c.raise(s, words[0], level)
+	}
+	for user := range c.mentions[object] {
+		c.raise(s, user, level)
+	}
+}
+
+func (s *Snapshot) levelOfText(text string) (level Level) {
+	for _, word := range Words(text) {
+		level = max(level, s.levels[word])
+	}
+	return level
+}
+
+func (c *Catalog) describeTables(s *Snapshot) {
+	for _, d := range c.tables {
+		s.addTable(d)
+	}
+	for _, d := range c.tables {
+		for _, key := range d.ForeignKeys {
+			if cascades(key.OnDelete) || cascades(key.OnUpdate) {
+				s.change(key.Parent, func(t *Table) { t.Cascades = true })
+			}
+		}
+	}
+	for _, index := range c.indexes {
+		if d := c.tables[index.TableID]; d != nil {
+			s.change(string(d.Name), func(t *Table) {
+				t.AnyKey = t.AnyKey || len(index.Keys) == 0
+				for _, key := range index.Keys {
+					t.addKey(d, key.ID)
+				}
+			})
+		}
+	}
+	for h, function := range c.hooks {
+		s.change(h.table, func(t *Table) {
+			if t.Checked = true; h.kind == createTrigger && c.functions[function] {
+				t.Always, t.AnyKey = max(t.Always, s.levels[function]), true
+			} else if h.kind != createPolicy {
+				t.Always = max(t.Always, AnyTable)
+			}
+		})
+	}
+	maps.DeleteFunc(s.tables, func(name string, _ Table) bool { return c.views[name] })
+}
+
+func cascades(action string) bool { return action != "NoAction" && action != "Restrict" }
+
+func (s *Snapshot) change(table string, edit func(*Table)) {
+	if t, known := s.tables[Fold(table)]; known {
+		edit(&t)
+		s.tables[Fold(table)] = t
+	}
+}
+
+func (s *Snapshot) addTable(d *descriptor) {
+	name := Fold(string(d.Name))
+	t := s.tables[name]
+	t.Checked = t.Checked || len(d.Checks)+len(d.ForeignKeys) > 0
+	if len(d.Identities) > 0 {
+		t.Defaults = max(t.Defaults, Sequences)
+	}
+	for _, c := range d.Columns {
+		t.Always, t.Defaults = max(t.Always, s.levelOfText(c.Type)), max(t.Defaults, s.levelOfText(c.Default))
+	}
+	for _, check := range d.Checks {
+		t.Always = max(t.Always, s.levelOfText(check.Expression))
+	}
+	for _, id := range d.PrimaryKey {
+		t.addKey(d, id)
+	}
+	s.tables[name] = t
+}
+
+// addKey adds a column to the keys, with the columns from which it may be generated.
+func (t *Table) addKey(d *descriptor, id uint64) {
+	i := slices.IndexFunc(d.Columns, func(c column) bool { return c.ID == id })
+	if i < 0 {
+		t.AnyKey = true
+		return
+	}
+	if t.Keys = append(t.Keys, Fold(d.Columns[i].Name)); !strings.HasPrefix(d.Columns[i].Default, "nextval(") {
+		t.Keys = append(t.Keys, Words(d.Columns[i].Default)...)
+	}
+}
