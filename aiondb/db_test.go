@@ -301,10 +301,10 @@ func TestServerWithOldData(t *testing.T) {
 	g.promote(1).Want("SELECT n FROM t", "1")
 }
 
-// Two commits at the same time can duplicate a key. A server replays such a log, but reads no snapshot of it.
+// Two unscheduled commits can duplicate a key. A server replays such a log, but reads no snapshot of it.
 func TestSnapshotThatNoServerReads(t *testing.T) {
 	g := newGroup(t, 1)
-	g.tune = func(c *Config) { c.CheckpointBytes = 8 << 10 }
+	g.tune = func(c *Config) { c.CheckpointBytes, c.Unscheduled = 8<<10, true }
 	one, other, n := g.begin(1), g.connect(), 0
 	g.await("a duplicate key", func() bool {
 		n++

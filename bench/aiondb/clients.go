@@ -17,7 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
 )
 
-// The table has 10 MB. Statements have a key in place of #.
+// The table has 10 MB. Statements have a key in place of #, and a new number in place of @.
 const (
 	clients  = 16
 	rows     = 10_000
@@ -38,8 +38,12 @@ func connect(ctx context.Context, connString string) (*pgconn.PgConn, error) {
 	return aiontest.Dial(ctx, connString)
 }
 
+// lastNumber is the last value of @.
+var lastNumber atomic.Int64
+
 func run(ctx context.Context, conn *pgconn.PgConn, statements string, key int) error {
 	for sql := range strings.SplitSeq(statements, "; ") {
+		sql = strings.ReplaceAll(sql, "@", strconv.FormatInt(lastNumber.Add(1), 10))
 		if err := conn.Exec(ctx, strings.ReplaceAll(sql, "#", strconv.Itoa(key))).Close(); err != nil {
 			return fmt.Errorf("%.60s: %w", sql, err)
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -20,13 +21,18 @@ func (c *cluster) compareWithRelease(ctx context.Context, part string, out, prog
 	}
 	defer old.Shutdown(true)
 	both := [2]*cluster{c, old}
-	row := func(name string, rounds int, measure func(*cluster) (float64, error)) error {
+	row := func(name string, rounds int, goal float64, measure func(*cluster) (float64, error)) error {
 		var values [2][]float64
 		err := turns.Take(rounds, [2]string{"this code", "the release"}, progress, func(who int) error {
+			settled := make(chan error, len(both))
 			for _, each := range both { // the checkpoint of one would slow down the other
-				if _, err := each.settle(ctx); err != nil {
-					return err
-				}
+				go func() {
+					_, err := each.settle(ctx)
+					settled <- err
+				}()
+			}
+			if err := cmp.Or(<-settled, <-settled); err != nil {
+				return err
 			}
 			value, err := measure(both[who])
 			values[who] = append(values[who], value)
@@ -38,19 +44,23 @@ func (c *cluster) compareWithRelease(ctx context.Context, part string, out, prog
 		spread := func(v []float64) string {
 			return fmt.Sprintf("%.0f (%.0f to %.0f)", turns.Median(v), slices.Min(v), slices.Max(v))
 		}
-		fmt.Fprintf(out, "%s: %s; the release: %s; ratio %.2f\n", name, spread(values[0]), spread(values[1]),
-			turns.Median(values[0])/turns.Median(values[1]))
+		ratio := turns.Median(values[0]) / turns.Median(values[1])
+		fmt.Fprintf(out, "%s: %s; the release: %s; ratio %.2f", name, spread(values[0]), spread(values[1]), ratio)
+		if goal > 0 {
+			fmt.Fprintf(out, "; goal %.2f, %s", goal, verdict(ratio >= goal))
+		}
+		fmt.Fprintln(out)
 		return nil
 	}
 	if part != "rates" {
-		return row(c.data.name+", ms of the pause after kill -9", c.kills, func(of *cluster) (float64, error) {
+		return row(c.data.name+", ms of the pause after kill -9", c.kills, 0, func(of *cluster) (float64, error) {
 			pause, err := of.kill(ctx)
 			return milliseconds(pause), err
 		})
 	}
 	for _, load := range loads {
-		err := row(load.name+" a second", c.rounds, func(of *cluster) (float64, error) {
-			return rate(ctx, of.hosts(), load.statements, c.length)
+		err := row(load.name+", a second", c.rounds, load.releaseGoal, func(of *cluster) (float64, error) {
+			return load.rate(ctx, of.hosts(), c.length)
 		})
 		if err != nil {
 			return err

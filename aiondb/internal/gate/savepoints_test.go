@@ -20,6 +20,8 @@ type journal struct {
 	mu     sync.Mutex
 	events []string
 	marks  uint64
+	// before runs before a statement, and returns the SQLSTATE of its error or "". It may be nil.
+	before func(sql string) string
 }
 
 func (j *journal) add(event string) {
@@ -44,6 +46,7 @@ type server struct {
 	gate   *Gate
 	wire   *pgproto3.Backend
 	status byte
+	id     uint32
 }
 
 func (s *server) run(sql string) bool {
@@ -54,22 +57,33 @@ func (s *server) run(sql string) bool {
 	} else {
 		s.add(sql)
 	}
+	state := ""
 	if strings.Contains(sql, "fail") || strings.Contains(sql, "refused") {
-		s.wire.Send(&pgproto3.ErrorResponse{Severity: "ERROR", Code: "22012"})
-		s.status = 'E'
+		state = "22012"
+	} else if s.before != nil {
+		state = s.before(sql)
+	}
+	if state != "" {
+		s.wire.Send(&pgproto3.ErrorResponse{Severity: "ERROR", Code: state})
+		s.status = map[bool]byte{false: 'E', true: 'I'}[s.status == 'I' || sql == "COMMIT"]
 		return false
 	}
 	tag, _, _ := strings.Cut(sql, " ")
 	s.wire.Send(&pgproto3.CommandComplete{CommandTag: []byte(tag)})
-	s.status = map[bool]byte{false: 'T', true: 'I'}[tag == "COMMIT"]
+	if sql == "COMMIT" || sql == "ROLLBACK" {
+		s.status = 'I'
+	} else if tag == "BEGIN" || tag == "ROLLBACK" {
+		s.status = 'T'
+	}
 	return true
 }
 
 func (s *server) serve() {
 	_, _ = s.wire.ReceiveStartupMessage()
 	s.wire.Send(&pgproto3.AuthenticationOk{})
+	s.wire.Send(&pgproto3.BackendKeyData{ProcessID: s.id, SecretKey: []byte("1234")})
 	s.wire.Send(&pgproto3.ReadyForQuery{TxStatus: 'I'})
-	texts, bound, skips := map[string]string{}, "", false
+	texts, bound, skips := map[string]string{}, map[string]string{}, false
 	for s.wire.Flush() == nil {
 		message, err := s.wire.Receive()
 		if _, syncs := message.(*pgproto3.Sync); err != nil {
@@ -86,17 +100,22 @@ func (s *server) serve() {
 			}
 			s.wire.Send(&pgproto3.ReadyForQuery{TxStatus: s.status})
 		case *pgproto3.Parse:
-			texts[m.Name] = m.Query
+			if texts[m.Name] = m.Query; m.Query == refusedSQL {
+				skips = !s.run(m.Query)
+				continue
+			}
 			s.wire.Send(&pgproto3.ParseComplete{})
 		case *pgproto3.Bind:
-			bound = texts[m.PreparedStatement]
+			bound[m.DestinationPortal] = texts[m.PreparedStatement]
 			s.wire.Send(&pgproto3.BindComplete{})
 		case *pgproto3.CopyData, *pgproto3.CopyDone, *pgproto3.CopyFail:
 			s.add("stray data")
+		case *pgproto3.Close:
+			s.wire.Send(&pgproto3.CloseComplete{})
 		case *pgproto3.Describe:
 			s.wire.Send(&pgproto3.NoData{})
 		case *pgproto3.Execute:
-			skips = !s.run(bound)
+			skips = !s.run(bound[m.Portal])
 		case *pgproto3.Sync:
 			s.wire.Send(&pgproto3.ReadyForQuery{TxStatus: s.status})
 		}
@@ -114,7 +133,14 @@ func listen(t *testing.T) net.Listener {
 
 // connect returns a session through a gate.
 func connect(t *testing.T) (*pgconn.PgConn, *journal) {
-	j, front, back := &journal{marks: 10}, listen(t), listen(t)
+	j := &journal{marks: 10}
+	return open(t, j, func(*Config) {})(), j
+}
+
+// open starts a gate, and returns a function that connects to it.
+func open(t *testing.T, j *journal, tune func(*Config)) func() *pgconn.PgConn {
+	front, back := listen(t), listen(t)
+	context.AfterFunc(t.Context(), func() { back.Close() })
 	var g *Gate
 	g = New(Config{ReservedUser: "node", Logger: hclog.NewNullLogger(),
 		Confirm: func() error { g.AwaitDefinitions(t.Context()); return nil },
@@ -127,22 +153,31 @@ func connect(t *testing.T) (*pgconn.PgConn, *journal) {
 		Undo:    func(transaction, from, to uint64) { j.add(fmt.Sprint("undo ", transaction, from, to)) },
 		Forgets: func(what string) { j.add("forgets " + what) },
 	})
+	tune(&g.cfg)
 	var tasks sync.WaitGroup
 	t.Cleanup(tasks.Wait)
 	tasks.Go(func() { g.Serve(t.Context(), front) })
 	tasks.Go(func() {
-		if conn, err := back.Accept(); err == nil {
-			defer conn.Close()
-			(&server{journal: j, gate: g, wire: pgproto3.NewBackend(conn, conn)}).serve()
+		for id := uint32(1); ; id++ {
+			conn, err := back.Accept()
+			if err != nil {
+				return
+			}
+			tasks.Go(func() {
+				defer conn.Close()
+				(&server{journal: j, gate: g, wire: pgproto3.NewBackend(conn, conn), status: 'I', id: id}).serve()
+			})
 		}
 	})
 	cfg, _ := pgconn.ParseConfig("postgres://u@" + front.Addr().String() + "?sslmode=disable")
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) { j.add(n.Severity) }
-	conn, err := pgconn.ConnectConfig(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
+	return func() *pgconn.PgConn {
+		conn, err := pgconn.ConnectConfig(t.Context(), cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return conn
 	}
-	return conn, j
 }
 
 // ways send statements, and return the results.

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -27,6 +28,8 @@ const (
 	aiondbSessions = 8
 	// sharedTable has the keys that change. An UPDATE in AionDB takes time in proportion to its table, and sqlTable grows.
 	sharedTable = "shared"
+	// keyExists is the SQLSTATE of a duplicate key.
+	keyExists = "23505"
 )
 
 // aiondbEnviron lets AionDB run with throwaway data on this machine, and keeps it from the user's own database.
@@ -63,7 +66,7 @@ type aiondbRows struct {
 	cluster *Cluster
 	pools   sync.Map // by node ID
 	logins  sync.Map // the turns for them, by node ID
-	inserts sync.Map // that are under way, by node ID and key
+	inserts atomic.Uint64
 }
 
 // pool returns the places for sessions with a node that no request uses. An empty place is nil.
@@ -153,8 +156,6 @@ func (a *aiondbRows) query(ctx context.Context, node Node, table, sql string) (_
 
 func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
 
-// tableOf keeps the keys that a single INSERT adds apart from those that a transaction adds. In one table, even a lone
-// server can give both the same place, and loses one; see TestFaultsOfALoneServer.
 func tableOf(key string) string {
 	if writtenOnce(key) {
 		return sqlTable
@@ -162,15 +163,29 @@ func tableOf(key string) string {
 	return sharedTable
 }
 
-// put adds a new key with a single INSERT. Transactions and RETURNING take AionDB time in proportion to the database:
-// a writer that always used them would saturate even a lone server within minutes.
+// insertForms are the ways to add a row, which race with each other on a lone server. Each table gets them all.
+var insertForms = []string{"%s", "BEGIN; %s; COMMIT", "%s RETURNING key", "%s; SELECT pg_sleep(0)"}
+
+// insertCycle is the number of inserts into sqlTable among which each form but the first occurs once. The others take
+// AionDB time in proportion to the database: more of them would saturate even a lone server within minutes.
+const insertCycle = 64
+
+// insert returns the next of the insertForms for a row.
+func (a *aiondbRows) insert(key, value string) string {
+	form, n := insertForms[0], int(a.inserts.Add(1)%insertCycle)
+	if n < len(insertForms) || !writtenOnce(key) {
+		form = insertForms[n%len(insertForms)]
+	}
+	return fmt.Sprintf(form, "INSERT INTO "+tableOf(key)+" (key, value) VALUES ("+sqlText(key)+", "+sqlText(value)+")")
+}
+
 func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out *reply) (err error) {
-	began, insert := time.Now(), "INSERT INTO "+tableOf(key)+" (key, value) VALUES ("+sqlText(key)+", "+sqlText(value)+")"
+	began := time.Now()
 	var sent sending
 	if writtenOnce(key) {
-		_, sent, err = a.query(ctx, node, sqlTable, insert)
+		_, sent, err = a.query(ctx, node, sqlTable, a.insert(key, value))
 	} else {
-		sent, err = a.overwrite(ctx, node, key, value, insert)
+		sent, err = a.overwrite(ctx, node, key, value)
 	}
 	if err != nil {
 		return err
@@ -179,22 +194,20 @@ func (a *aiondbRows) put(ctx context.Context, node Node, key, value string, out 
 	return json.NewEncoder(out).Encode(written{Epoch: sent.epoch})
 }
 
-// overwrite avoids two faults of AionDB: ON CONFLICT can update another row, and two INSERTs of one key at the same
-// time can both succeed.
-func (a *aiondbRows) overwrite(ctx context.Context, node Node, key, value, insert string) (sending, error) {
+// overwrite uses no ON CONFLICT, which in AionDB can update another row.
+func (a *aiondbRows) overwrite(ctx context.Context, node Node, key, value string) (sending, error) {
 	table := tableOf(key)
 	update := "UPDATE " + table + " SET value = " + sqlText(value) + " WHERE key = " + sqlText(key)
 	result, sent, err := a.query(ctx, node, table, update)
 	if err != nil || result.CommandTag.RowsAffected() > 0 {
 		return sent, err
 	}
-	creation := fmt.Sprint(node.ID, "/", key)
-	if _, busy := a.inserts.LoadOrStore(creation, nil); busy {
-		return sent, &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNoQuorum,
-			Message: "the key is being created"}
+	_, sent, err = a.query(ctx, node, table, a.insert(key, value))
+	if reported, ok := errors.AsType[*pgconn.PgError](err); ok && reported.Code == keyExists {
+		if result, sent, err = a.query(ctx, node, table, update); err == nil && result.CommandTag.RowsAffected() == 0 {
+			err = reported
+		}
 	}
-	defer a.inserts.Delete(creation)
-	_, sent, err = a.query(ctx, node, table, "BEGIN; "+insert+"; COMMIT")
 	return sent, err
 }
 

@@ -52,8 +52,25 @@ func (s *store) catalogRecords(changes entries) (records []aionfiles.Record) {
 			records = append(records, aionfiles.Record{Kind: aionfiles.SequenceValue, Data: used})
 		}
 	}
+	for table, columns := range changes.under("table ") {
+		records = append(records, describe(table, columns, changes["sequence "+table] != nil || s.catalog["sequence "+table] != nil))
+	}
 	text, _ := json.Marshal(changes) // cannot fail
 	return append(records, aionfiles.Record{Kind: aionfiles.Comment, Data: text})
+}
+
+// describe returns the definition of a table. Its first column is its key.
+func describe(table string, columns []string, serial bool) aionfiles.Record {
+	var described []map[string]any
+	for _, column := range columns {
+		described = append(described, map[string]any{"column_id": idOf(column), "name": column})
+	}
+	if serial {
+		described[0]["default_value"] = "nextval('s" + tableKey(table) + "')"
+	}
+	text, _ := json.Marshal(map[string]any{"table_id": idOf(table), "columns": described, // cannot fail
+		"name": map[string]string{"schema": "public", "name": table}, "primary_key": []uint64{idOf(columns[0])}})
+	return aionfiles.Record{Kind: aionfiles.Definition, Data: aionfiles.Text("%s", text)}
 }
 
 // replay applies a record. Like the server's recovery, it leaves the rows of an altered table as they are.

@@ -12,7 +12,7 @@ import (
 
 // statements has the forms that the stand-in knows, by name.
 var statements = map[string]*regexp.Regexp{
-	"insert": regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)$`),
+	"insert": regexp.MustCompile(`^INSERT INTO (\w+) \((.*?)\) VALUES \((.*?)\)(?: RETURNING \w+)?$`),
 	"select": regexp.MustCompile(`^SELECT ([\w, ]+?)(?: \|\| '')? FROM (?:public\.)?(\w+)` +
 		`(?: WHERE (\w+) = (.*?)(?: LIMIT 1)?)?$`),
 	"update": regexp.MustCompile(`^UPDATE (\w+) SET value = (.*) WHERE key = (.*)$`),
@@ -48,7 +48,9 @@ func (s *session) execute(statement string) (rows [][]string, state string) {
 func (s *session) control(word, name string) (state string) {
 	switch word {
 	case "BEGIN", "COMMIT":
-		s.explicit = word == "BEGIN"
+		if s.explicit = word == "BEGIN"; s.hasKeyOf(s.open) {
+			return "23505"
+		}
 	case "ROLLBACK":
 		s.rollBack()
 	case "SAVEPOINT":
@@ -218,8 +220,13 @@ func (s *session) insert(table string, given, tuples []string) (state string) {
 			row[0] = s.next(table)
 		}
 		key := tableKey(table) + "/" + row[0]
-		if s.rows[key] != nil {
+		if s.rows[key] != nil || s.open.rows[key] != nil {
 			return "23505"
+		}
+		if !s.open.direct {
+			s.reserved[s.open] = table
+		} else if slices.Contains(slices.Collect(maps.Values(s.reserved)), table) {
+			continue // the server gives the row a place that an open transaction overwrites
 		}
 		s.write(s.open, key, row)
 		s.open.inserted = append(s.open.inserted, key)

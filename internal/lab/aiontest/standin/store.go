@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/aionfiles"
 )
@@ -39,13 +40,15 @@ type store struct {
 	rowLog, catalogLog *aionfiles.Log
 	lastID             uint64
 	active             int
+	reserved           map[*transaction]string // the table of each open transaction's last insert
 	failures           map[string]int
 	labelled           bool // this process has created an edge label, so its snapshots have an index of edges
 	staleEdges         bool // it has started from such a snapshot
 }
 
 func openStore(dir string) *store {
-	s := &store{dir: dir, rows: entries{}, catalog: entries{}, failures: map[string]int{}}
+	s := &store{dir: dir, rows: entries{}, catalog: entries{}, failures: map[string]int{},
+		reserved: map[*transaction]string{}}
 	path := filepath.Join(dir, "aiondb.storage")
 	if b, err := os.ReadFile(path); err != nil {
 		must(errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(path, aionfiles.Storage("durable"), 0o600)))
@@ -113,9 +116,19 @@ func (s *store) write(t *transaction, key string, values []string) {
 	must(s.rowLog.Append(r.Kind, t.id, r.Data))
 }
 
+// hasKeyOf reports whether a key that a transaction has inserted is committed. The caller holds mu.
+func (s *store) hasKeyOf(t *transaction) bool {
+	return slices.ContainsFunc(t.inserted, func(key string) bool { return t.rows[key] != nil && s.rows[key] != nil })
+}
+
+// commitGap is the time between the check of a commit's keys and the commit, in which the server holds no lock.
+const commitGap = time.Millisecond
+
 func (s *store) commit(t *transaction) {
 	if t.direct {
 		s.commitRows(t)
+	} else if len(t.inserted) > 0 {
+		time.Sleep(commitGap)
 	}
 	s.commitLock.Lock()
 	defer s.commitLock.Unlock()
@@ -139,11 +152,11 @@ func (s *store) commit(t *transaction) {
 // commitRows logs no end for a transaction whose rows a savepoint has taken back.
 func (s *store) commitRows(t *transaction) {
 	s.mu.Lock()
-	if t.id != 0 {
+	if delete(s.reserved, t); t.id != 0 {
 		s.active--
 	}
 	if len(t.rows) > 0 {
-		if slices.ContainsFunc(t.inserted, func(key string) bool { return s.rows[key] != nil }) {
+		if s.hasKeyOf(t) {
 			s.write(t, tableKey("duplicate")+"/1", []string{"1"}) // only the log can restore such a table
 		}
 		must(s.rowLog.Append(aionfiles.Commit, t.id, nil))
