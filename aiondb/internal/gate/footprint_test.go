@@ -8,21 +8,12 @@ import (
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/reach"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/schedule"
-	"github.com/aiondb/aiondb-ha/internal/lab/aionfiles"
-)
-
-// The kinds of the catalog's records, as the server numbers them.
-const (
-	kindView        = 18
-	kindTrigger     = 25
-	kindDropTrigger = 26
-	kindRule        = 82
 )
 
 func define(c *reach.Catalog, kind format.Kind, texts ...string) {
 	p := format.NewPayload(kind, 1)
 	for _, text := range texts {
-		p = append(p, aionfiles.Text("%s", text)...)
+		p = p.WithName(text)
 	}
 	c.Apply(p)
 }
@@ -47,13 +38,13 @@ func sampleCatalog() *reach.Catalog {
 		define(c, format.CreateFunction, fmt.Sprintf(`{"name":%q,"body":%q}`, name, body))
 	}
 	for table, function := range map[string]string{"fires": "relay", "stamped": "pure", "calmed": "put", "old": "put"} {
-		define(c, kindTrigger, fmt.Sprintf(`{"name":"g","table_name":"public.%s","function_name":%q}`, table, function))
+		define(c, format.CreateTrigger, fmt.Sprintf(`{"name":"g","table_name":"public.%s","function_name":%q}`, table, function))
 	}
-	define(c, kindDropTrigger, "g", "public.calmed")
+	define(c, format.DropTrigger, "g", "public.calmed")
 	defineTable(c, 8, "renamed", "", "")
-	define(c, kindRule, `{"name":"r","table_name":"ruled"}`)
-	define(c, kindView, `{"name":{"name":"calls"},"query_sql":"SELECT relay()"}`)
-	define(c, kindView, `{"name":{"name":"shows"},"query_sql":"SELECT k FROM t"}`)
+	define(c, format.CreateRule, `{"name":"r","table_name":"ruled"}`)
+	define(c, format.CreateView, `{"name":{"name":"calls"},"query_sql":"SELECT relay()"}`)
+	define(c, format.CreateView, `{"name":{"name":"shows"},"query_sql":"SELECT k FROM t"}`)
 	return c
 }
 
@@ -110,7 +101,7 @@ func TestClassify(t *testing.T) {
 
 func TestUnreadableDefinitionMakesEveryTableUnknown(t *testing.T) {
 	c := sampleCatalog()
-	define(c, kindTrigger, `{"table_name":7}`)
+	define(c, format.CreateTrigger, `{"table_name":7}`)
 	if got := classify("DELETE FROM heap", c.Snapshot()).summary(); got != "wrapped all" {
 		t.Error(got)
 	}
@@ -127,7 +118,7 @@ func TestSplit(t *testing.T) {
 
 // The pieces are the whole script, and no text in front of an INSERT hides it, unless it makes it a part of itself.
 func FuzzClassify(f *testing.F) {
-	f.Add(`BEGIN; UPDATE "t" SET (k) = 1; PREPARE p AS COPY t TO x; END`, uint8(kindDropTrigger), `{"name":"t"}`)
+	f.Add(`BEGIN; UPDATE "t" SET (k) = 1; PREPARE p AS COPY t TO x; END`, uint8(format.DropTrigger), `{"name":"t"}`)
 	f.Fuzz(func(t *testing.T, sql string, kind uint8, definition string) {
 		c := sampleCatalog()
 		define(c, format.Kind(kind), definition)

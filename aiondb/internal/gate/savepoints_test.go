@@ -134,11 +134,11 @@ func listen(t *testing.T) net.Listener {
 // connect returns a session through a gate.
 func connect(t *testing.T) (*pgconn.PgConn, *journal) {
 	j := &journal{marks: 10}
-	return open(t, j, func(*Config) {})(), j
+	return open(t, j, func(*Gate) {})(), j
 }
 
 // open starts a gate, and returns a function that connects to it.
-func open(t *testing.T, j *journal, tune func(*Config)) func() *pgconn.PgConn {
+func open(t *testing.T, j *journal, tune func(*Gate)) func() *pgconn.PgConn {
 	front, back := listen(t), listen(t)
 	context.AfterFunc(t.Context(), func() { back.Close() })
 	var g *Gate
@@ -153,7 +153,7 @@ func open(t *testing.T, j *journal, tune func(*Config)) func() *pgconn.PgConn {
 		Undo:    func(transaction, from, to uint64) { j.add(fmt.Sprint("undo ", transaction, from, to)) },
 		Forgets: func(what string) { j.add("forgets " + what) },
 	})
-	tune(&g.cfg)
+	tune(g)
 	var tasks sync.WaitGroup
 	t.Cleanup(tasks.Wait)
 	tasks.Go(func() { g.Serve(t.Context(), front) })

@@ -2,6 +2,7 @@ package gate
 
 import (
 	"errors"
+	"io"
 	"runtime"
 	"strings"
 	"sync"
@@ -10,6 +11,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
 
 const (
@@ -24,6 +27,7 @@ type scheduled struct {
 	*journal
 	*Scheduler
 	t        *testing.T
+	gate     *Gate
 	connect  func() *pgconn.PgConn
 	stalls   chan struct{}
 	resume   func()
@@ -45,9 +49,10 @@ func newScheduled(t *testing.T) *scheduled {
 		}
 		return ""
 	}}
-	s.connect = open(t, s.journal, func(c *Config) {
-		c.Scheduler = func() *Scheduler { return s.Scheduler }
-		c.Confirm = func() error {
+	s.connect = open(t, s.journal, func(g *Gate) {
+		s.gate = g
+		g.cfg.Scheduler = func() *Scheduler { return s.Scheduler }
+		g.cfg.Confirm = func() error {
 			s.quorum.RLock()
 			defer s.quorum.RUnlock()
 			if learn := s.learns.Swap(nil); learn != nil {
@@ -144,13 +149,14 @@ func TestWrappedStatementFailsAsAWhole(t *testing.T) {
 	})
 }
 
-// The stalled client has gone, but the server still runs its statement.
+// The stalled session has ended, but the server still runs its statement.
 func TestWriteWaitsAndCanBeCanceledWhileReadsPass(t *testing.T) {
 	eachWay(t, func(s *scheduled, way string) {
 		gone, c := s.connect(), s.connect()
 		gone.Conn().Write(query(stalledInsert))
 		<-s.stalls
-		gone.Conn().Close()
+		s.gate.EndTransactions()
+		io.ReadAll(gone.Conn())
 		s.start(c, way, "BEGIN", "SELECT k FROM t", "COMMIT")("", 'I')
 		end := s.start(c, way, plainInsert)
 		s.awaitWaiter()
@@ -194,7 +200,7 @@ func TestTurnDoesNotWaitForTheQuorum(t *testing.T) {
 func TestStatementThatWaitedSeesANewTrigger(t *testing.T) {
 	s := newScheduled(t)
 	s.quorum.Lock()
-	s.learns.Store(new(func() { define(s.catalog, kindTrigger, `{"table_name":"t","function_name":"put"}`) }))
+	s.learns.Store(new(func() { define(s.catalog, format.CreateTrigger, `{"table_name":"t","function_name":"put"}`) }))
 	defined := s.start(s.connect(), "script", "CREATE TRIGGER")
 	s.awaitEvents(3)
 	end := s.start(s.connect(), "script", plainInsert)

@@ -7,7 +7,6 @@ package reach
 
 import (
 	"bytes"
-	"encoding/binary"
 	"encoding/json"
 	"maps"
 	"strings"
@@ -15,19 +14,6 @@ import (
 	"sync/atomic"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
-)
-
-// The kinds of records that only this package reads.
-const (
-	createView    format.Kind = 18
-	createTrigger format.Kind = 25
-	dropTrigger   format.Kind = 26 // length (4) | name | length (4) | table
-	createDomain  format.Kind = 71
-	alterDomain   format.Kind = 73
-	createCast    format.Kind = 77
-	createPolicy  format.Kind = 79
-	alterPolicy   format.Kind = 81
-	createRule    format.Kind = 82
 )
 
 // descriptor has the fields of all kinds of definitions that matter here.
@@ -115,8 +101,8 @@ func (c *Catalog) Apply(p format.Payload) {
 		c.mentions = map[string]map[string]bool{}
 	}
 	switch p.Kind() { //nolint:exhaustive // other objects run no code
-	case format.DescribeTable, format.DescribeIndex, format.CreateFunction, createView, createTrigger, createRule,
-		createPolicy, alterPolicy, createDomain, alterDomain, createCast:
+	case format.DescribeTable, format.DescribeIndex, format.CreateFunction, format.CreateView, format.CreateTrigger,
+		format.CreateRule, format.CreatePolicy, format.AlterPolicy, format.CreateDomain, format.AlterDomain, format.CreateCast:
 		d := new(descriptor)
 		c.unread = json.Unmarshal(p.Text(), d) != nil || c.unread
 		c.define(p, d)
@@ -125,11 +111,9 @@ func (c *Catalog) Apply(p format.Payload) {
 		maps.DeleteFunc(c.indexes, func(_ uint64, d *descriptor) bool { return d.TableID == p.Field(0) })
 	case format.ForgetIndex:
 		delete(c.indexes, p.Field(0))
-	case dropTrigger:
-		if text := p.Text(); len(text) > 0 {
-			if n := int64(binary.LittleEndian.Uint32(p[len(p)-len(text)-4:])); n+4 <= int64(len(text)) {
-				delete(c.hooks, hook{createTrigger, string(text[:n]), string(text[n+4:])})
-			}
+	case format.DropTrigger:
+		if names := p.Names(); len(names) == 2 {
+			delete(c.hooks, hook{format.CreateTrigger, names[0], names[1]})
 		}
 	default:
 		return
@@ -151,17 +135,17 @@ func (c *Catalog) define(p format.Payload, d *descriptor) {
 	case format.CreateFunction:
 		c.functions[object] = true
 		c.noteWords(object, d.Body)
-	case createView:
+	case format.CreateView:
 		c.views[object] = true
 		c.note(object, d.Query)
-	case createTrigger, createRule:
+	case format.CreateTrigger, format.CreateRule:
 		c.hooks[hook{p.Kind(), string(d.Name), d.Table}] = Fold(d.Function)
-	case createPolicy, alterPolicy:
-		c.hooks[hook{createPolicy, "", d.Table}] = ""
+	case format.CreatePolicy, format.AlterPolicy:
+		c.hooks[hook{format.CreatePolicy, "", d.Table}] = ""
 		c.note(Fold(d.Table), string(p.Text()))
-	case createDomain, alterDomain:
+	case format.CreateDomain, format.AlterDomain:
 		c.note(object, string(p.Text()))
-	case createCast:
+	case format.CreateCast:
 		c.note(Fold(d.Target), string(p.Text()))
 	}
 }

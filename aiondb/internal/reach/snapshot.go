@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
 
 // Level is how far a write reaches. Each level includes those before it.
@@ -145,9 +147,9 @@ func (c *Catalog) describeTables(s *Snapshot) {
 	}
 	for h, function := range c.hooks {
 		s.change(h.table, func(t *Table) {
-			if t.Checked = true; h.kind == createTrigger && c.functions[function] {
+			if t.Checked = true; h.kind == format.CreateTrigger && c.functions[function] {
 				t.Always, t.AnyKey = max(t.Always, s.levels[function]), true
-			} else if h.kind != createPolicy {
+			} else if h.kind != format.CreatePolicy {
 				t.Always = max(t.Always, AnyTable)
 			}
 		})

@@ -1,0 +1,131 @@
+package aiontest
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgproto3"
+)
+
+// exchange sends messages, and checks the types of the next answers. That of an error is followed by its SQLSTATE.
+func (c *Client) exchange(want string, messages ...pgproto3.FrontendMessage) {
+	c.t.Helper()
+	for _, message := range messages {
+		c.Frontend().Send(message)
+	}
+	_ = c.Frontend().Flush() // the next read reports an error
+	for got := ""; got != want; {
+		message, err := c.ReceiveMessage(c.t.Context())
+		if err != nil {
+			c.t.Fatalf("after %q: %v", got, err)
+		}
+		encoded, _ := message.Encode(nil)
+		got += string(encoded[:1])
+		if e, failed := message.(*pgproto3.ErrorResponse); failed {
+			got += e.Code
+		}
+		if !strings.HasPrefix(want, got) {
+			c.t.Fatalf("got %s, want %s: %+v", got, want, message)
+		}
+	}
+}
+
+func (c *Client) fails(state, sql string) {
+	c.t.Helper()
+	_, err := c.Try(sql)
+	if e, ok := errors.AsType[*pgconn.PgError](err); !ok || e.Code != state {
+		c.t.Errorf("%s: %v, want %s", sql, err, state)
+	}
+}
+
+type (
+	parse   = pgproto3.Parse
+	bind    = pgproto3.Bind
+	execute = pgproto3.Execute
+	syncing = pgproto3.Sync
+)
+
+const handlingBlock = "DO $$ BEGIN INSERT INTO t VALUES (2); EXCEPTION WHEN others THEN NULL; END $$"
+
+// turnCases each begin with an empty table t, and end with the keys 1 and 2 in it.
+var turnCases = map[string]func(a, b *Client){
+	"an open transaction": func(a, b *Client) {
+		a.Do("BEGIN", "INSERT INTO t VALUES (1)")
+		b.Do("INSERT INTO t VALUES (2)")
+		a.Do("COMMIT")
+	},
+	"a prepared transaction": func(a, b *Client) {
+		a.Do("BEGIN", "INSERT INTO t VALUES (1)", "PREPARE TRANSACTION 'p'")
+		b.Do("INSERT INTO t VALUES (2)", "COMMIT PREPARED 'p'")
+	},
+	"a chain": func(a, b *Client) {
+		a.Do("BEGIN; COMMIT AND CHAIN; INSERT INTO t VALUES (1)")
+		b.Do("INSERT INTO t VALUES (2)")
+		a.Do("COMMIT AND CHAIN", "INSERT INTO t VALUES (3)", "ROLLBACK")
+	},
+	"a script": func(a, _ *Client) {
+		a.Do("INSERT INTO t VALUES (1) RETURNING k; INSERT INTO t VALUES (2)")
+		a.fails("23505", "INSERT INTO t VALUES (3); INSERT INTO t VALUES (1)")
+	},
+	"one key twice in a statement": func(a, _ *Client) {
+		a.Do("INSERT INTO t VALUES (1), (2)")
+		a.fails("23505", "INSERT INTO t VALUES (3), (3)")
+	},
+	"the unnamed statement": func(a, b *Client) {
+		a.Do("BEGIN", "INSERT INTO t VALUES (9)")
+		with := func(k string) *bind { return &bind{Parameters: [][]byte{[]byte(k)}} }
+		b.exchange("12C2E23505Z", &parse{Query: "INSERT INTO t VALUES ($1)"}, with("1"), &execute{}, with("1"), &execute{},
+			with("3"), &execute{}, &syncing{})
+		b.exchange("2CZ", with("2"), &execute{}, &syncing{})
+		a.Do("ROLLBACK")
+	},
+	"rows in batches": func(a, _ *Client) {
+		a.exchange("12Ds", &parse{Query: "INSERT INTO t SELECT g FROM generate_series(1, 2) g RETURNING k"}, &bind{},
+			&execute{MaxRows: 1}, &pgproto3.Flush{})
+		a.exchange("DCZ", &execute{}, &syncing{})
+	},
+	"a slow COPY": func(a, b *Client) {
+		a.exchange("12G", &parse{Query: "COPY t FROM STDIN"}, &bind{}, &execute{}, &syncing{})
+		b.Do("INSERT INTO t VALUES (2)")
+		a.exchange("CZ", &pgproto3.CopyData{Data: []byte("1\n")}, &pgproto3.CopyDone{}, &syncing{})
+		a.exchange("G", &pgproto3.Query{String: "COPY t FROM STDIN"})
+		a.exchange("E57014Z", &pgproto3.CopyData{Data: []byte("3\n")}, &pgproto3.CopyFail{})
+	},
+	"a statement that waits for another session": func(a, b *Client) {
+		a.Do("BEGIN", "INSERT INTO t VALUES (1)", "LOCK TABLE t")
+		b.Do("SET lock_timeout = '30s'")
+		b.exchange("", &pgproto3.Query{String: "INSERT INTO t VALUES (2)"})
+		a.Do("SELECT pg_sleep(0.1)", "COMMIT")
+		b.exchange("CZ")
+	},
+	"a timeout and a cancel request": func(a, b *Client) {
+		a.Do("BEGIN", "INSERT INTO t VALUES (1)")
+		b.fails("40001", handlingBlock)
+		b.exchange("12", &parse{Query: handlingBlock}, &bind{}, &execute{}, &syncing{})
+		a.Do("SELECT pg_sleep(0.1)")
+		_ = b.CancelRequest(b.t.Context()) // the answer shows an error
+		b.exchange("E57014Z")
+		a.Do("COMMIT")
+		b.Do(handlingBlock, handlingBlock)
+	},
+}
+
+func TestTurnsOnTheRealServer(t *testing.T) {
+	needRealServer(t, false)
+	c := newCluster(t, false)
+	c.env = []string{"AIONDB_HA_CLUSTER_NODES=" + c.Node(1).Addr}
+	c.must(c.Start(1))
+	for name, run := range turnCases {
+		t.Run(name, func(t *testing.T) {
+			a, b := Connect(t, c.hosts()), Connect(t, c.hosts())
+			a.Do("DROP TABLE IF EXISTS t", "CREATE TABLE t (k INT PRIMARY KEY)")
+			if run(a, b); a.TxStatus() != 'I' || b.TxStatus() != 'I' {
+				t.Error("a transaction is open")
+			}
+			a.Want("SELECT k + 0 FROM t", "1", "2")
+			b.Want("SELECT k FROM t WHERE k = 1; SELECT k FROM t WHERE k = 2", "1", "2")
+		})
+	}
+}
