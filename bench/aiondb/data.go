@@ -24,8 +24,8 @@ type dataset struct {
 // rowData returns a table of rows with a primary key.
 func rowData(count int) dataset {
 	var fill strings.Builder
-	fill.WriteString("CREATE TABLE events (n INT); CREATE TABLE visits (n INT); CREATE TABLE orders (n INT PRIMARY KEY); " +
-		"CREATE TABLE bench (id INT PRIMARY KEY, n INT, filler TEXT)")
+	fill.WriteString("CREATE TABLE events (n INT); CREATE TABLE visits (n INT); " +
+		"CREATE TABLE orders (n INT PRIMARY KEY); CREATE TABLE bench (id INT PRIMARY KEY, n INT, filler TEXT)")
 	for id := 0; id < count; id += fillRows {
 		fmt.Fprintf(&fill, "; INSERT INTO bench SELECT g, 0, repeat('x', %d) FROM generate_series(%d, %d) g", rowBytes,
 			id, min(id+fillRows, count)-1)

@@ -73,7 +73,8 @@ func (s *session) receive() {
 }
 
 // hangUp closes the connection to the server. A session keeps its claims until the server has closed its side, because
-// the server finishes the statement that it runs. After the end of the gate, that wait ends with the server at the latest.
+// the server finishes the statement that it runs. After the end of the gate, that wait ends with the server at the
+// latest.
 func (s *session) hangUp(gateEnded <-chan struct{}) {
 	half, ok := s.server.(interface{ CloseWrite() error })
 	if !s.claims.Load() {

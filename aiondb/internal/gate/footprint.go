@@ -59,7 +59,8 @@ func setOf(words string) map[string]bool {
 
 var (
 	// sessionVerbs begin the statements that write nothing to the database.
-	sessionVerbs = setOf("set reset show listen unlisten notify fetch move close deallocate discard checkpoint backup lock")
+	sessionVerbs = setOf("set reset show listen unlisten notify fetch move close deallocate discard " +
+		"checkpoint backup lock")
 	// queryVerbs begin the statements of SQL and Cypher that only read, unless they have one of the writeWords.
 	queryVerbs = setOf("select with values table ( declare explain match optional return unwind")
 	writeWords = setOf("insert update delete merge create set remove into execute refresh")

@@ -38,7 +38,8 @@ func sampleCatalog() *reach.Catalog {
 		define(c, format.CreateFunction, fmt.Sprintf(`{"name":%q,"body":%q}`, name, body))
 	}
 	for table, function := range map[string]string{"fires": "relay", "stamped": "pure", "calmed": "put", "old": "put"} {
-		define(c, format.CreateTrigger, fmt.Sprintf(`{"name":"g","table_name":"public.%s","function_name":%q}`, table, function))
+		define(c, format.CreateTrigger, fmt.Sprintf(`{"name":"g","table_name":"public.%s","function_name":%q}`, table,
+			function))
 	}
 	define(c, format.DropTrigger, "g", "public.calmed")
 	defineTable(c, 8, "renamed", "", "")
@@ -67,7 +68,8 @@ func (f footprint) summary() string {
 func TestClassify(t *testing.T) {
 	catalog := sampleCatalog().Snapshot()
 	for want, texts := range map[string][]string{
-		"free": {"", "SELECT pure(k), put, 'insert' FROM shows FOR NO KEY UPDATE", "MATCH (a) RETURN a.set", "SHOW x; SET x = 1",
+		"free": {"", "SELECT pure(k), put, 'insert' FROM shows FOR NO KEY UPDATE", "MATCH (a) RETURN a.set",
+			"SHOW x; SET x = 1",
 			"EXPLAIN INSERT INTO t VALUES (1)", "COPY t TO STDOUT", "COPY (SELECT k FROM t) TO STDOUT", "CALL db.labels()",
 			"UPDATE t SET v = f(1, k) WHERE k = 1 RETURNING v, k", "DELETE FROM t", "SELECT pg_sleep(9)", "CHECKPOINT"},
 		"append heap":   {"INSERT INTO heap VALUES (1), (2)"},
@@ -88,8 +90,9 @@ func TestClassify(t *testing.T) {
 			"INSERT INTO shows VALUES (1)", "INSERT INTO unknown VALUES (1)", "SELECT * FROM calls", `SELECT "relay" ()`,
 			"WITH x AS (INSERT INTO t VALUES (1)) SELECT 1", "EXPLAIN ANALYZE INSERT INTO t VALUES (1)", "CREATE (:item)",
 			"MATCH (a) SET a.k = 1", "MERGE INTO t", "INSERT INTO t WITH x AS (DELETE FROM heap) SELECT 1"},
-		"wrapped definitions": {"ALTER TABLE t", "SELECT dynamic()", "CALL p()", "what is this", "DO $$ RAISE EXCEPTION 'x' $$"},
-		"alone definitions":   {"DO $$ BEGIN NULL; EXCEPTION WHEN others THEN NULL; END $$"},
+		"wrapped definitions": {"ALTER TABLE t", "SELECT dynamic()", "CALL p()", "what is this",
+			"DO $$ RAISE EXCEPTION 'x' $$"},
+		"alone definitions": {"DO $$ BEGIN NULL; EXCEPTION WHEN others THEN NULL; END $$"},
 	} {
 		for _, sql := range texts {
 			if got := classify(sql, catalog).summary(); got != want {

@@ -137,7 +137,9 @@ func cut(b []byte) (text string, rest []byte) {
 
 func (q *requests) pass(message []byte) error {
 	kind := message[0]
-	if q.skips = q.skips && kind != 'S' && kind != 'X'; q.skips {
+	if kind == 'S' || kind == 'X' {
+		q.skips = false
+	} else if q.skips {
 		return nil
 	}
 	switch kind {

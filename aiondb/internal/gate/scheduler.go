@@ -19,8 +19,8 @@ type owner struct {
 	prepared string
 }
 
-// Scheduler lets the sessions of one server wait for their turns. It lives as long as that server, because statements and
-// prepared transactions can outlast the Gate of an epoch.
+// Scheduler lets the sessions of one server wait for their turns. It lives as long as that server, because statements
+// and prepared transactions can outlast the Gate of an epoch.
 type Scheduler struct {
 	catalog  *reach.Catalog
 	defining atomic.Int64 // sessions whose definitions the server may have, and the catalog not yet

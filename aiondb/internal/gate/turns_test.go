@@ -105,7 +105,8 @@ func (s *scheduled) start(c *pgconn.PgConn, way string, statements ...string) fu
 		e, reported := errors.AsType[*pgconn.PgError](err)
 		if state == "" && (err != nil || len(results) != len(statements)) || state != "" && (!reported || e.Code != state) ||
 			c.TxStatus() != status {
-			s.t.Errorf("%q: %d results, %v, status %c; want %q and %c", statements, len(results), err, c.TxStatus(), state, status)
+			s.t.Errorf("%q: %d results, %v, status %c; want %q and %c", statements, len(results), err, c.TxStatus(), state,
+				status)
 		}
 		if state != "" && len(results) > 0 && results[0].CommandTag.Insert() {
 			s.t.Errorf("%q: a refused INSERT was completed", statements)

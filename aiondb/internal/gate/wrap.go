@@ -172,8 +172,8 @@ func (q *requests) own(kind byte, sql string) (failure []byte, err error) {
 	return failure, err
 }
 
-// exchange sends messages whose answers the client does not get, and returns their first ErrorResponse or nil. That of a
-// Close does not count: it may follow a commit.
+// exchange sends messages whose answers the client does not get, and returns their first ErrorResponse or nil. That of
+// a Close does not count: it may follow a commit.
 func (q *requests) exchange(messages ...[]byte) (failure []byte, err error) {
 	sent := make([]*request, len(messages))
 	for i, message := range messages {

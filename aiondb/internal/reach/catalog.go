@@ -102,7 +102,8 @@ func (c *Catalog) Apply(p format.Payload) {
 	}
 	switch p.Kind() { //nolint:exhaustive // other objects run no code
 	case format.DescribeTable, format.DescribeIndex, format.CreateFunction, format.CreateView, format.CreateTrigger,
-		format.CreateRule, format.CreatePolicy, format.AlterPolicy, format.CreateDomain, format.AlterDomain, format.CreateCast:
+		format.CreateRule, format.CreatePolicy, format.AlterPolicy, format.CreateDomain, format.AlterDomain,
+		format.CreateCast:
 		d := new(descriptor)
 		c.unread = json.Unmarshal(p.Text(), d) != nil || c.unread
 		c.define(p, d)

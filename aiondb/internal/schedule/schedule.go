@@ -145,7 +145,8 @@ func (s *Schedule[K]) Claim(owner K, mode Mode, scope Scope, now time.Time) {
 // Lock records, without a wait, that a transaction may lock tables that it does not write to.
 func (s *Schedule[K]) Lock(owner K, now time.Time) { s.extend(owner, Scope{}, true, now) }
 
-// Share gives a second owner what the transaction of the first has claimed. A prepared transaction outlives its session.
+// Share gives a second owner what the transaction of the first has claimed. A prepared transaction outlives its
+// session.
 func (s *Schedule[K]) Share(owner, second K) {
 	if t, open := s.open[owner]; open {
 		s.extend(second, t.scope, t.locks, t.since)

@@ -180,7 +180,9 @@ func (s *server) reserve(c *client, r row, serial bool) {
 
 func (s *server) commit(c *client) []func() {
 	var passed bool
-	return []func(){func() { passed = !s.conflicts(c.reserved...) && (c.revision == 0 || c.revision == s.revision) }, func() {
+	return []func(){func() {
+		passed = !s.conflicts(c.reserved...) && (c.revision == 0 || c.revision == s.revision)
+	}, func() {
 		if passed {
 			s.store(c.reserved...)
 			s.revision += min(c.revision, 1)

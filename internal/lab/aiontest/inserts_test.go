@@ -21,7 +21,8 @@ import (
 )
 
 var (
-	mixDuration    = flag.Duration("aiondb.inserts", 0, "how long TestConcurrentInserts runs in each form (default: one kill)")
+	mixDuration = flag.Duration("aiondb.inserts", 0,
+		"how long TestConcurrentInserts runs in each form (default: one kill)")
 	mixSeed        = flag.Uint64("aiondb.inserts-seed", 1, "the seed of its clients")
 	mixUnscheduled = flag.Bool("aiondb.unscheduled", false, "run it with the scheduler off, so that it fails")
 )
@@ -59,7 +60,8 @@ func TestConcurrentInserts(t *testing.T) {
 			})
 		}
 		if faults := m.faults(); len(faults) > 0 {
-			c.t.Errorf("%d faults with the seed %d:\n%s", len(faults), *mixSeed, strings.Join(faults[:min(20, len(faults))], "\n"))
+			c.t.Errorf("%d faults with the seed %d:\n%s", len(faults), *mixSeed, strings.Join(faults[:min(20, len(faults))],
+				"\n"))
 		}
 		m.checkCoverage()
 	})
@@ -180,7 +182,8 @@ func (m *mix) faults() (faults []string) {
 			case n > 1, n == 0 && row.verdict == acknowledged, n == 1 && row.verdict == refused:
 				add("a scan finds %d of %+v: %v", n, row, row.err)
 			case n == 1 && table != "heap":
-				if found := c.Do(fmt.Sprintf("SELECT k, w FROM %s WHERE k = %d", table, row.k)); !slices.Equal(found, []string{text}) {
+				found := c.Do(fmt.Sprintf("SELECT k, w FROM %s WHERE k = %d", table, row.k))
+				if !slices.Equal(found, []string{text}) {
 					add("the key of %+v finds %q", row, found)
 				}
 			}

@@ -32,7 +32,8 @@ var mixSetup = []string{
 	"CREATE VIEW window_on_keyed AS SELECT k, w FROM keyed",
 }
 
-// insertion is a way to insert. In its statements, @ is the table, and {k1}, {w1}, {k2} and {w2} are the values of two rows.
+// insertion is a way to insert. In its statements, @ is the table, and {k1}, {w1}, {k2} and {w2} are the values of two
+// rows.
 type insertion struct {
 	name       string
 	statements []string
@@ -52,7 +53,8 @@ var insertions = []insertion{
 	{name: "returning", statements: []string{insertFirst + " RETURNING k"}, basic: true},
 	{name: "transaction", statements: []string{"BEGIN", insertFirst, insertSecond, "COMMIT"}, basic: true},
 	{name: "two statements", statements: []string{insertFirst + " RETURNING k", insertSecond}, apart: true},
-	{name: "savepoint", statements: []string{"BEGIN", insertFirst, "SAVEPOINT s", "INSERT INTO @ (k, w) VALUES (-{w1}, {w1})",
+	{name: "savepoint", statements: []string{"BEGIN", insertFirst, "SAVEPOINT s",
+		"INSERT INTO @ (k, w) VALUES (-{w1}, {w1})",
 		"ROLLBACK TO s", "COMMIT"}},
 	{name: "repeatable read", statements: []string{"BEGIN ISOLATION LEVEL REPEATABLE READ", insertFirst, "COMMIT"}},
 	{name: "new key", statements: []string{"BEGIN", "INSERT INTO @ (k, w) VALUES (-{w1}, {w1})",
@@ -132,7 +134,8 @@ func (m *mixer) insert(ctx context.Context, conn *pgconn.PgConn) {
 	}
 	completed, err := sendUntilError(ctx, conn, by, statements)
 	for i, row := range rows {
-		at := slices.IndexFunc(f.statements, func(sql string) bool { return strings.Contains(sql, fmt.Sprintf("{w%d}", i+1)) })
+		number := fmt.Sprintf("{w%d}", i+1)
+		at := slices.IndexFunc(f.statements, func(sql string) bool { return strings.Contains(sql, number) })
 		_, reported := errors.AsType[*pgconn.PgError](err)
 		switch row.verdict, row.err = unknown, err; {
 		case at < 0:
@@ -150,7 +153,7 @@ func (m *mixer) insert(ctx context.Context, conn *pgconn.PgConn) {
 }
 
 // sendUntilError returns how many statements were completed.
-func sendUntilError(ctx context.Context, conn *pgconn.PgConn, by transport, statements []string) (completed int, err error) {
+func sendUntilError(ctx context.Context, conn *pgconn.PgConn, by transport, statements []string) (_ int, err error) {
 	if by == oneByOne || by == extended {
 		for i, sql := range statements {
 			if by == oneByOne {

@@ -53,7 +53,8 @@ func (s *store) catalogRecords(changes entries) (records []aionfiles.Record) {
 		}
 	}
 	for table, columns := range changes.under("table ") {
-		records = append(records, describe(table, columns, changes["sequence "+table] != nil || s.catalog["sequence "+table] != nil))
+		records = append(records, describe(table, columns, changes["sequence "+table] != nil ||
+			s.catalog["sequence "+table] != nil))
 	}
 	text, _ := json.Marshal(changes) // cannot fail
 	return append(records, aionfiles.Record{Kind: aionfiles.Comment, Data: text})
