@@ -35,8 +35,8 @@ func (n *Node) memberOptions(ctx context.Context, o MemberOptions) core.MemberOp
 // The node gets its vote when its log and its database have caught up.
 //
 // The error is a *fsm.RefusedError if the new voters would have no quorum. It is one too if they
-// would have none without one more of them, unless o accepts that. That also holds for
-// RemoveMember and ReplaceNode. Changes are carried out one after the other.
+// would have none without one more of them, unless o accepts that, or a node with data comes while a voter is
+// down. That also holds for RemoveMember and ReplaceNode. Changes are carried out one after the other.
 func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (protocol.NodeID, error) {
 	if err := n.Err(); err != nil {
 		return protocol.NoNode, err

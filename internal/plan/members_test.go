@@ -166,6 +166,9 @@ func (c club) command(m Members, n int, verb string) club {
 	for _, spare := range []int{1, 0} {
 		o.AcceptRisk = spare == 0
 		err = m.CheckQuorum(o, change, silent.ids())
+		if !o.Removes && !o.Witness && setOf(seated)&silent != 0 { // it comes for a voter that is down
+			spare = 0
+		}
 		to.never((err == nil) != (writable && 2*(running.len()-spare) > voters.len()),
 			"an order endangers the quorum, or a safe one is refused")
 		early := o.Removes && voters&open != 0 && 2*(running.len()-spare) <= voters.len()

@@ -95,6 +95,8 @@ func (m Members) CheckQuorum(o Order, c fsm.MemberChange, silent []protocol.Node
 		witnesses = append(witnesses, c.NodeID)
 	}
 	answer, withData := len(without(voters, silent...)), len(without(voters, witnesses...))
+	// A voter is down, and a node with data comes to take its place: the cluster could lose no other one before either.
+	repairs := !removal && c.NodeID != protocol.NoNode && !o.Witness && len(without(silent, newcomers...)) > 0
 	switch needed := majority(voters); {
 	case len(voters) > MaxVoters:
 		return fmt.Errorf("the cluster would have %d voters, and at most %d are possible: add a node without a vote",
@@ -110,7 +112,7 @@ func (m Members) CheckQuorum(o Order, c fsm.MemberChange, silent []protocol.Node
 	case withData < needed:
 		return fmt.Errorf("no write could reach a quorum: %d of the %d voters (nodes %s) would have data, and %d are needed",
 			withData, len(voters), protocol.ListNodes(voters), needed)
-	case answer == needed && !o.AcceptRisk:
+	case answer == needed && !o.AcceptRisk && !repairs:
 		return fmt.Errorf("afterwards, the loss of one more node would stop all writes: %d of the %d voters (nodes %s) "+
 			"would answer, and %d are needed. To accept that, repeat the command with --yes",
 			answer, len(voters), protocol.ListNodes(voters), needed)

@@ -102,22 +102,21 @@ func TestAddAndRemoveNode(t *testing.T) {
 }
 
 // A change after which no quorum would answer is refused. One after which each voter is needed has
-// to be confirmed.
+// to be confirmed, unless it adds a node for one that is down.
 func TestChangesThatRiskTheQuorum(t *testing.T) {
 	withSpare(t, func(t *testing.T, s *testCluster, first *process) {
 		others := slices.DeleteFunc([]protocol.NodeID{1, 2, 3}, func(id protocol.NodeID) bool { return id == first.id })
 		refused(t, first.Members.Remove(t.Context(), others[0], core.MemberOptions{}), "2 of the 2 voters (nodes ")
 		s.crash(others[1])
 		refused(t, first.Members.Remove(t.Context(), others[0], core.MemberOptions{AcceptRisk: true}), "lose its quorum")
-		refused(t, first.Members.Add(t.Context(), 4, core.MemberOptions{}), "--yes")
 		refused(t, first.Members.Remove(t.Context(), 9, core.MemberOptions{}), "no node 9")
-		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{AcceptRisk: true}); err != nil {
+		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		s.awaitVoters(1, 2, 3, 4)
 		done := make(chan error, 1)
 		go func() {
-			done <- s.primaryAfter(0, time.Second).Members.Remove(t.Context(), others[1], core.MemberOptions{AcceptRisk: true})
+			done <- s.primaryAfter(0, time.Second).Members.Remove(t.Context(), others[1], core.MemberOptions{})
 		}()
 		s.await("the dead node to be removed", func() bool { return len(s.voters()) == 3 })
 		if err := <-done; err != nil {
