@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -41,6 +42,9 @@ type order struct {
 
 // obey is start for an operator.
 func (h *Handovers) obey(ctx context.Context, to protocol.NodeID) error {
+	if err := h.mayStart(ops.Switchover); err != nil {
+		return err
+	}
 	s, before := h.driver.Status(), h.ordered.load()
 	if s.Role != protocol.RolePrimary {
 		return h.start(ctx, to)

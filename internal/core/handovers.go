@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -33,6 +34,12 @@ func (h *Handovers) Switchover(ctx context.Context, to protocol.NodeID) error {
 		// The driver keeps up to a quarter of the time for the switch.
 		ctx, cancel = context.WithTimeout(ctx, h.distance().Work()+drain+drain/3)
 		defer cancel()
+	}
+	if h.mayStart(ops.Switchover) != nil { // the leader asks too, but its refusal would arrive as a plain error
+		_, err := h.leader.latest(ctx)
+		if err = cmp.Or(err, h.mayStart(ops.Switchover)); err != nil {
+			return err
+		}
 	}
 	return h.leader.do(ctx, request{
 		what: "switchover",

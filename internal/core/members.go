@@ -16,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -52,8 +53,13 @@ type Members struct {
 
 func (m *Members) planner() plan.Members {
 	s := m.state() // before Raft's configuration, which is then at least as new as the changes
-	p := plan.Members{Changes: s.MemberChanges(), Move: s.Move(), View: m.view(),
-		LastFounder: protocol.NodeID(len(m.cfg.Nodes))}
+	p := storedMembers(s, m.view())
+	p.LastFounder = protocol.NodeID(len(m.cfg.Nodes))
+	return p
+}
+
+func storedMembers(s *fsm.State, v plan.View) plan.Members {
+	p := plan.Members{Changes: s.MemberChanges(), Move: s.Move(), View: v}
 	p.Rules = consensus.Rules(s) // without the nodes that a move retires, because the planner decides those
 	for _, member := range s.Members() {
 		p.Registered = append(p.Registered, member.NodeID)
@@ -137,6 +143,9 @@ func (m *Members) order(ctx context.Context, o plan.Order) error {
 	p := m.planner()
 	c, due, err := p.Accept(o)
 	if due {
+		if err := m.mayStart(ops.Members); err != nil {
+			return err
+		}
 		_, seated, newcomers := p.After(c)
 		err = p.CheckQuorum(o, c, slices.Concat(m.silent(ctx, seated, m.driver.Heartbeat()),
 			m.silent(ctx, newcomers, protocol.ForwardRequest{Kind: protocol.ForwardIntroduce})))
@@ -192,6 +201,9 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 	ctx, cancel := m.bounded(m.life)
 	defer cancel()
 	p, id, address := m.planner(), consensus.ServerID(c.NodeID), raft.ServerAddress(c.Address)
+	if err := m.operations().Step(p.Operation(c).Kind); err != nil {
+		return err
+	}
 	for e.Reached = m.raft.Reached(c.NodeID); ; {
 		switch step, wait := p.Next(c, e); step {
 		case plan.AskVoters:

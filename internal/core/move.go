@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -43,8 +44,8 @@ func (m *Members) orderMove(ctx context.Context, p plan.Members, voters []protoc
 	} else if !due {
 		return nil
 	}
-	if !lastUpgrade(m.state()).Ended() {
-		return refuse("an upgrade of the database is under way: `aiondb-ha postgres upgrade` shows it")
+	if err := m.mayStart(ops.Move); err != nil {
+		return err
 	}
 	if id := m.ignoresMoves(p); id != protocol.NoNode {
 		return refuse("node %s may not know the command: start it, and upgrade it if its version is older", id)
@@ -98,12 +99,12 @@ func (m *Members) advanceMove() error {
 		return nil
 	}
 	p := m.planner()
-	switch {
+	switch held := m.operations().Step(ops.Move); {
 	case !p.Primary:
 		m.moveStep.store("")
 		return nil
-	case !lastUpgrade(m.state()).Ended(): // both were ordered in the same moment
-		m.moveStep.store("the move waits for the end of the upgrade of the database")
+	case held != nil: // both were ordered in the same moment
+		m.moveStep.store(held.Error())
 		return nil
 	case !slices.Equal(m.driver.ConfirmedVoters(), p.Voters):
 		if m.moveStep.store(""); m.aim.epoch != p.Epoch { // otherwise the epoch is about to end

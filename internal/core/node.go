@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -98,8 +99,7 @@ func Construct(cfg Config) *Parts {
 	n.Timing = &Timekeeper{env: e, proposer: n.proposer, handovers: n.Handovers, reports: n.Reports, disk: n.Disk,
 		changes: make(chan func(context.Context))}
 	n.Members = &Members{env: e, roster: n.Roster, proposer: n.proposer, timing: n.Timing}
-	n.Upgrades = &Upgrades{env: e, proposer: n.proposer, roster: n.Roster, reports: n.Reports, members: n.Members,
-		handovers: n.Handovers}
+	n.Upgrades = &Upgrades{env: e, proposer: n.proposer, roster: n.Roster, reports: n.Reports, handovers: n.Handovers}
 	n.Upgrades.db, _ = cfg.Database.(upgrade.Engine)
 	n.Replicas = &Replicas{env: e, roster: n.Roster, ledger: n.ledger}
 	n.Recoverer = &Recoverer{env: e, ledger: n.ledger, roster: n.Roster, proposer: n.proposer, upgrades: n.Upgrades}
@@ -168,6 +168,9 @@ func (p *Parts) Connect() (*Node, error) {
 	})
 	if db, keeps := n.env.cfg.Database.(failover.LogKeeper); keeps { // last, because the database may ask at once
 		db.KeepLogFor(n.Replicas.needs)
+	}
+	if db, asks := n.env.cfg.Database.(ops.Engine); asks {
+		db.UseOperations(n.env.operations)
 	}
 	return n, nil
 }

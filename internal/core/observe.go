@@ -22,7 +22,7 @@ func (n *Node) Observe(s *findings.Snapshot) {
 	if committed, there, adopted := n.Timing.Committed(); there {
 		s.Timeouts.Committed, s.Timeouts.Adopted = &committed, adopted
 	}
-	s.Permit, s.Waiting = n.Orders.PendingPermit(), n.Waiting()
+	s.Permit, s.Waiting, s.Running = n.Orders.PendingPermit(), n.Waiting(), n.env.operations()
 	s.Noted = slices.Concat(s.Noted,
 		findings.Each(findings.TimeoutTooShort, protocol.NoNode, n.Timing.Warning()),
 		findings.Each(findings.RaftLogUnwritable, local, n.Disk.Full()),

@@ -300,6 +300,7 @@ func (r *Reports) heard() (nodes []protocol.NodeID) {
 func (r *Reports) Describe(t *succession.Table) {
 	t.CheckTimeout = r.times.Load().Heartbeat
 	t.Between, t.Firm, t.Distance = r.Distances().Between, r.cfg.Meter.Firm(), r.distanceOf(t.Quorum)
+	t.Running = r.operations()
 	history := r.state().History()
 	if t.Promoting {
 		t.Backlog = r.backlog(r.Condition())

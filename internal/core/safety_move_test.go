@@ -55,7 +55,7 @@ func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 		move.Done = false // as if both were ordered in the same moment
 		r.commit(fsm.MoveCommand(move))
 		r.must(r.primary.Members.advanceMove())
-		if step := r.primary.Members.moveStep.load(); !strings.Contains(step, "the end of the upgrade") {
+		if step := r.primary.Members.moveStep.load(); !strings.Contains(step, "waits while an upgrade") {
 			t.Errorf("the move goes on with the step %q", step)
 		}
 	})

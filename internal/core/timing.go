@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -265,7 +266,10 @@ func (k *Timekeeper) uses(own *times) bool {
 
 // take carries out a step that was planned with this node's timing and the revision of the committed one.
 func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) error {
-	switch {
+	endsEpoch := step.Do == plan.HandOver || step.Do == plan.Adopt && step.Node == k.cfg.Local && !k.uses(own)
+	switch held := k.operations().Step(ops.Timing); {
+	case endsEpoch && held != nil && k.leased(k.driver.Status().Epoch): // without a lease, the timing may be the cure
+		return held
 	case step.Do == plan.CommitSettings:
 		first := own.timing()
 		first.Mark = k.mark(cmp.Or(first.Reason, "the settings of the first primary"))
@@ -274,7 +278,7 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 		return k.commit(*own.reset, revision)
 	case step.Do == plan.HandOver:
 		return k.handovers.start(k.life, step.Node)
-	case step.Node == k.cfg.Local && !k.uses(own):
+	case endsEpoch:
 		return k.handovers.interrupt(k.life, "a change of the timing", func(ctx context.Context) error {
 			return k.adopt(ctx, revision)
 		})

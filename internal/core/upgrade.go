@@ -12,6 +12,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -28,6 +29,14 @@ const (
 func lastUpgrade(s *fsm.State) upgrade.Order {
 	o, _ := readFact[upgrade.Order](s, upgradeKey)
 	return o
+}
+
+// upgradeKind returns the operation that an order is, or that its remaining tasks belong to.
+func upgradeKind(o upgrade.Order) ops.Kind {
+	if o.Replaces() {
+		return ops.Switched
+	}
+	return ops.Upgrade
 }
 
 // heldByUpgrade returns an error if no node may become primary in a state.
@@ -47,7 +56,6 @@ type Upgrades struct {
 	roster    *Roster
 	reports   *Reports
 	handovers *Handovers
-	members   *Members
 	db        upgrade.Engine // nil: the database cannot be upgraded
 
 	last   shared[*upgradeJob] // for halt
@@ -81,16 +89,14 @@ func (u *Upgrades) Begin(ctx context.Context, r upgrade.Request) (upgrade.Order,
 	return u.order(ctx, func(s *fsm.State) (upgrade.Order, error) {
 		v := u.view(s, 0)
 		o, err := v.Accept(r)
-		switch older, pending := u.roster.lacksCommand(upgradeGate), u.members.Pending(); {
+		switch older := u.roster.lacksCommand(upgradeGate); {
 		case u.db == nil:
 			return o, errors.New("this node has no database that it can upgrade: ask a node that runs PostgreSQL")
 		case err != nil || o.ID == v.ID:
 		case older != protocol.NoNode:
 			return o, fmt.Errorf("node %s may not know this order: start it, and upgrade its aiondb-ha if that is older", older)
-		case s.Move().Pending():
-			return o, errors.New("the cluster moves to other nodes: try again when `aiondb-ha status` shows no move")
-		case len(pending) > 0:
-			return o, fmt.Errorf("the members are changing, so try again later: %s", pending[0].Text)
+		default:
+			err = u.operationsIn(s).Start(ops.Upgrade)
 		}
 		return o, err
 	})
@@ -216,7 +222,7 @@ func (u *Upgrades) round() (rests bool, _ error) {
 		return false, u.tend(s, v)
 	case task == "":
 		return v.Ended(), nil
-	case time.Now().After(u.retryAt) && !u.pledged():
+	case time.Now().After(u.retryAt) && u.operationsIn(s).Step(upgradeKind(v.Order)) == nil:
 		u.start(task, v.Order)
 	}
 	return false, nil

@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -21,8 +22,8 @@ func (s Snapshot) restartRisk() (risk string, of protocol.NodeID) {
 		return fmt.Sprintf("node %s cannot use its new secrets or certificates, and would not start", s.NodeID),
 			protocol.NoNode // the others have probably got the same files
 	}
-	if s.Move != nil {
-		return "the voters change, until the move is done", protocol.NoNode
+	if holder, held := s.Running.Holder(ops.NodeRestart); held {
+		return holder.String(), protocol.NoNode
 	}
 	t := succession.Table{Local: s.NodeID, Primary: s.Primary, Paused: s.Rules.Pause != nil,
 		Nodes: map[protocol.NodeID]succession.Node{}, Pinned: !s.Timing.Automatic,

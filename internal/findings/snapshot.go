@@ -7,6 +7,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -23,6 +24,7 @@ type Snapshot struct {
 	NonVoters  []Replica
 	Timeouts   Timeouts
 	Permit     *fsm.Permit // that no promotion has used yet
+	Running    ops.Running
 	// Noted has what the parts of the node and its embedder have found themselves.
 	Noted []Finding
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -23,6 +24,9 @@ func (s Snapshot) timing() (all []Finding) {
 	t := s.Timeouts
 	if c := t.Committed; c != nil && !t.Adopted && !c.Gentle && t.Used != t.Latest { // a reset is newer than c
 		why := "the primary changes one node after the other"
+		if held := s.Running.Step(ops.Timing); held != nil {
+			why = held.Error()
+		}
 		all = Each(TimingPending, s.NodeID,
 			fmt.Sprintf("this node still uses a health check timeout of %v instead of %v: %s", t.Used, c.CheckTimeout, why))
 	}

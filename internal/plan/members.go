@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -116,4 +117,24 @@ func (m Members) unlist(id protocol.NodeID, answers Positions) (MemberStep, erro
 			"answer, and %d are needed", id, len(up), len(others), protocol.ListNodes(others), majority(others))
 	}
 	return Unlist, nil
+}
+
+// Operation returns an unfinished change as an operation. Until its node is listed, a step may store the change again,
+// which would overrule a move.
+func (m Members) Operation(c fsm.MemberChange) ops.Operation {
+	if c.Identity == "" || !c.Removed || !slices.Contains(m.Listed, c.NodeID) {
+		return ops.Operation{Kind: ops.Members, Node: c.NodeID}
+	}
+	return ops.Operation{Kind: ops.Vote, Node: c.NodeID}
+}
+
+// Running returns the pending move and the unfinished changes as operations.
+func (m Members) Running() (all ops.Running) {
+	if m.Move.Pending() {
+		all = append(all, ops.Operation{Kind: ops.Move})
+	}
+	for _, c := range m.Unfinished() {
+		all = append(all, m.Operation(c))
+	}
+	return all
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -111,11 +112,8 @@ func (m Members) AcceptMove(o MoveOrder) (move fsm.Move, due bool, err error) {
 	if len(voters) == 0 {
 		return move, false, errors.New("name the nodes that are to vote")
 	}
-	for _, c := range m.Unfinished() { // its next step would store it again, and overrule the move
-		if c.Identity == "" || !c.Removed || !slices.Contains(m.Listed, c.NodeID) {
-			return move, false, fmt.Errorf("node %s is being added, replaced or removed: `aiondb-ha status` shows what that "+
-				"waits for. Repeat the command then", c.NodeID)
-		}
+	if err := m.Running().Start(ops.Move); err != nil {
+		return move, false, err
 	}
 	if strangers := without(voters, m.Listed...); len(strangers) > 0 {
 		return move, false, fmt.Errorf("there is no node %s: `aiondb-ha nodes` lists them, and `aiondb-ha node add "+

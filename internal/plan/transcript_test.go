@@ -16,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -195,6 +196,9 @@ func (p *player) table(v View) succession.Table {
 		Backlog: text(p.is("backlog"), "it replays"), Recovery: text(p.is("recovers"), "it recovers")}
 	t.Between, t.Firm, t.Distance = p.trips("trips").Between, p.trips("firm")[1], p.distance()
 	t.Chosen, t.Upgrading, t.Pinned = p.is("chosen"), p.is("upgrading"), p.is("pinned")
+	if kind := p.facts["running"]; kind != "" {
+		t.Running = ops.Running{{Kind: ops.Kind(kind)}}
+	}
 	if v.Primary {
 		t.Primary = 1
 	}

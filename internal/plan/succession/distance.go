@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -179,13 +180,15 @@ func (t Table) Detour() string {
 		return ""
 	}
 	stays := fmt.Sprintf("If node %d does not hand over within a minute, and no load fills its links, run", t.Local)
-	switch {
+	switch holder, held := t.Running.Holder(ops.Handover); {
 	case t.Nodes[to].Priority < t.Nodes[t.Local].Priority:
 		return fmt.Sprintf("%s. Node %d stays for its priority", t.gain(to), t.Local)
 	case t.Chosen:
 		stays = fmt.Sprintf("Node %d stays, because an operator has chosen it. To go back, run", t.Local)
 	case t.Paused:
 		stays = fmt.Sprintf("Node %d stays while failover is paused. To move it, run", t.Local)
+	case held:
+		return fmt.Sprintf("%s. Node %d stays while %v", t.gain(to), t.Local, holder)
 	}
 	return fmt.Sprintf("%s. %s `aiondb-ha switchover --to %d`", t.gain(to), stays, to)
 }

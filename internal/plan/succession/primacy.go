@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -90,13 +91,14 @@ func (p *Planner) handover(t Table) Step {
 		p.before = streak{}
 	}
 	step, delay := p.better(t, only(t.Candidates(), func(id protocol.NodeID) bool {
-		return !t.Paused && t.ready(id) && t.keepsLease(id)
+		return !t.Paused && t.Running.Step(ops.Handover) == nil && t.ready(id) && t.keepsLease(id)
 	}))
 	preferred := step.To
 	due := p.preferred.lasts(t, preferred, delay)
 	rested := only(t.Candidates(), func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) })
 	switch ready := only(rested, t.ready); {
 	case t.Primary != t.Local || p.backsOff(t.Now, t.Local, Handover):
+	case t.Nodes[t.Local].Maintenance && t.Running.Step(ops.Switchover) != nil:
 	case t.Nodes[t.Local].Maintenance && len(rested) == len(t.Candidates()):
 		return Step{Do: Vacate}
 	case t.Nodes[t.Local].Maintenance && len(ready) > 0:

@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/election"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -20,6 +21,7 @@ type Table struct {
 	Primary  protocol.NodeID // NoNode if there is none
 	Epoch    protocol.Epoch
 	Paused   bool
+	Running  ops.Running          // nil for a driver without a core, which knows only of a pause
 	Quorum   protocol.WriteQuorum // what a write needs
 	Surveyed bool                 // nodes were asked for their positions
 
