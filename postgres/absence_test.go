@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fencing/leasefile"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
@@ -220,4 +221,26 @@ func TestReplicaThatCouldNotStartDoesNotRestartInAdvance(t *testing.T) {
 	if db.server.Current() != server {
 		t.Error("the server has stopped")
 	}
+}
+
+func TestRestartWaitsForAnUpgradeAndNotForADelay(t *testing.T) {
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	db := c.nodes[1]
+	c.untilRows(2, "1")
+	db.UseOperations(func() ops.Running { return ops.Running{{Kind: ops.Upgrade}} })
+	for _, err := range []error{db.restartServer(c.within()), db.follower.OrderCopy()} {
+		if err == nil || !strings.Contains(err.Error(), "an upgrade") {
+			t.Fatalf("an order during an upgrade ends with %v", err)
+		}
+	}
+	db.UseOperations(nil)
+	c.configure(2, "recovery_min_apply_delay = '1h'")
+	c.until("a commit that is delayed", func() error {
+		if c.must(1, "INSERT INTO t SELECT count(*) + 1 FROM t"); !db.follower.AwaitsDelay(t.Context()) {
+			return errors.New("the replay does not wait")
+		}
+		return nil
+	})
+	check(t, db.restartServer(c.within()))
+	check(t, awaitRestart(c.within(), db))
 }

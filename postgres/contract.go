@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -35,6 +36,13 @@ func (db *DB) UseRoundTrips(trips failover.RoundTrips) {
 func (db *DB) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LSN) {
 	db.role.Update(func(cur *role.Standing) { cur.KeptFor = replicas })
 }
+
+// UseOperations tells the engine what a restart or a new copy could disturb. Only the node calls it.
+func (db *DB) UseOperations(running func() ops.Running) {
+	db.role.Update(func(cur *role.Standing) { cur.Operations = running })
+}
+
+var _ ops.Engine = (*DB)(nil)
 
 // Fence implements failover.Database.
 func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {

@@ -201,13 +201,15 @@ func TestCopyTakesTheTurnAndContinuesItsProgram(t *testing.T) {
 	c.kill(3)
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
 	resume := c.suspend(1, "backend_type = 'checkpointer'") // a copy begins with a checkpoint
-	check(t, db.orderRecopy())
+	check(t, db.follower.OrderCopy())
 	c.until("the refusal", func() error {
 		if trouble := db.role.Look().Trouble; !strings.Contains(fmt.Sprint(trouble), decide.ErrNeeded.Error()) {
 			return fmt.Errorf("the trouble is %v", trouble)
 		}
 		return nil
 	})
+	db.server.Stop(process.FastShutdown, process.ShutdownLimit) // it also waits without a stream, and gets a new one
+	db.role.Wake.Ring()
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.reopen(3)
 	c.demote(3, 2, 1)

@@ -89,3 +89,15 @@ func TestCloseEndsOrphansBeforeItRemovesSlots(t *testing.T) {
 		t.Errorf("the slots %q outlive the node", slots)
 	}
 }
+
+func TestAddedNodesOutgrowTheWALSenders(t *testing.T) {
+	c := workingCluster(t, "")
+	set := map[string]string{"max_wal_senders": "10", "work_mem": "7MB"}
+	c.nodes[0].UseSettings(set)
+	c.untilAnswer(1, "SHOW work_mem", "7MB")
+	c.nodes[0].KeepLogFor(func() map[protocol.NodeID]protocol.LSN {
+		return map[protocol.NodeID]protocol.LSN{4: 0, 5: 0, 6: 0, 7: 0, 8: 0, 9: 0}
+	})
+	c.untilWarning(1, "postgres set max_wal_senders=11")
+	check(t, c.nodes[0].CheckSetting(c.within(), set, "work_mem", new("8MB")))
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -52,23 +53,6 @@ func Recopy(ctx context.Context, dir string) error {
 	return sendOrder(ctx, dir, protocol.NoNode, recopyOrder)
 }
 
-func (db *DB) orderRecopy() (err error) {
-	if reason := db.Contents().Foreign; reason != "" {
-		return errors.New(db.server.Keeps(reason, db.role.Look().Target.Named()))
-	}
-	defer db.role.Wake.Ring()
-	db.role.Update(func(cur *role.Standing) {
-		if cur.Primacy != nil {
-			err = errors.New("this node is primary: run aiondb-ha switchover first")
-		} else if !cur.Target.Named() {
-			err = errors.New("this node has no primary to copy from: see aiondb-ha status")
-		} else {
-			cur.Recopy = cur.Target.Epoch()
-		}
-	})
-	return err
-}
-
 func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order string) error {
 	conn, err := pgwire.Connect(ctx, filepath.Join(dir, process.RelayDir), orderPort, process.ReplicationRole, "postgres",
 		stream.OrderParameter, order, nodeParameter, node.String())
@@ -98,7 +82,7 @@ func (db *DB) serveOrders() {
 
 func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
 	if hello.Get(stream.OrderParameter) == recopyOrder {
-		return db.orderRecopy()
+		return db.follower.OrderCopy()
 	}
 	node, err := protocol.ParseNodeID(hello.Get(nodeParameter))
 	if err != nil {
@@ -167,12 +151,19 @@ func (db *DB) obey(order string) error {
 	if err := db.restartServer(ctx); err != nil {
 		return err
 	}
+	return awaitRestart(ctx, db)
+}
+
+// awaitRestart waits until the server works again.
+func awaitRestart(ctx context.Context, db *DB) error {
 	for started := time.Now(); ; {
 		now, fault := db.role.Look(), db.Condition().Fault
+		// PostgreSQL opens no stream before it has replayed the WAL that it has, which takes as long as the delay.
+		delayed := now.Primacy == nil && db.server.Ready() && db.follower.AwaitsDelay(ctx)
 		switch {
-		case !db.server.Ready() || now.Primacy == nil && !db.relay.Progress().Working:
+		case !db.server.Ready() || now.Primacy == nil && !delayed && !db.relay.Progress().Working:
 			started = time.Now()
-		case fault == "":
+		case fault == "" || delayed:
 			db.applier.Wake.Ring()
 			return db.configurer.FellBack.Look()
 		case time.Since(started) > db.server.Distances.To().Extend(pace.PatienceLong):
@@ -188,6 +179,9 @@ func (db *DB) obey(order string) error {
 }
 
 func (db *DB) restartServer(ctx context.Context) error {
+	if err := db.role.Look().Running().Start(ops.ServerRestart); err != nil {
+		return err
+	}
 	if p := db.role.Look().Primacy; p != nil {
 		return db.handover.Restart(ctx, p)
 	}

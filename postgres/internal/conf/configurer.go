@@ -75,10 +75,18 @@ func (c *Configurer) try(ctx context.Context, values Values, nodes int) error {
 	if err != nil {
 		return err
 	}
-	return Trial{Programs: in, Data: c.Home.Data(), Dir: c.Home.Path(trialDir),
-		// A copy takes two senders and a slot. The node has two sessions, and other nodes ask through a third.
-		Least: map[string]int{"max_wal_senders": nodes + 2, "max_replication_slots": nodes + 1,
-			"superuser_reserved_connections": 3, "max_connections": 10}}.Run(ctx, values)
+	// A value that the cluster has outgrown gets a warning. It must not block the other changes, such as its cure.
+	least, has := LeastFor(nodes), Read(c.Home.Data())
+	maps.DeleteFunc(least, func(name string, _ int) bool { return values[name] == has[name] })
+	// The node has two sessions, and other nodes ask through a third.
+	least["superuser_reserved_connections"], least["max_connections"] = 3, 10
+	return Trial{Programs: in, Data: c.Home.Data(), Dir: c.Home.Path(trialDir), Least: least}.Run(ctx, values)
+}
+
+// LeastFor returns the lowest values of the settings that grow with the number of nodes with data. A copy takes two
+// senders and a slot.
+func LeastFor(nodes int) map[string]int {
+	return map[string]int{"max_wal_senders": nodes + 2, "max_replication_slots": nodes + 1}
 }
 
 // Check returns why a change must not be committed. A nil value removes the name.

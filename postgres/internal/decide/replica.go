@@ -40,15 +40,16 @@ const (
 // ReplicaState is all that decides the next step of a replica.
 type ReplicaState struct {
 	// The data:
-	Usable    bool // there is a database that the cluster has used or adopted
-	Foreign   bool // following would destroy data that the cluster has not written
-	Rejoining bool // it was rewound or copied, and does not count yet
-	Complete  bool // the server has replayed enough WAL to make such data consistent
-	Rewound   bool // for that, it needs WAL of the primary that it was rewound to
-	Restored  bool // it is somebody's backup, and needs all WAL up to the primary's
-	Orphaned  bool // that primary has been replaced
-	Shared    bool // pg_rewind would delete other data beside its tablespaces or its WAL
-	Ordered   bool // an operator wants a new copy
+	Usable     bool // there is a database that the cluster has used or adopted
+	Foreign    bool // following would destroy data that the cluster has not written
+	Rejoining  bool // it was rewound or copied, and does not count yet
+	Complete   bool // the server has replayed enough WAL to make such data consistent
+	Rewound    bool // for that, it needs WAL of the primary that it was rewound to
+	Restored   bool // it is somebody's backup, and needs all WAL up to the primary's
+	Orphaned   bool // that primary has been replaced
+	Shared     bool // pg_rewind would delete other data beside its tablespaces or its WAL
+	Ordered    bool // an operator wants a new copy
+	Unreadable bool // the end of its WAL cannot be found
 
 	// The server:
 	Running  bool
@@ -78,7 +79,17 @@ type ReplicaState struct {
 }
 
 // Attempts counts what has not helped.
-type Attempts struct{ Crashes, Restarts, Rewinds int }
+type Attempts struct {
+	Crashes, Restarts, Rewinds int
+	FailedStart                bool // the last start has not even begun a server
+}
+
+// CopyNeedsTurn reports whether an ordered copy has to wait until commits can do without this replica. A broken stream
+// is no exception, because it may be back in a moment. Data that confirms no commit anyway is one.
+func CopyNeedsTurn(o ReplicaState) bool {
+	broken := o.Unreadable || o.Rejoining || o.Tried.FailedStart || o.Tried.Crashes >= MaxCrashes
+	return o.Ordered && o.Named && o.Usable && !o.Foreign && (o.Working || !broken)
+}
 
 // Replica returns the next step. Remedies escalate by progress: follow, restart, rewind, copy.
 func Replica(o ReplicaState) Step {

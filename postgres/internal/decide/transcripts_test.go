@@ -53,7 +53,7 @@ func TestDecisionsKeepData(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 0))
 	for range 100_000 {
 		o := ReplicaState{StuckBefore: random.IntN(4), Stalled: time.Duration(random.IntN(10)) * time.Second,
-			Tried:    Attempts{random.IntN(5), random.IntN(2), random.IntN(10)},
+			Tried:    Attempts{Crashes: random.IntN(5), Restarts: random.IntN(2), Rewinds: random.IntN(10)},
 			Progress: Progress{Fruitless: random.IntN(5)}}
 		for _, fact := range []*bool{&o.Usable, &o.Foreign, &o.Rejoining, &o.Complete, &o.Rewound, &o.Orphaned, &o.Running,
 			&o.Hangs, &o.Limited, &o.Delayed, &o.RenewDue, &o.Asking, &o.Open, &o.Working, &o.Named, &o.Established,

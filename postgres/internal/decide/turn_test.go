@@ -4,6 +4,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -86,6 +87,21 @@ func TestReadsOfAFormerPrimary(t *testing.T) {
 	} {
 		if c.change(); Withholds(o) != c.want {
 			t.Errorf("%s: want %t", c.event, c.want)
+		}
+	}
+}
+
+func TestOnlyBrokenDataIsCopiedOutOfTurn(t *testing.T) {
+	for waits, states := range map[bool][]ReplicaState{
+		true: {{Running: true, Stalled: time.Hour}, {Tried: Attempts{Crashes: 1}},
+			{Unreadable: true, Progress: Progress{Working: true}}},
+		false: {{Unreadable: true}, {Rejoining: true}, {Tried: Attempts{Crashes: MaxCrashes}},
+			{Tried: Attempts{FailedStart: true}}},
+	} {
+		for _, o := range states {
+			if o.Ordered, o.Named, o.Usable = true, true, true; CopyNeedsTurn(o) != waits {
+				t.Errorf("the copy should wait: %v; %+v", waits, o)
+			}
 		}
 	}
 }

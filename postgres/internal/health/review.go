@@ -146,6 +146,10 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 			warnings = append(warnings, fmt.Sprintf(c.warning, strings.Join(slices.Concat(rows...), ", ")))
 		}
 	}
+	outgrown, err := r.outgrown(ctx, now.DataNodes(r.Server.Node))
+	if warnings = append(warnings, outgrown...); err != nil {
+		return warnings, err
+	}
 	for _, name := range l.Raised() {
 		warnings = append(warnings, fmt.Sprintf("%s is %d instead of %s, because a primary had that much: when all "+
 			"nodes have the same value, restart them once more", name, l.Limits[name], l.Configured[name]))
@@ -171,6 +175,20 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 			"; a failover would change them, so configure the same on all nodes, or use `aiondb-ha postgres set`")
 	}
 	return warnings, nil
+}
+
+// outgrown warns of the settings that are too low for a number of nodes with data, as after nodes were added.
+func (r *Reviewer) outgrown(ctx context.Context, nodes int) (warnings []string, _ error) {
+	least := conf.LeastFor(nodes)
+	rows, err := r.Chores.Query(ctx, pace.Patience, "SELECT name, current_setting(name) FROM unnest('{"+
+		strings.Join(slices.Sorted(maps.Keys(least)), ",")+"}'::text[]) name")
+	for _, row := range rows {
+		if name, has := row[0], process.Number(row[1]); has < least[name] {
+			warnings = append(warnings, fmt.Sprintf("%s is %d, which is too low for %d nodes with data, so a stream or a copy "+
+				"can fail: run `aiondb-ha postgres set %[1]s=%[4]d`, and restart the servers", name, has, nodes, least[name]))
+		}
+	}
+	return warnings, err
 }
 
 // guardItem is the name in ownConfiguration that only a server with the guard has.

@@ -1,12 +1,14 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -32,6 +34,17 @@ func AskTurn(p *session.Peers, t role.Target, purpose decide.Purpose, unguided b
 		return nil
 	}
 	return err
+}
+
+// admitCopy returns why an ordered copy has to wait, or nil. The stream ends for the whole copy.
+func (f *Follower) admitCopy(r Round) error {
+	if !decide.CopyNeedsTurn(r.ReplicaState) {
+		return nil
+	}
+	if err := r.standing.Running().Step(ops.Recopy); err != nil {
+		return err
+	}
+	return AskTurn(f.Peers, r.standing.Target, decide.ToLeave(r.standing.Quorum), true)
 }
 
 // Restart stops the server for an operator, and lets the follower start it.
@@ -80,4 +93,32 @@ func (f *Follower) vacate(ctx context.Context, prepare func() error) (reopen fun
 		err = prepare()
 	}
 	return reopen, err
+}
+
+// OrderCopy notes that an operator wants a new copy of the primary's data, unless that is refused.
+func (f *Follower) OrderCopy() (err error) {
+	if reason := cmp.Or(f.Store.Look().Origin.Foreign, f.Role.Look().Foreign); reason != "" {
+		return errors.New(f.Server.Keeps(reason, f.Role.Look().Target.Named()))
+	}
+	if err := f.Role.Look().Running().Start(ops.Recopy); err != nil {
+		return err
+	}
+	defer f.Role.Wake.Ring()
+	f.Role.Update(func(cur *role.Standing) {
+		if cur.Primacy != nil {
+			err = errors.New("this node is primary: run aiondb-ha switchover first")
+		} else if !cur.Target.Named() {
+			err = errors.New("this node has no primary to copy from: see aiondb-ha status")
+		} else {
+			cur.Recopy = cur.Target.Epoch()
+		}
+	})
+	return err
+}
+
+// AwaitsDelay reports whether the replay waits for recovery_min_apply_delay. A server that does not answer does not.
+func (f *Follower) AwaitsDelay(ctx context.Context) bool {
+	rows, _ := f.Chores.Query(ctx, pace.Patience,
+		"SELECT pid FROM pg_stat_get_activity(NULL) WHERE wait_event = 'RecoveryApplyDelay'")
+	return len(rows) > 0
 }

@@ -125,10 +125,18 @@ func (f *Follower) TakeStep() (decide.Step, error) {
 	if err != nil {
 		return decide.Await, err
 	}
+	waits := f.admitCopy(r)
+	if waits != nil && r.Unreadable {
+		return decide.CopyAgain, waits
+	}
+	r.Ordered = r.Ordered && waits == nil // meanwhile it follows as ever, because commits may need it
 	next := decide.Replica(r.ReplicaState)
 	released := f.Tenure.Withhold(decide.ReadState{ReplicaState: r.ReplicaState}, r.end)
 	if err := errors.Join(f.act(next, r), released); err != nil && (!r.Named || r.standing.Target.Named()) {
 		return next, err
+	}
+	if waits != nil && next == decide.Rest && r.standing.Target.Named() {
+		return decide.CopyAgain, waits
 	}
 	return next, nil // or it has failed because there is another primary
 }
@@ -157,7 +165,8 @@ func (f *Follower) Observe() (r Round, err error) {
 	}
 	r.Progress = f.Relay.Progress()
 	if r.Usable && !r.Rejoining && held.Origin.Foreign == "" {
-		if err := f.observeWAL(&r, held.Origin); err != nil && !r.Ordered {
+		err := f.observeWAL(&r, held.Origin)
+		if r.Unreadable = err != nil; r.Unreadable && !r.Ordered {
 			return r, err
 		}
 	}

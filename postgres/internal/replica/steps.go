@@ -108,7 +108,8 @@ func (f *Follower) start(r Round, undelayed bool) (err error) {
 			return err
 		}
 	}
-	if err := f.Starter.Start(f.Role.Life, l); err != nil {
+	err = f.Starter.Start(f.Role.Life, l)
+	if f.tried.FailedStart = err != nil; err != nil {
 		return fmt.Errorf("start PostgreSQL: %w", err)
 	}
 	f.Server.Log.Info("started PostgreSQL as a replica")
@@ -133,11 +134,6 @@ func (f *Follower) continueReplay(r Round) {
 // replace rewinds or copies the data. It is the only place where this engine destroys any.
 func (f *Follower) replace(how decide.Step, r Round) error {
 	t, began := r.standing.Target, time.Now()
-	if r.Ordered && r.Working { // the stream ends for the whole copy
-		if err := AskTurn(f.Peers, t, decide.ToLeave(r.standing.Quorum), true); err != nil {
-			return err
-		}
-	}
 	_ = f.RepairRelay() // after an error, the source cannot be opened
 	source, err := f.Peers.OpenSource(t)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -63,7 +64,8 @@ type Standing struct {
 	Quorum   protocol.WriteQuorum // by which the server will count after its next start
 	Outdated time.Time            // when quorum changed
 
-	KeptFor func() map[protocol.NodeID]protocol.LSN // see Kept
+	KeptFor    func() map[protocol.NodeID]protocol.LSN // see Kept
+	Operations func() ops.Running                      // see Running
 
 	Primacy *Primacy       // nil: this node is a replica
 	Phase   Phase          // of primacy
@@ -137,6 +139,14 @@ func (now Standing) Kept() map[protocol.NodeID]protocol.LSN {
 		return nil
 	}
 	return now.KeptFor()
+}
+
+// Running returns the operations of the cluster. An engine without a node knows of none.
+func (now Standing) Running() ops.Running {
+	if now.Operations == nil {
+		return nil
+	}
+	return now.Operations()
 }
 
 // DataNodes counts the nodes with data that the node local knows of, with or without a vote. Each needs a WAL sender.
