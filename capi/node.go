@@ -42,7 +42,6 @@ import (
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/exporter"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/textinput"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -58,7 +57,7 @@ const (
 	// gcPercent makes the garbage collector run at half of the usual growth.
 	gcPercent = 50
 	// openTimeout limits aha_open. A start takes milliseconds, or the time to recover a long log.
-	openTimeout = 2 * pace.PatienceLong
+	openTimeout = time.Minute
 	// maxSettings limits the settings text, in bytes.
 	maxSettings = 1 << 20
 	// maxConfig limits the size of aha_config, in case the caller has not set it.

@@ -5,8 +5,6 @@ import (
 	"sort"
 	"sync"
 	"time"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -17,7 +15,7 @@ const (
 	UpdateOverhead = 256
 	// wakeInterval is the shortest time between two moments at which watchers wake. If there are many updates,
 	// they cost less that way. A single one wakes its watchers at once.
-	wakeInterval = pace.PollBusy / 4
+	wakeInterval = 5 * time.Millisecond
 	// feedLaps is how often idle watchers advance while the feed replaces all of its updates.
 	feedLaps = 8
 )

@@ -27,7 +27,7 @@ const (
 	// orderPort is part of the name of that socket.
 	orderPort = 3
 	// orderTimeout limits an order, the checkpoint of a restart included.
-	orderTimeout = 20 * pace.PatienceLong
+	orderTimeout = 10 * time.Minute
 
 	nodeParameter             = "aiondb_ha.node"
 	reloadOrder, restartOrder = "reload", "restart"

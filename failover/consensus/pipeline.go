@@ -5,13 +5,11 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // maxGather limits how long new entries wait for the answer to the previous ones. They gather meanwhile, so a
 // follower syncs once for many of them. With a longer round trip, several messages are in flight.
-const maxGather = pace.PollUrgent * 3 / 2
+const maxGather = 3 * time.Millisecond
 
 // openPipeline opens a pipeline that records its successes as AppendEntries does.
 func (r *replication) openPipeline(id raft.ServerID, target raft.ServerAddress) (raft.AppendPipeline, error) {

@@ -3,13 +3,12 @@ package consensus
 import (
 	"time"
 
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // silenceWindow is how long the longest silence of a leader is remembered at least, and half of
 // how long it is remembered at most.
-const silenceWindow = pace.MemoryLong / 2
+const silenceWindow = 5 * time.Minute
 
 // silences records how long leaders were silent and then continued in the same term. Silences
 // that are not much shorter than the heartbeat timeout are failovers that almost happened. The

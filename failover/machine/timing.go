@@ -12,7 +12,7 @@ import (
 // The default times.
 const (
 	DefaultBallotTimeout   = pace.PatienceBrief
-	DefaultGrace           = pace.Tick / 2
+	DefaultGrace           = 25 * time.Millisecond
 	DefaultStepDownTimeout = pace.PatienceShort
 	DefaultBackoffMin      = pace.Tick
 	DefaultBackoffMax      = pace.PatienceShort

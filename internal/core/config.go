@@ -132,7 +132,7 @@ func TimingFor(s Settings) Timing {
 		// longer than the setting.
 		Election:          max(s.ElectionTimeout/2, s.CheckTimeout),
 		Commit:            pace.Tick / 2,
-		SnapshotInterval:  2 * pace.Memory,
+		SnapshotInterval:  2 * time.Minute,
 		SnapshotThreshold: defaults.SnapshotThreshold,
 		TrailingLogs:      defaults.TrailingLogs,
 

@@ -5,15 +5,15 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // resignTimeout bounds how long Close prepares a handover, and how long it waits for another node to take over.
-const resignTimeout = 3 * pace.PollSlow
+const resignTimeout = 3 * time.Second
 
 // Handovers starts every handover that a node asks of its driver: for an operator, for a change of the timing, for a
 // major upgrade, and at the shutdown. The driver itself starts those that its planner decides, and drains for a new

@@ -8,12 +8,11 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/custody"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // PermitLifetime is how long a permit waits for its promotion.
-const PermitLifetime = pace.MemoryLong / 2
+const PermitLifetime = 5 * time.Minute
 
 // Orders checks and commits what an operator orders about disks: permits, and the discarding of data. It is safe for
 // concurrent use.

@@ -10,7 +10,7 @@ import (
 )
 
 // quorumReminders has the pauses after which the node repeats that there is no quorum.
-var quorumReminders = pace.Backoff{First: pace.MemoryLong / 2, Most: 36 * pace.MemoryLong}
+var quorumReminders = pace.Backoff{First: 5 * time.Minute, Most: 6 * time.Hour}
 
 // watchQuorum logs when too few voters are there to decide anything, and when enough do again. The quorum must be
 // missing twice in a row, because a process that was stopped has not heard the others either.

@@ -20,7 +20,7 @@ const (
 	// replayWait is how long Readers.Await waits for a position. Its caller asks again, perhaps for an earlier one.
 	replayWait = pace.Poll
 	// firstReplayPoll is the first pause of that wait. The pauses double up to pace.PollBusy.
-	firstReplayPoll = pace.PollUrgent / 8
+	firstReplayPoll = 250 * time.Microsecond
 )
 
 // Readers serves the proxies that lead reads to this node's database. It does nothing while none asks, and is safe for

@@ -25,13 +25,13 @@ const (
 	// A replica is not ready while it has more than maxReplayLag LSNs to replay, of which some have waited for
 	// maxReplayWait. A short tail may wait for good, for a commit or for the rest of its record.
 	maxReplayLag  = 1 << 20
-	maxReplayWait = 2 * pace.PatienceBrief
+	maxReplayWait = time.Second
 	// maxRaftWait is how long a node may lack an entry of Raft's log that this node has applied.
 	maxRaftWait = 3 * successorWait
 	// successorWait is that time for a node for which this one resigns. Raft hands over only to a complete log.
-	successorWait = 2 * pace.PatienceBrief
+	successorWait = time.Second
 	// maxLogStill is how long the log of a replica's database may stand still behind that of this node.
-	maxLogStill = 2 * pace.PatienceBrief
+	maxLogStill = time.Second
 )
 
 // Readiness is what a node publishes about its ability to serve. It is part of the introduction, so it needs no UDP.

@@ -8,15 +8,15 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/hosts"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/settings"
 )
 
 // lookupLimit is how long Check waits for the name server, for all addresses together.
-const lookupLimit = pace.PatienceShort * 3 / 2
+const lookupLimit = 3 * time.Second
 
 // Check looks for what would keep a node from working on this machine. It leaves nothing on disk and opens none of
 // the node's ports, so it can run beside the node.

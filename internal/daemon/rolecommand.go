@@ -19,7 +19,7 @@ import (
 
 const (
 	// roleCommandTimeout is how long the role command may run before it is killed.
-	roleCommandTimeout = 2 * pace.Patience
+	roleCommandTimeout = 10 * time.Second
 	// roleOutputMax bounds the output of a failed role command in the status, in bytes. The log has all.
 	roleOutputMax = 200
 	// roleStopped is what the role command gets when the node has ended.

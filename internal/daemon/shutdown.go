@@ -15,11 +15,11 @@ import (
 const (
 	// stepTimeout limits one step of a shutdown. The time of the drain is added. Each step has shorter limits of its own,
 	// so this one ends only a node that hangs, as on a disk.
-	stepTimeout = 7 * pace.PatienceShort
+	stepTimeout = 14 * time.Second
 	// stepTrips is how many round trips to the farthest node a step of a handover gets on top.
 	stepTrips = 48
 	// requestTimeout limits the requests that are still running at the end.
-	requestTimeout = 2 * pace.PatienceBrief
+	requestTimeout = time.Second
 )
 
 // step is a part of a shutdown that has begun.

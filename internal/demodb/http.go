@@ -24,7 +24,7 @@ import (
 // Limits of the time for a request.
 const (
 	DefaultTimeout = pace.Patience
-	MaxTimeout     = 2 * pace.PatienceLong
+	MaxTimeout     = time.Minute
 
 	dataPath = "/v1/data"
 

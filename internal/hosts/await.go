@@ -17,7 +17,7 @@ import (
 
 // startPatience is how long a starting node waits for the name server. It outlasts the 30 s for which
 // Kubernetes caches an answer, and ends before systemd's 90 s for a start.
-const startPatience = 15 * pace.Patience
+const startPatience = 75 * time.Second
 
 // ErrUnreachable is in the error about a name of this node whose address no other machine can use.
 var ErrUnreachable = errors.New("which other machines cannot reach")

@@ -15,7 +15,7 @@ import (
 const (
 	// lookupPatience is how long a connection waits for the name server if an earlier address is known. It is
 	// half of the shortest health check timeout.
-	lookupPatience = pace.PollBusy / 2
+	lookupPatience = 10 * time.Millisecond
 	// maxNames bounds the names that a Book remembers.
 	maxNames = 1024
 )

@@ -13,11 +13,10 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // bodyTimeout limits the time to receive the body of a request.
-const bodyTimeout = 3 * pace.Patience
+const bodyTimeout = 15 * time.Second
 
 // The headers of every answer, in canonical form.
 var (

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -15,7 +16,7 @@ import (
 const (
 	// writeTimeout limits a request from the end of its header to the last byte of
 	// the answer. Event streams set their own deadlines.
-	writeTimeout = 4 * pace.PatienceLong
+	writeTimeout = 2 * time.Minute
 	// maxHeaderBytes limits the header of a request.
 	maxHeaderBytes = 16 << 10
 	// MaxConns limits the number of open connections. Each watch has its own.

@@ -14,7 +14,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // watchParams lists the parameters of a watch.
@@ -22,7 +21,7 @@ const watchParams = "kind prefix all from after/cursor"
 
 // maxWatchAge is how long a node serves watchers without news from a leader. Then they should continue
 // on another node.
-const maxWatchAge = 2 * pace.Patience
+const maxWatchAge = 10 * time.Second
 
 // watch streams the updates of the replicated state: from the revision in ?from=, after the cursor in
 // ?after= or Last-Event-ID, or from now on.

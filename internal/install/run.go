@@ -19,7 +19,7 @@ import (
 )
 
 // beginPatience is how long the last founder waits until the first database is created and copied.
-const beginPatience = 4 * pace.PatienceLong
+const beginPatience = 2 * time.Minute
 
 func (m *Machine) introduce(s settings.Settings) {
 	m.say("This machine is node %s at %s. Its settings are in %s.", s.Node.NodeID, addressOf(s), m.path(ConfigFile))

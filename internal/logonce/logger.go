@@ -5,8 +5,6 @@ import (
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
@@ -14,7 +12,7 @@ const (
 	burst = 5
 	// pauseMin and pauseMax bound the time until the next one, which doubles each time. A
 	// message that did not come for pauseMin is not a repetition.
-	pauseMin, pauseMax = pace.Memory, 6 * pace.MemoryLong
+	pauseMin, pauseMax = time.Minute, time.Hour
 	// messages bounds the messages that are remembered.
 	messages = 1024
 )

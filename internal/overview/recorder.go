@@ -28,7 +28,7 @@ const (
 	// After the last of a series of changes, a node asks its peers so often and so far apart. So it leaves the
 	// processors to a failover that is under way. A quiet cluster that nobody watches sends nothing.
 	exchangesPerChange = 2
-	exchangeEvery      = 3 * pace.PatienceBrief
+	exchangeEvery      = 1500 * time.Millisecond
 )
 
 // Config connects a Recorder to its node.

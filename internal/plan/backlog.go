@@ -3,13 +3,11 @@ package plan
 import (
 	"slices"
 	"time"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
 	// backlogResolution is the shortest time between two marks of a Backlog, and maxBacklogMarks bounds their number.
-	backlogResolution = 2 * pace.Tick
+	backlogResolution = 100 * time.Millisecond
 	maxBacklogMarks   = 128
 )
 

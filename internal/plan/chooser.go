@@ -13,13 +13,13 @@ const (
 	// seconds before that.
 	raiseAfter = pace.MemoryShort
 	// urgentAfter replaces it while the lease is in danger, or no primary lasts for that time.
-	urgentAfter = 3 * pace.PollSlow
+	urgentAfter = 3 * time.Second
 	// loadAfter is how long replicas trail in a bulk load at least. Behind a lost packet they do so for a moment.
 	loadAfter = pace.PatienceShort
 	// leaveAfter is how long a far primary has for its handover to a nearer node, before the timeout has to suit it.
 	leaveAfter = pace.Memory
 	// lowerAfter is how long a shorter timeout must have been enough, with all voters: a day, with its backups and peaks.
-	lowerAfter = 24 * 6 * pace.MemoryLong
+	lowerAfter = 24 * time.Hour
 )
 
 // Situation is what a Chooser decides by.

@@ -28,7 +28,7 @@ const (
 	delaysPerTimeout = 4
 	// busyDelay is the usual delay, beyond the round trip, that marks a machine without a free core. The rare pauses of
 	// such a machine are ten times as long, and too rare to be measured before they cost an election.
-	busyDelay = pace.Tick * 3 / 5
+	busyDelay = 30 * time.Millisecond
 )
 
 // Cause is what determines the timeout that a cluster needs.

@@ -14,7 +14,7 @@ const (
 	nearWindow = 4
 	// tripPerBatch is the part of a round trip that allows one more batch, up to farWindow. With a full window, a commit
 	// would wait for a second round trip.
-	tripPerBatch = pace.PollBusy / 4
+	tripPerBatch = 5 * time.Millisecond
 	farWindow    = 64
 )
 

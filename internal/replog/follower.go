@@ -10,15 +10,14 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // The pauses between attempts to reach the primary double from retryFirst to retryMost.
 // There is none before the second attempt.
 const (
-	retryFirst = pace.PollBusy / 2
-	retryMost  = 2 * pace.Tick
+	retryFirst = 10 * time.Millisecond
+	retryMost  = 100 * time.Millisecond
 )
 
 var (

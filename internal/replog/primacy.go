@@ -20,7 +20,7 @@ const (
 	maxUncommitted  = 4096    // records flushed here and not committed; more writes wait
 
 	// stopWritesGrace is how long StopWrites waits for the answers to flushed writes.
-	stopWritesGrace = pace.PatienceBrief / 2
+	stopWritesGrace = 250 * time.Millisecond
 )
 
 // primacy is the time during which a DB is primary of one epoch.

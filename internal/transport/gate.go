@@ -7,8 +7,6 @@ import (
 	"net/netip"
 	"sync"
 	"time"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // Limits for open connections of unknown clients and of misbehaving nodes. The
@@ -22,7 +20,7 @@ const (
 	maxCallersPerSource = 256
 	// callerPatience is how long a client may be silent before it is the first one
 	// to be closed when a place is needed. A node needs much less.
-	callerPatience = pace.PatienceBrief / 2
+	callerPatience = 250 * time.Millisecond
 	// maxHandshakes bounds the connections between the knock and the end of the
 	// handshake. Only they cost public-key cryptography.
 	maxHandshakes = 128

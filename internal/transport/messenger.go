@@ -37,7 +37,7 @@ const (
 
 const (
 	// maxCallTime bounds a Call whose context has no deadline.
-	maxCallTime = 2 * pace.PatienceLong
+	maxCallTime = time.Minute
 	// maxCallsPerPeer bounds the running requests to one peer, and with it the
 	// connections. Further calls wait within their context.
 	maxCallsPerPeer = 16

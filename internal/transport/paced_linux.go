@@ -6,8 +6,6 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // deliveredBytes returns how many bytes the peer of a TCP connection has acknowledged, 0 if that is unknown.
@@ -34,7 +32,7 @@ func onSocket(conn net.Conn, f func(fd int, info *unix.TCPInfo)) {
 }
 
 // minFarTrip is the round trip from which a link may be thin. Below it, pacing would only cost processor time.
-const minFarTrip = pace.PollBusy / 4
+const minFarTrip = 5 * time.Millisecond
 
 // keepQueuesShort makes a connection to a far node send with BBR, if the kernel lets this process choose it.
 //

@@ -15,7 +15,7 @@ import (
 const (
 	// A node is clearly nearer to a write quorum if it saves a third of the round trip, and at least minGain. Zones and
 	// racks differ by less.
-	minGain = pace.Tick / 10
+	minGain = 5 * time.Millisecond
 	// steadyDelay is how long a change in the distance of a primary must last before it counts.
 	steadyDelay = pace.PatienceLong
 	// unknown is the round trip to nodes that are too few, or not measured. It is no gain and no loss.

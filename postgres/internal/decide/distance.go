@@ -11,7 +11,7 @@ const (
 	// more for its first message of 128 kB. On a link that loses 2 % of its packets, each such message takes 11.
 	flowTrips = 16
 	// farFrom is the round trip from which those take longer than the work of the two servers.
-	farFrom = pace.PollBusy / 2
+	farFrom = 10 * time.Millisecond
 )
 
 // Flow returns a wait for WAL or for its confirmation, which is floor between nodes without distance.

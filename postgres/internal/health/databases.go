@@ -21,7 +21,7 @@ import (
 
 const (
 	// visitEvery is the time between two visits of an idle node. Each one makes the postmaster start a process.
-	visitEvery = 2 * pace.Patience
+	visitEvery = 10 * time.Second
 	// listEvery is the time between two looks for new databases.
 	listEvery = checkEvery * pace.PollSlow
 

@@ -28,7 +28,7 @@ import (
 const (
 	// faultAfter is how long commits, queries or the stream of WAL may stand still before that is a fault.
 	// For commits and WAL, it is a floor for decide.Flow. It also limits a connection attempt.
-	faultAfter = 3 * pace.PatienceBrief
+	faultAfter = 1500 * time.Millisecond
 	// PingEvery is the time between two such attempts.
 	PingEvery = 2 * pace.Poll
 	// pingsAtRest is how many of them are due from one to the next while nothing points to a fault.

@@ -202,7 +202,7 @@ func report(ctx context.Context, conn *pgwire.Conn, name string, h horizon) erro
 const (
 	anchorSlot = stream.MemberPrefix + "anchor"
 	// anchorFor limits the life of an anchor. PostgreSQL starts the worker that copies slots at most every 10 s.
-	anchorFor = 4 * pace.Patience
+	anchorFor = 20 * time.Second
 
 	syncWorker = "pg_stat_get_activity(NULL) WHERE backend_type = 'slotsync worker'"
 )

@@ -26,7 +26,7 @@ import (
 
 // StopWritesLimit is how long a shutdown for a switchover may take, replicas included. It is a floor for
 // decide.Flow.
-const StopWritesLimit = 2 * pace.PatienceShort
+const StopWritesLimit = 4 * time.Second
 
 // Handover stops the writes of a primary as planned, and resumes them if no other node takes over.
 type Handover struct {

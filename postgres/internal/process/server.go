@@ -33,7 +33,7 @@ const (
 	// KillAfter is how long a server may take for an immediate shutdown before it is killed.
 	KillAfter = pace.Patience
 	// ShutdownLimit is how long a replica may take to shut down.
-	ShutdownLimit = 2 * pace.Patience
+	ShutdownLimit = 10 * time.Second
 
 	// PIDFile is the lock file of the postmaster in the data directory.
 	PIDFile     = "postmaster.pid"

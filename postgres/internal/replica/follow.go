@@ -27,9 +27,9 @@ const (
 	// advance, and the time until it asks again.
 	RenewAfter = pace.PollSlow
 	// renewalTurn is how long each replica waits after the one before it, until it restarts without being spared.
-	renewalTurn = 2 * pace.Patience
+	renewalTurn = 10 * time.Second
 	// receiverPatience is how long a server whose programs were replaced may need a WAL receiver, and have none.
-	receiverPatience = 2 * pace.PatienceBrief
+	receiverPatience = time.Second
 )
 
 // Follower runs the server as a replica of the primary that Demote has named. Each round observes,

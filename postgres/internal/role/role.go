@@ -88,7 +88,7 @@ type Standing struct {
 // QuorumPatience is how long this node keeps its data for the next election, although it has to
 // replace it to follow the primary. Afterwards there is probably no quorum without this node.
 // It is a floor for decide.Flow. Tests change it.
-var QuorumPatience = 3 * pace.PollSlow
+var QuorumPatience = 3 * time.Second
 
 // Target is the primary that a replica follows.
 type Target struct {

@@ -15,7 +15,7 @@ import (
 
 const (
 	// QuickPatience is how long the node waits for a query that it can do without.
-	QuickPatience = 2 * pace.Tick
+	QuickPatience = 100 * time.Millisecond
 	// Forever is the patience for a query that only its context ends.
 	Forever = time.Duration(math.MaxInt64)
 )

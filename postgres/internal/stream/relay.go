@@ -19,7 +19,7 @@ import (
 
 // slotRetry is how long a receiver streams without its slot before it asks again. It waits up to twice as long: commits
 // would stop if all replicas of a new primary ended their streams together.
-var slotRetry = pace.Backoff{First: 3 * pace.PollSlow, Most: pace.MemoryLong}
+var slotRetry = pace.Backoff{First: 3 * time.Second, Most: 10 * time.Minute}
 
 // relayBuffer is the size of each read. The WAL of a busy primary comes in large pieces.
 const relayBuffer = 64 << 10
