@@ -103,12 +103,15 @@ type CopyReport struct {
 // The commit index is not copied: other projects' stores have none, and Raft learns
 // it again from the leader.
 func Copy(ctx context.Context, dst Store, src Source, o CopyOptions) (CopyReport, error) {
-	p, err := prepare(src, o)
+	p, err := prepare(ctx, src, o)
 	if err != nil {
 		return CopyReport{}, err
 	}
 	report := CopyReport{First: p.first, Last: p.last}
 	next, err := resume(dst, src, p)
+	if err == nil {
+		err = checkTerm(dst, src)
+	}
 	if err != nil {
 		return report, err
 	}
@@ -134,7 +137,7 @@ func Copy(ctx context.Context, dst Store, src Source, o CopyOptions) (CopyReport
 // o.From on. It returns a *DifferenceError for the first difference. An empty
 // candidate is equal to none.
 func Compare(ctx context.Context, dst, src Source, o CopyOptions) (CopyReport, error) {
-	p, err := prepare(src, o)
+	p, err := prepare(ctx, src, o)
 	if err != nil {
 		return CopyReport{}, err
 	}
@@ -153,10 +156,10 @@ func Compare(ctx context.Context, dst, src Source, o CopyOptions) (CopyReport, e
 		for _, want := range batch {
 			got, err, ok := copied()
 			switch {
+			case !ok || errors.Is(err, ErrHole):
+				return &DifferenceError{Index: want.Index, Reason: "missing in the copy"}
 			case err != nil:
 				return fmt.Errorf("the copy: %w", err)
-			case !ok:
-				return &DifferenceError{Index: want.Index, Reason: "missing in the copy"}
 			}
 			if reason := difference(want, got); reason != "" {
 				return &DifferenceError{Index: want.Index, Reason: reason}
@@ -181,7 +184,10 @@ type passage struct {
 	bytes       int64
 }
 
-func prepare(src Source, o CopyOptions) (*passage, error) {
+func prepare(ctx context.Context, src Source, o CopyOptions) (*passage, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
 	first, last, err := boundsOf(src)
 	if err != nil {
 		return nil, fmt.Errorf("reading the source: %w", err)
@@ -331,6 +337,22 @@ func resume(dst Store, src Source, p *passage) (uint64, error) {
 		}
 	}
 	return last + 1, nil
+}
+
+// checkTerm rejects a target in a later term than the source. It would ignore the term that Copy writes.
+func checkTerm(dst Store, src Source) error {
+	key := []byte(KeyCurrentTerm)
+	has, dstErr := dst.Get(key)
+	want, srcErr := src.Get(key)
+	for _, err := range []error{dstErr, srcErr} {
+		if err != nil && !isNotFound(err) {
+			return fmt.Errorf("reading the stable value %q: %w", key, err)
+		}
+	}
+	if len(want) > 0 && bytes.Compare(has, want) > 0 { // terms are big endian
+		return &DifferenceError{Key: key, Reason: "the target is in a later term already; use an empty target"}
+	}
+	return nil
 }
 
 // difference describes the first field in which two entries differ; "" if none.

@@ -15,7 +15,7 @@ import (
 
 // Memory is the reference implementation of Store: slices and maps under one lock.
 // Tests use it and compare other stores with it. It keeps nothing on disk and never
-// fails. Use NewMemory. It is safe for concurrent use.
+// fails. The zero value is an empty store. It is safe for concurrent use.
 type Memory struct {
 	mu     sync.RWMutex
 	closed bool
@@ -182,6 +182,9 @@ func (m *Memory) Set(key, val []byte) error {
 	if m.closed {
 		return ErrClosed
 	}
+	if m.stable == nil {
+		m.stable = make(map[string][]byte)
+	}
 	return SetStable(m.stable, string(key), val)
 }
 
@@ -197,7 +200,8 @@ func (m *Memory) SetVote(term uint64, candidate []byte) error {
 	if m.closed {
 		return ErrClosed
 	}
-	next := maps.Clone(m.stable)
+	next := make(map[string][]byte)
+	maps.Copy(next, m.stable)
 	if err := SetVote(next, term, candidate); err != nil {
 		return err
 	}

@@ -108,7 +108,7 @@ func (l Location) String() string { return l.Kind.Name + ":" + l.Path }
 // Parse parses KIND:PATH. PATH may contain colons.
 func (r *Registry) Parse(text string) (Location, error) {
 	name, path, ok := strings.Cut(text, ":")
-	if !ok {
+	if !ok && len(r.kinds) > 0 {
 		return Location{}, fmt.Errorf("%q: want KIND:PATH, such as %s:/var/lib/raft", text, r.kinds[0].Name)
 	}
 	k, err := r.Kind(name)

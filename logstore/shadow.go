@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"time"
 
@@ -23,6 +24,7 @@ func (m Mismatch) String() string {
 // Shadow runs a store on trial next to the one in use. Every call goes to both, and
 // the caller gets the result of the store in use. report is called for each
 // difference, possibly by several goroutines at once; it must not call the stores.
+// If it is nil, differences go to the default logger of log/slog.
 //
 // Writes are serialized and go to the store in use first. The store on trial gets a
 // rejected write too, and should reject it as well. Reads do not overlap writes:
@@ -34,6 +36,9 @@ func (m Mismatch) String() string {
 // raft.ErrLogNotFound and ErrKeyNotFound. Commit indexes are not compared, because
 // few stores keep one. Close closes both stores.
 func Shadow(inUse, onTrial Store, report func(Mismatch)) *ShadowStore {
+	if report == nil {
+		report = func(m Mismatch) { slog.Warn("the log stores differ", "mismatch", m.String()) }
+	}
 	return &ShadowStore{Store: inUse, trial: onTrial, report: report}
 }
 

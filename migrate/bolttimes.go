@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 // BoltDBWith is BoltDB for a program that reads times in the given format; see DetectBoltTimes.
 func BoltDBWith(times boltstore.TimeFormat) Kind {
+	times = cmp.Or(times, boltstore.OldTimes)
 	k := BoltDB()
 	k.Open = func(path string) (logstore.Store, error) { return openBolt(path, boltstore.Options{Times: times}) }
 	k.OpenFast = func(path string) (logstore.Store, error) {

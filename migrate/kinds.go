@@ -35,9 +35,9 @@ func JSONL(opts ...jsonlstore.Option) Kind {
 		Matches: func(path string) bool {
 			return isFile(filepath.Join(path, jsonlstore.LogFile)) || isFile(filepath.Join(path, jsonlstore.StateFile))
 		},
-		Open: func(path string) (logstore.Store, error) { return jsonlstore.Open(path, opts...) },
+		Open: func(path string) (logstore.Store, error) { return storeOrNil(jsonlstore.Open(path, opts...)) },
 		OpenSource: func(path string) (logstore.Source, error) {
-			return jsonlstore.OpenSource(path, opts...)
+			return sourceOrNil(jsonlstore.OpenSource(path, opts...))
 		},
 		Program: func(path string) string {
 			return fmt.Sprintf(`import "github.com/aiondb/aiondb-ha/jsonlstore"
@@ -65,7 +65,7 @@ func WAL() Kind {
 			}
 			return logstore.Checked(s), nil
 		},
-		OpenSource: func(path string) (logstore.Source, error) { return walstore.OpenSource(path) },
+		OpenSource: func(path string) (logstore.Source, error) { return sourceOrNil(walstore.OpenSource(path)) },
 		Program: func(path string) string {
 			return fmt.Sprintf(`import wal "github.com/hashicorp/raft-wal"
 
@@ -97,7 +97,7 @@ func BoltDB() Kind {
 		Open:     func(path string) (logstore.Store, error) { return openBolt(path, boltstore.Options{}) },
 		OpenFast: func(path string) (logstore.Store, error) { return openBolt(path, boltstore.Options{NoSync: true}) },
 		OpenSource: func(path string) (logstore.Source, error) {
-			return boltstore.Open(path, boltstore.Options{ReadOnly: true})
+			return sourceOrNil(boltstore.Open(path, boltstore.Options{ReadOnly: true}))
 		},
 		Program: func(path string) string {
 			return fmt.Sprintf(`import raftboltdb "github.com/hashicorp/raft-boltdb/v2"
@@ -133,6 +133,22 @@ store := logstore.NewMemory()
 r, err := raft.NewRaft(config, fsm, store, store, snapshots, transport)`
 		},
 	}
+}
+
+// storeOrNil returns a nil interface after an error, and not one that holds a nil pointer.
+func storeOrNil(s logstore.Store, err error) (logstore.Store, error) {
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// sourceOrNil is storeOrNil for a source.
+func sourceOrNil(s logstore.Source, err error) (logstore.Source, error) {
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
 }
 
 func isFile(path string) bool {

@@ -1,6 +1,7 @@
 package migrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -53,8 +54,10 @@ type Options struct {
 // logstore.ErrInUse if the source is in use, logstore.ErrCorrupt if it is damaged,
 // logstore.ErrHole, or ErrTargetExists.
 func Run(ctx context.Context, from, to Location, o Options) (report logstore.CopyReport, err error) {
-	if from.Kind.OpenSource == nil || to.Kind.OpenSource == nil {
-		return report, fmt.Errorf("a store of the kind memory cannot be migrated, because it is not on disk")
+	partial := filepath.Clean(to.Path) + PartialSuffix
+	if err := cmp.Or(checkLocation("source", from), checkLocation("target", to), checkOutside(from.Path, partial),
+		ctx.Err()); err != nil {
+		return report, err
 	}
 	src, err := from.Kind.OpenSource(from.Path)
 	if err != nil {
@@ -67,7 +70,7 @@ func Run(ctx context.Context, from, to Location, o Options) (report logstore.Cop
 	if err := durable.MkdirAll(filepath.Dir(filepath.Clean(to.Path))); err != nil {
 		return report, fmt.Errorf("creating the directory for %s: %w", to, err)
 	}
-	m := migration{ctx: ctx, src: src, to: to, partial: filepath.Clean(to.Path) + PartialSuffix, o: o}
+	m := migration{ctx: ctx, src: src, to: to, partial: partial, o: o}
 	_, statErr := os.Lstat(m.partial)
 	leftover := statErr == nil
 	for {
@@ -94,6 +97,32 @@ func (m *migration) run() (logstore.CopyReport, error) {
 		err = m.finish()
 	}
 	return report, err
+}
+
+// checkLocation returns an error unless l names a store on disk.
+func checkLocation(role string, l Location) error {
+	switch {
+	case l.Kind.OpenSource == nil && l.Kind.Name == "":
+		return fmt.Errorf("the %s has no kind: set Location.Kind, for example to migrate.JSONL()", role)
+	case l.Kind.OpenSource == nil:
+		return fmt.Errorf("a store of the kind %s cannot be migrated, because it is not on disk", l.Kind.Name)
+	case l.Path == "":
+		return fmt.Errorf("the %s has no path: set Location.Path", role)
+	}
+	return nil
+}
+
+// checkOutside rejects a source at or below the path of the partial copy, which Run may remove.
+func checkOutside(source, partial string) error {
+	at, absErr := filepath.Abs(source)
+	at, linkErr := filepath.EvalSymlinks(at)
+	doomed, statErr := os.Stat(partial)
+	for exist := errors.Join(absErr, linkErr, statErr) == nil; exist && at != filepath.Dir(at); at = filepath.Dir(at) {
+		if info, err := os.Stat(at); err == nil && os.SameFile(info, doomed) {
+			return fmt.Errorf("the source %s is where the unfinished copy would be, %s: choose another target", source, partial)
+		}
+	}
+	return nil
 }
 
 // checkTarget returns an error unless path does not exist or is an empty directory.
@@ -170,6 +199,9 @@ func (m *migration) discard() error {
 }
 
 func (m *migration) finish() error {
+	if err := checkTarget(m.to.Path); err != nil { // a program may have started on it during the copy
+		return err
+	}
 	// Not every system replaces an empty directory in a rename.
 	if err := os.Remove(m.to.Path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

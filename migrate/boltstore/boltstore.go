@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"syscall"
 	"time"
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
@@ -123,6 +124,8 @@ func openBolt(path string, o Options) (db *bbolt.DB, err error) {
 		return nil, &logstore.InUseError{Dir: path}
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, fs.ErrPermission):
 		return nil, err
+	case errors.As(err, new(syscall.Errno)): // such as a full disk, which is no damage
+		return nil, fmt.Errorf("opening %s: %w", path, err)
 	}
 	return nil, damaged(path, err.Error())
 }
