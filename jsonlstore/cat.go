@@ -32,7 +32,7 @@ func Cat(dir string, opts ...Option) iter.Seq2[*raft.Log, error] {
 // cat reads the log, again if a node changes it meanwhile. It continues after the
 // last entry yielded.
 func cat(dir string, opts []Option, yield func(*raft.Log, error) bool) error {
-	o, err := collect(opts)
+	o, err := collectFor(dir, opts)
 	if err != nil {
 		return err
 	}

@@ -36,8 +36,10 @@
 //
 // # Platforms
 //
-// The store is tested on Linux, and also opens on macOS and the BSDs. On Windows,
-// Solaris, illumos and AIX it compiles, and Open returns errors.ErrUnsupported.
+// The store is tested on Linux, and also opens on macOS, the BSDs and Windows.
+// Windows needs NTFS, and a read may wait for a sync there. Its code is tested under
+// Wine, which cannot show that data survives a power failure.
+// On Solaris, illumos and AIX it compiles, and Open returns errors.ErrUnsupported.
 //
 // # Without a running node
 //

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"testing"
 	"time"
@@ -21,6 +22,13 @@ type editedStore struct {
 	t     *testing.T
 	acked uint64            // the last entry, and the term
 	old   map[string][]byte // the files, two entries ago
+}
+
+func needsReplaceableFiles(t *testing.T) {
+	t.Helper()
+	if runtime.GOOS == "windows" {
+		t.Skip("Windows lets no other program rename or remove a file that the store writes")
+	}
 }
 
 func newEditedStore(t *testing.T, partBytes int64) *editedStore {
@@ -97,6 +105,7 @@ func (e *editedStore) awaitPatrol() error {
 }
 
 func TestReplacedFilesAreRestored(t *testing.T) {
+	needsReplaceableFiles(t)
 	edits := map[string]func(*editedStore) error{
 		"log saved":         func(e *editedStore) error { return e.save(LogFile) },
 		"log removed":       func(e *editedStore) error { return os.Remove(e.path(LogFile)) },
@@ -128,6 +137,7 @@ func TestReplacedFilesAreRestored(t *testing.T) {
 
 // The mutant: a store that does not check its names loses entries without an error.
 func TestWithoutChecksAReplacedLogLosesEntries(t *testing.T) {
+	needsReplaceableFiles(t)
 	e := newEditedStore(t, partBytes)
 	for stopped := false; !stopped; {
 		e.mu.Lock()
@@ -143,6 +153,7 @@ func TestWithoutChecksAReplacedLogLosesEntries(t *testing.T) {
 }
 
 func TestTheEditorsVersionIsKept(t *testing.T) {
+	needsReplaceableFiles(t)
 	e := newEditedStore(t, partBytes)
 	e.must(errors.Join(e.save(LogFile), e.write()))
 	kept, _ := filepath.Glob(e.path(LogFile + replacedSuffix + "*"))
@@ -172,6 +183,7 @@ func TestOverwrittenLogRefusesAppends(t *testing.T) {
 }
 
 func TestMovedDirectoryRefusesAppends(t *testing.T) {
+	needsReplaceableFiles(t)
 	e := newEditedStore(t, partBytes)
 	e.must(os.Rename(e.dir, e.dir+".old"))
 	e.must(openOnDisk(t, e.dir).Close())
@@ -185,6 +197,7 @@ func TestMovedDirectoryRefusesAppends(t *testing.T) {
 }
 
 func TestRemovedLockAndSealedPartReturn(t *testing.T) {
+	needsReplaceableFiles(t)
 	e := newEditedStore(t, 1)
 	e.must(errors.Join(os.Remove(e.path(LockFile)), os.Remove(logfile.PartPath(e.dir, 2)), e.write()))
 	if whole, err := e.afterKill(); !whole {

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/survey"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/winfs"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
@@ -95,10 +96,10 @@ func (op *opening) run(o config.Options) (err error) {
 
 // checkSystem rejects the operating systems on which vfs.OS cannot lock a file.
 func checkSystem(fsys vfs.FS, system string) error {
-	without := []string{"windows", "solaris", "illumos", "aix", "plan9", "js", "wasip1"}
+	without := []string{"solaris", "illumos", "aix", "plan9", "js", "wasip1"}
 	if _, is := fsys.(vfs.OS); is && slices.Contains(without, system) {
-		return fmt.Errorf("%w: jsonlstore cannot lock its directory on %s: use Linux, macOS or BSD, or another store",
-			errors.ErrUnsupported, system)
+		return fmt.Errorf("%w: jsonlstore cannot lock its directory on %s: use Linux, macOS, BSD or Windows, "+
+			"or another store", errors.ErrUnsupported, system)
 	}
 	return nil
 }
@@ -175,8 +176,12 @@ func (op *opening) makeDir() error {
 func (op *opening) unwritable(err error) error {
 	advice := "check the path and the disk"
 	switch {
+	case errors.Is(err, winfs.ErrBusy):
+		advice = "then try again"
 	case errors.Is(err, syscall.EDQUOT):
 		advice = "raise the disk quota, or free some space within it"
+	case fileutil.DiskFull(err) && runtime.GOOS == "windows":
+		advice = "free some space on its disk"
 	case fileutil.DiskFull(err):
 		advice = "free some space or inodes on its disk: df and df -i show which it lacks"
 	case errors.Is(err, errors.ErrUnsupported):
@@ -185,6 +190,8 @@ func (op *opening) unwritable(err error) error {
 		advice = "mount its file system for writing; if an error has made it read-only, repair it first"
 	case errors.Is(err, syscall.EIO):
 		advice = "find the cause in the kernel's log, and repair or replace the disk"
+	case errors.Is(err, fs.ErrPermission) && runtime.GOOS == "windows":
+		advice = "give this user permission to modify the directory and its files"
 	case errors.Is(err, fs.ErrPermission):
 		advice = fmt.Sprintf("give user %d permission to read and write the directory and its files", os.Geteuid())
 	}

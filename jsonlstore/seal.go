@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/winfs"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 )
 
@@ -109,6 +110,9 @@ func (s *Store) writeNewPart(path string,
 // copy of a deletion that has not locked the store yet.
 func (s *Store) createTemp(path string) (vfs.File, error) {
 	s.dropCopy(s.copy)
+	if err := s.dropSecondName(); err != nil {
+		return nil, err
+	}
 	if err := fileutil.RemoveIfThere(s.fs, path); err != nil {
 		return nil, err
 	}
@@ -128,23 +132,47 @@ func (s *Store) exchangeOpenPart(temp, sealed string) error {
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return s.latch(err)
 	}
-	err := s.replaceOpenPart(temp)
+	err := s.replaceOpenPart(temp, nil)
 	if err == nil || s.failed != nil {
 		return err
 	}
 	// After a crash the second name may exist again. It then refers to the open
 	// part, and Open removes it.
-	if undoErr := s.fs.Remove(sealed); undoErr != nil {
+	if undoErr := s.fs.Remove(sealed); errors.Is(undoErr, winfs.ErrBusy) {
+		s.secondName = sealed // a program that reads the log must not stop the appends
+	} else if undoErr != nil {
 		return s.halt(errors.Join(err, undoErr))
 	}
 	return err
 }
 
+// dropSecondName removes the name that a failed seal had to leave. It must be gone before the open part is replaced
+// or emptied, because it would then look like a sealed part.
+func (s *Store) dropSecondName() error {
+	if s.secondName == "" {
+		return nil
+	}
+	if err := fileutil.RemoveIfThere(s.fs, s.secondName); err != nil {
+		return err
+	}
+	if err := s.fs.SyncDir(s.dir); err != nil {
+		return s.latch(err)
+	}
+	s.secondName = ""
+	return nil
+}
+
 // replaceOpenPart atomically renames temp, already synced, to raft_log.jsonl. After
 // an error, either the old file is unchanged or the store is latched.
-func (s *Store) replaceOpenPart(temp string) error {
+//
+// If the old file has no other name, same is the log with the same entries in the new
+// file. Readers get it before the sync, because on Windows the rename may close the old one.
+func (s *Store) replaceOpenPart(temp string, same *snapshot) error {
 	if err := s.fs.Rename(temp, s.logPath()); err != nil {
 		return errors.Join(err, fileutil.RemoveIfThere(s.fs, temp))
+	}
+	if same != nil {
+		defer s.free(s.snap.Swap(same).file) // concurrent reads notice and try again
 	}
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		// The rename may be durable or not, so neither file can be written from now on.

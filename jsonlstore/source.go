@@ -1,6 +1,7 @@
 package jsonlstore
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -100,10 +101,14 @@ func (s *Source) GetLog(index uint64, log *raft.Log) error {
 	if s.last == 0 || index < s.first || index > s.last {
 		return raft.ErrLogNotFound
 	}
-	return s.Each(index, func(l *raft.Log) bool {
-		*log = *l
+	missing := raft.ErrLogNotFound // without a lock file, a node may have deleted the entry
+	err := s.Each(index, func(l *raft.Log) bool {
+		if l.Index == index {
+			*log, missing = *l, nil
+		}
 		return false
 	})
+	return cmp.Or(err, missing)
 }
 
 // Each calls yield with every entry from index on, in order, until yield returns

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/fileutil"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/statefile"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/winfs"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
@@ -72,6 +74,7 @@ type Store struct {
 	cut        *pendingCut          // unfinished deletion at the end; nil: none
 	copy       *openCopy            // raft_log.jsonl.tmp, if a deletion is copying entries to it; nil: none
 	stale      []*sealedPart        // parts to remove
+	secondName string               // of the open part, left by a failed seal; "": none
 	buf        []byte               // reused by encodeBatch
 	stateFiles stateFiles
 	live       liveFiles
@@ -114,6 +117,9 @@ func WithForeignCommands(normalize func(command []byte) (payload []byte, err err
 func collect(opts []Option) (config.Options, error) {
 	o := config.Options{Rules: codec.Rules{MaxEntry: DefaultMaxEntryBytes}, FS: vfs.OS{},
 		Room: logfile.RoomBytes, PartBytes: partBytes, LoadedParts: maxLoadedParts}
+	if runtime.GOOS == "windows" {
+		o.FS = winfs.New(o.FS, winfs.Timeout)
+	}
 	for _, opt := range opts {
 		opt((*options)(&o))
 	}
@@ -127,6 +133,15 @@ func collect(opts []Option) (config.Options, error) {
 		return o, fmt.Errorf("maximum entry size %d: want 1 to %d bytes", o.Rules.MaxEntry, DefaultMaxEntryBytes)
 	}
 	return o, nil
+}
+
+// collectFor is collect for a reader of dir. With an empty name, it would find the files of the working directory,
+// but not their list, and take the log for lost.
+func collectFor(dir string, opts []Option) (config.Options, error) {
+	if dir == "" {
+		return config.Options{}, errors.New(`the name of the state directory is empty: use "." for the working directory`)
+	}
+	return collect(opts)
 }
 
 func (s *Store) logPath() string   { return filepath.Join(s.dir, LogFile) }
@@ -143,6 +158,7 @@ func (s *Store) Close() error {
 		fault := s.unwatchFiles()
 		if fault == nil { // otherwise the names may be those of another store
 			s.endState()
+			_ = s.dropSecondName() // the next Open removes it
 		}
 		s.closeStateFiles()
 		s.dropCopy(s.copy)

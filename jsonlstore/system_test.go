@@ -10,11 +10,11 @@ import (
 )
 
 func TestSystemWithoutLocksIsNamed(t *testing.T) {
-	if err := checkSystem(vfs.OS{}, "windows"); !errors.Is(err, errors.ErrUnsupported) ||
-		!strings.Contains(err.Error(), "on windows") {
-		t.Errorf("on Windows: %v", err)
+	if err := checkSystem(vfs.OS{}, "aix"); !errors.Is(err, errors.ErrUnsupported) ||
+		!strings.Contains(err.Error(), "on aix") {
+		t.Errorf("on AIX: %v", err)
 	}
-	if err := errors.Join(checkSystem(vfs.OS{}, "darwin"), checkSystem(memfs.New(), "windows")); err != nil {
+	if err := errors.Join(checkSystem(vfs.OS{}, "windows"), checkSystem(memfs.New(), "aix")); err != nil {
 		t.Error(err)
 	}
 }

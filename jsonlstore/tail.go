@@ -58,7 +58,7 @@ var ErrTailGone = tail.ErrGone
 // Follow, it waits for a log that does not exist yet.
 func Tail(ctx context.Context, dir string, t TailOptions, opts ...Option) iter.Seq2[TailEvent, error] {
 	return func(yield func(TailEvent, error) bool) {
-		o, err := collect(opts)
+		o, err := collectFor(dir, opts)
 		if err == nil {
 			err = poll(ctx, tail.New(o, dir, t.Last, t.Follow, func(e tail.Event) error {
 				if ctx.Err() != nil || !yield(TailEvent{TailKind(e.Kind), e.Entry, e.Damage, e.First, e.Last}, nil) {

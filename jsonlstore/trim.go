@@ -117,7 +117,8 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 	s.lastRoom = 0
 	file, size, err := s.writeRemaining(cur, from, copied)
 	if err == nil {
-		if err = s.replaceOpenPart(s.logPath() + fileutil.TempSuffix); err != nil {
+		err = s.replaceOpenPart(s.logPath()+fileutil.TempSuffix, cur.trimmed(from, file))
+		if s.snap.Load() == cur { // not renamed
 			err = errors.Join(err, file.Close())
 		}
 	}
@@ -134,8 +135,6 @@ func (s *Store) trimOpenPart(copied *openCopy) error {
 	}
 	s.size, s.sealAt = size, s.sealLength(file)
 	s.marks = slices.DeleteFunc(s.marks, func(m logfile.CommitMark) bool { return m.Index < cur.first })
-	s.snap.Store(cur.trimmed(from, file))
-	s.free(cur.file) // concurrent reads notice and try again
 	return nil
 }
 

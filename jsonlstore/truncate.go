@@ -100,6 +100,11 @@ func (s *Store) removeStale() error {
 
 // cutTail deletes all entries after last; 0: all entries.
 func (s *Store) cutTail(cur *snapshot, last uint64) error {
+	if last < cur.base {
+		if err := s.dropSecondName(); err != nil {
+			return err
+		}
+	}
 	if last < cur.base && (len(cur.parts) > 0 || s.stable.Load().First > 0) {
 		return s.cutParts(cur, last)
 	}

@@ -109,7 +109,7 @@ func Verify(dir string, opts ...Option) (Report, error) {
 
 // inspect surveys a state directory that a node may be using.
 func inspect(dir string, opts []Option, depth survey.Depth) (o config.Options, sv *survey.Result, err error) {
-	if o, err = collect(opts); err == nil {
+	if o, err = collectFor(dir, opts); err == nil {
 		sv, err = survey.Settled(func() (*survey.Result, error) { return survey.Read(o, dir, survey.Request{Depth: depth}) })
 	}
 	if err == nil && len(sv.All) == 0 && sv.Loaded.St == nil && sv.Damage.Count == 0 {

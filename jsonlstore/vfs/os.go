@@ -11,7 +11,8 @@ import (
 	"syscall"
 )
 
-// OS is the file system of the operating system.
+// OS is the file system of the operating system. On Windows, Rename and Remove may
+// fail for a file that is open, and a removed name may stay until the file is closed.
 type OS struct{}
 
 var _ FS = OS{}
@@ -28,16 +29,16 @@ func (OS) Create(name string, perm fs.FileMode) (File, error) {
 }
 
 // Mkdir implements FS.
-func (OS) Mkdir(name string, perm fs.FileMode) error { return os.Mkdir(name, perm) }
+func (OS) Mkdir(name string, perm fs.FileMode) error { return withErrno(os.Mkdir(name, perm)) }
 
 // Remove implements FS.
-func (OS) Remove(name string) error { return os.Remove(name) }
+func (OS) Remove(name string) error { return withErrno(os.Remove(name)) }
 
 // Rename implements FS.
-func (OS) Rename(oldName, newName string) error { return os.Rename(oldName, newName) }
+func (OS) Rename(oldName, newName string) error { return rename(oldName, newName) }
 
 // Link implements FS.
-func (OS) Link(oldName, newName string) error { return os.Link(oldName, newName) }
+func (OS) Link(oldName, newName string) error { return withErrno(os.Link(oldName, newName)) }
 
 // ReadDir implements FS.
 func (OS) ReadDir(name string) ([]string, error) {
@@ -64,11 +65,11 @@ func (OS) Stat(name string) (Info, error) {
 
 // SyncDir implements FS. The error wraps errors.ErrUnsupported if the file system cannot sync a directory.
 func (OS) SyncDir(name string) error {
-	d, err := os.Open(name)
+	d, err := openDirToSync(name)
 	if err != nil {
 		return err
 	}
-	if err = d.Sync(); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
+	if err = withErrno(d.Sync()); errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported) {
 		err = fmt.Errorf("%w: %w: its file system cannot sync a directory, so a power failure could lose files", err,
 			errors.ErrUnsupported)
 	}
@@ -81,9 +82,15 @@ type osFile struct {
 }
 
 func openOS(name string, flag int, perm fs.FileMode) (File, error) {
-	f, err := os.OpenFile(name, flag, perm)
+	open := openRemovable
+	if flag&os.O_RDWR != 0 {
+		// On Windows, this keeps others from marking the file for deletion. It would keep its name, accept writes,
+		// and disappear at Close.
+		open = os.OpenFile
+	}
+	f, err := open(name, flag, perm)
 	if err != nil {
-		return nil, err
+		return nil, withErrno(err)
 	}
 	opened, err := f.Stat()
 	if err != nil {
@@ -107,8 +114,8 @@ func (f osFile) Size() (int64, error) {
 // opening and locking it.
 const lockAttempts = 100
 
-// Lock implements FS with an advisory lock of the whole file (flock). The kernel
-// releases it when the process ends.
+// Lock implements FS with an advisory lock of the whole file (flock), or with
+// LockFileEx on Windows. The kernel releases it when the process ends.
 func (OS) Lock(name, holder string) (Lock, error) {
 	for range lockAttempts {
 		l, again, err := tryLock(name, holder)
@@ -148,13 +155,13 @@ func tryLock(name, holder string) (l *osLock, again bool, err error) {
 }
 
 func openLockFile(name string) (f *os.File, created bool, err error) {
-	f, err = os.OpenFile(name, os.O_RDWR, 0)
+	f, err = openRemovable(name, os.O_RDWR, 0)
 	if !errors.Is(err, fs.ErrNotExist) {
 		return f, false, err
 	}
-	f, err = os.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err = openRemovable(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
 	if errors.Is(err, fs.ErrExist) { // created by another process meanwhile
-		f, err = os.OpenFile(name, os.O_RDWR, 0)
+		f, err = openRemovable(name, os.O_RDWR, 0)
 		return f, false, err
 	}
 	return f, err == nil, err
@@ -193,7 +200,8 @@ func (l *osLock) write(text []byte) error {
 	if err := l.f.Truncate(0); err != nil {
 		return err
 	}
-	if _, err := l.f.WriteAt(text, 0); !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
+	_, err := l.f.WriteAt(text, 0)
+	if err = withErrno(err); !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {
 		return err
 	}
 	return nil // the text is only for messages, so a full disk does not prevent the lock

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"testing"
 
@@ -97,17 +98,15 @@ func TestOSFile(t *testing.T) {
 	if _, err := f.WriteAt([]byte("hello"), 0); err != nil {
 		t.Fatal(err)
 	}
-	for _, err := range []error{f.Sync(), f.Truncate(4), f.Sync(), osFS.SyncDir(dir), osFS.Rename(name, name+"2")} {
+	for _, err := range []error{f.Sync(), f.Truncate(4), f.Sync(), osFS.SyncDir(dir), f.Close(),
+		osFS.Rename(name, name+"2")} {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
 	info, err := osFS.Stat(name + "2")
-	if err != nil || info.SizeBytes != 4 || info.Mode.Perm() != 0o600 {
+	if err != nil || info.SizeBytes != 4 || info.Mode.Perm() != 0o600 && runtime.GOOS != "windows" {
 		t.Fatalf("Stat: %+v, %v", info, err)
-	}
-	if err := f.Close(); err != nil {
-		t.Fatal(err)
 	}
 	if _, err := f.ReadAt(make([]byte, 1), 0); !errors.Is(err, fs.ErrClosed) {
 		t.Fatalf("ReadAt of a closed file: %v", err)

@@ -13,7 +13,7 @@ import (
 //
 // It is not part of FS, because only readers of the real file system need it.
 func LockShared(name string) (unlock func() error, err error) {
-	f, err := os.Open(name)
+	f, err := openRemovable(name, os.O_RDONLY, 0)
 	if err != nil {
 		return nil, err
 	}

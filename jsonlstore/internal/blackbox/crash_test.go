@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"sync/atomic"
@@ -178,6 +179,7 @@ func checkFiles(t testing.TB, s *Store, image *memfs.FS, what string) {
 		t.Fatalf("%s: no part has entry %d", what, first)
 	}
 	for _, name := range want {
+		name = filepath.ToSlash(name)
 		if _, ok := files[name]; !ok {
 			t.Fatalf("%s: there is no %s in %q", what, name, slices.Sorted(maps.Keys(files)))
 		}
@@ -324,6 +326,7 @@ func crashSomewhere(t *testing.T, seed uint64, points, losses int) (images int64
 		n := 1 + rng.IntN(ops)
 		short := rng.Float64()
 		fs := crashAt(n, short)
+		fs.Windows = seed%4 == 0
 		h := play(t, fs, seed, length, parts)
 		what := fmt.Sprintf("seed %d, parts of %d bytes, crash at operation %d", seed, parts, n)
 		for i := range losses {
@@ -345,6 +348,7 @@ func crashSomewhere(t *testing.T, seed uint64, points, losses int) (images int64
 				// one has started.
 				how += " of the process, then of the machine"
 				same := crashAt(n, short)
+				same.Windows = fs.Windows
 				play(t, same, seed, length, parts)
 				same.Restart()
 				image = crashAgain(t, same, 1+rng.IntN(12), parts, how).CrashClone(memfs.LoseRandomly(rng.Uint64()))
@@ -382,14 +386,14 @@ func TestFullDiskAtEveryOperation(t *testing.T) {
 	testkit.Sequential(t)
 	for _, parts := range partSizes {
 		for n := 1; n <= countOps(t, scripted, len(script), parts); n++ {
-			fullDiskAt(t, n, parts)
+			fullDiskAt(t, memfs.New(), n, parts)
+			fullDiskAt(t, likeWindows(memfs.New()), n, parts)
 		}
 	}
 }
 
-func fullDiskAt(t *testing.T, n int, parts int64) {
+func fullDiskAt(t *testing.T, fs *memfs.FS, n int, parts int64) {
 	t.Helper()
-	fs := memfs.New()
 	fs.Hook = func(op memfs.Op) memfs.Verdict {
 		if op.N == n && op.Kind != memfs.Sync && op.Kind != memfs.SyncDir {
 			return memfs.Verdict{Err: syscall.ENOSPC, Short: op.Len / 2}
@@ -441,14 +445,14 @@ func TestFailedSyncLatches(t *testing.T) {
 	testkit.Sequential(t)
 	for _, parts := range partSizes {
 		for n := 1; n <= countOps(t, scripted, len(script), parts); n++ {
-			failedSyncAt(t, n, parts)
+			failedSyncAt(t, memfs.New(), n, parts)
+			failedSyncAt(t, likeWindows(memfs.New()), n, parts)
 		}
 	}
 }
 
-func failedSyncAt(t *testing.T, n int, parts int64) {
+func failedSyncAt(t *testing.T, fs *memfs.FS, n int, parts int64) {
 	t.Helper()
-	fs := memfs.New()
 	failed := false
 	fs.Hook = func(op memfs.Op) memfs.Verdict {
 		if op.N == n && (op.Kind == memfs.Sync || op.Kind == memfs.SyncDir) {

@@ -62,37 +62,45 @@ func (s countSnapshot) Persist(sink raft.SnapshotSink) error {
 
 func (countSnapshot) Release() {}
 
-// node is the only node of a hashicorp/raft cluster.
+// node is a node of a hashicorp/raft cluster.
 type node struct {
 	raft  *raft.Raft
 	store *Store
 	fsm   *countFSM
 }
 
-func startNode(t *testing.T, dir string, bootstrap bool) *node {
+// startMember starts the i-th member of a cluster, and bootstraps it if dir is empty.
+func startMember(t *testing.T, dir string, members raft.Configuration, i int, trans raft.Transport,
+	timeout time.Duration, opts ...Option) *node {
 	t.Helper()
-	n := &node{store: mustOpen(t, dir), fsm: &countFSM{}}
+	n := &node{store: mustOpen(t, dir, opts...), fsm: &countFSM{}}
 	snaps, err := raft.NewFileSnapshotStoreWithLogger(filepath.Join(dir, "snap"), 2, hclog.NewNullLogger())
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, trans := raft.NewInmemTransport("only")
 	conf := raft.DefaultConfig()
-	conf.LocalID = "1"
+	conf.LocalID = members.Servers[i].ID
 	conf.Logger = hclog.NewNullLogger()
-	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = 50*time.Millisecond, 50*time.Millisecond,
-		50*time.Millisecond
+	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = timeout, timeout, timeout
 	conf.CommitTimeout = 2 * time.Millisecond
 	conf.TrailingLogs = 5
-	if bootstrap {
-		first := raft.Configuration{Servers: []raft.Server{{ID: "1", Address: "only"}}}
-		if err := raft.BootstrapCluster(conf, n.store, n.store, snaps, trans, first); err != nil {
+	if len(valuesOf(n.store)) == 0 {
+		if err := raft.BootstrapCluster(conf, n.store, n.store, snaps, trans, members); err != nil {
 			t.Fatal(err)
 		}
 	}
 	if n.raft, err = raft.NewRaft(conf, n.fsm, n.store, n.store, snaps, trans); err != nil {
 		t.Fatal(err)
 	}
+	return n
+}
+
+// startNode starts the only node of a cluster, and waits until it leads.
+func startNode(t *testing.T, dir string) *node {
+	t.Helper()
+	_, trans := raft.NewInmemTransport("only")
+	members := raft.Configuration{Servers: []raft.Server{{ID: "1", Address: "only"}}}
+	n := startMember(t, dir, members, 0, trans, 50*time.Millisecond)
 	select {
 	case leads := <-n.raft.LeaderCh():
 		if !leads {
@@ -122,7 +130,7 @@ func TestRaftRunsOnIt(t *testing.T) {
 	want := 0
 	var term uint64
 	for run := range 3 {
-		n := startNode(t, dir, run == 0)
+		n := startNode(t, dir)
 		for i := range perRun {
 			future := n.raft.Apply(fmt.Appendf(nil, "run-%d-%d", run, i), 10*time.Second)
 			if err := future.Error(); err != nil {

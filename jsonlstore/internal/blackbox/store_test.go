@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/config"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/logfile"
 	"github.com/aiondb/aiondb-ha/jsonlstore/internal/testkit"
+	"github.com/aiondb/aiondb-ha/jsonlstore/internal/winfs"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs"
 	"github.com/aiondb/aiondb-ha/jsonlstore/vfs/memfs"
 	"github.com/aiondb/aiondb-ha/logstore"
@@ -63,7 +64,12 @@ const testRoom = 1300
 
 // onMem returns the option for a store on a simulated disk.
 func onMem(fs vfs.FS) Option {
-	return tune(func(o *config.Options) { o.FS, o.Room, o.Rules.Foreign = fs, testRoom, testkit.ForeignCommand })
+	return tune(func(o *config.Options) {
+		o.FS, o.Room, o.Rules.Foreign = fs, testRoom, testkit.ForeignCommand
+		if mem, is := fs.(*memfs.FS); is && mem.Windows {
+			o.FS = winfs.New(fs, 0)
+		}
+	})
 }
 
 // inParts returns the option for a store on a simulated disk with parts of about

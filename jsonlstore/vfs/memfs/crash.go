@@ -60,6 +60,7 @@ func (m *FS) CrashClone(loss Loss) *FS {
 		}
 	}
 	after := New()
+	after.Windows = m.Windows
 	clones := make(map[*node]*node)
 	for _, name := range slices.Sorted(maps.Keys(names)) {
 		n := names[name]
@@ -126,4 +127,6 @@ func (m *FS) Restart() {
 	defer m.mu.Unlock()
 	m.crashed, m.ops, m.Hook = false, 0, nil
 	clear(m.locks)
+	m.handles = nil
+	m.removeMarked()
 }

@@ -83,7 +83,7 @@ func (f *file) Truncate(size int64) error {
 func (f *file) Sync() error {
 	f.fs.mu.Lock()
 	defer f.fs.mu.Unlock()
-	if err := f.check("sync", false); err != nil {
+	if err := f.check("sync", f.fs.Windows); err != nil {
 		return err
 	}
 	v := f.fs.begin(Sync, f.name, 0)
@@ -132,6 +132,8 @@ func (f *file) Close() error {
 		return pathError("close", f.name, fs.ErrClosed)
 	}
 	f.closed = true
+	f.fs.handles = slices.DeleteFunc(f.fs.handles, func(other *file) bool { return other == f })
+	f.fs.removeMarked()
 	return nil
 }
 

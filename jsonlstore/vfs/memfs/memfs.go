@@ -19,7 +19,7 @@ package memfs
 import (
 	"fmt"
 	"io/fs"
-	"path/filepath"
+	"path"
 	"slices"
 	"sync"
 	"syscall"
@@ -83,6 +83,13 @@ type FS struct {
 	// while no operation is running.
 	Hook func(Op) Verdict
 
+	// Windows adds the rules of Windows without POSIX semantics. A file that is open for
+	// writing cannot be renamed or removed. Rename cannot replace
+	// an open file. Remove only marks an open file: its name cannot be used, disappears
+	// with the last handle, and until then survives a crash in spite of SyncDir. Sync
+	// needs a writable file. Set it before the first file is opened.
+	Windows bool
+
 	mu      sync.Mutex
 	ops     int
 	crashed bool
@@ -90,6 +97,8 @@ type FS struct {
 	durable map[string]*node
 	pending []nameOp // unsynced changes of names, in order
 	locks   map[string]bool
+	handles []*file  // open files; only with Windows
+	marked  []string // names that are marked for deletion
 }
 
 // node is a file or a directory.
@@ -158,7 +167,8 @@ func (m *FS) Files() map[string][]byte {
 func (m *FS) Put(name string, data []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for dir := filepath.Dir(name); m.seen[dir] == nil; dir = filepath.Dir(dir) {
+	name = clean(name)
+	for dir := path.Dir(name); m.seen[dir] == nil; dir = path.Dir(dir) {
 		d := &node{dir: true, perm: 0o700}
 		m.seen[dir], m.durable[dir] = d, d
 	}
@@ -194,11 +204,11 @@ func (m *FS) find(op, name string) (*node, error) {
 	if m.crashed {
 		return nil, ErrCrashed
 	}
-	n := m.seen[filepath.Clean(name)]
+	n := m.seen[clean(name)]
 	if n == nil {
 		return nil, pathError(op, name, fs.ErrNotExist)
 	}
-	return n, nil
+	return n, m.checkNotMarked(op, clean(name))
 }
 
 // change records a change of names.
@@ -238,7 +248,7 @@ func (m *FS) open(name string, writable bool) (vfs.File, error) {
 	if n.dir {
 		return nil, pathError("open", name, syscall.EISDIR)
 	}
-	return &file{fs: m, name: filepath.Clean(name), node: n, writable: writable}, nil
+	return m.newFile(name, n, writable), nil
 }
 
 // Create implements vfs.FS.
@@ -249,7 +259,7 @@ func (m *FS) Create(name string, perm fs.FileMode) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &file{fs: m, name: filepath.Clean(name), node: n, writable: true}, nil
+	return m.newFile(name, n, true), nil
 }
 
 // Mkdir implements vfs.FS.
@@ -261,11 +271,11 @@ func (m *FS) Mkdir(name string, perm fs.FileMode) error {
 }
 
 func (m *FS) makeNode(kind Kind, name string, n *node) (*node, error) {
-	name = filepath.Clean(name)
+	name = clean(name)
 	if m.seen[name] != nil {
 		return nil, pathError(kind.String(), name, fs.ErrExist)
 	}
-	if d, err := m.find(kind.String(), filepath.Dir(name)); err != nil {
+	if d, err := m.find(kind.String(), path.Dir(name)); err != nil {
 		return nil, err
 	} else if !d.dir {
 		return nil, pathError(kind.String(), name, syscall.ENOTDIR)
@@ -273,7 +283,7 @@ func (m *FS) makeNode(kind Kind, name string, n *node) (*node, error) {
 	if v := m.begin(kind, name, 0); v.Err != nil {
 		return nil, pathError(kind.String(), name, v.Err)
 	}
-	m.change(nameOp{dir: filepath.Dir(name), name: name, node: n})
+	m.change(nameOp{dir: path.Dir(name), name: name, node: n})
 	return n, nil
 }
 
@@ -281,22 +291,29 @@ func (m *FS) makeNode(kind Kind, name string, n *node) (*node, error) {
 func (m *FS) Remove(name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name = filepath.Clean(name)
+	name = clean(name)
 	n, err := m.find("remove", name)
 	if err != nil {
 		return err
 	}
 	if n.dir {
 		for other := range m.seen {
-			if filepath.Dir(other) == name && other != name {
+			if path.Dir(other) == name && other != name {
 				return pathError("remove", name, syscall.ENOTEMPTY)
 			}
 		}
 	}
+	if m.hasWriter(n) {
+		return pathError("remove", name, syscall.EBUSY)
+	}
 	if v := m.begin(Remove, name, 0); v.Err != nil {
 		return pathError("remove", name, v.Err)
 	}
-	m.change(nameOp{dir: filepath.Dir(name), name: name})
+	if m.isOpen(n) {
+		m.marked = append(m.marked, name)
+		return nil
+	}
+	m.change(nameOp{dir: path.Dir(name), name: name})
 	return nil
 }
 
@@ -304,15 +321,21 @@ func (m *FS) Remove(name string) error {
 func (m *FS) Rename(oldName, newName string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	oldName, newName = filepath.Clean(oldName), filepath.Clean(newName)
+	oldName, newName = clean(oldName), clean(newName)
 	n, err := m.find("rename", oldName)
 	if err != nil {
 		return err
 	}
+	if m.hasWriter(n) {
+		return pathError("rename", oldName, syscall.EBUSY)
+	}
+	if m.isOpen(m.seen[newName]) {
+		return pathError("rename", newName, fs.ErrPermission)
+	}
 	if v := m.begin(Rename, newName, 0); v.Err != nil {
 		return pathError("rename", newName, v.Err)
 	}
-	m.change(nameOp{dir: filepath.Dir(newName), name: newName, node: n, old: oldName})
+	m.change(nameOp{dir: path.Dir(newName), name: newName, node: n, old: oldName})
 	return nil
 }
 
@@ -320,7 +343,7 @@ func (m *FS) Rename(oldName, newName string) error {
 func (m *FS) Link(oldName, newName string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	oldName, newName = filepath.Clean(oldName), filepath.Clean(newName)
+	oldName, newName = clean(oldName), clean(newName)
 	n, err := m.find("link", oldName)
 	if err != nil {
 		return err
@@ -334,7 +357,7 @@ func (m *FS) Link(oldName, newName string) error {
 	if v := m.begin(Link, newName, 0); v.Err != nil {
 		return pathError("link", newName, v.Err)
 	}
-	m.change(nameOp{dir: filepath.Dir(newName), name: newName, node: n})
+	m.change(nameOp{dir: path.Dir(newName), name: newName, node: n})
 	return nil
 }
 
@@ -342,7 +365,7 @@ func (m *FS) Link(oldName, newName string) error {
 func (m *FS) ReadDir(name string) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name = filepath.Clean(name)
+	name = clean(name)
 	n, err := m.find("readdir", name)
 	if err != nil {
 		return nil, err
@@ -352,8 +375,8 @@ func (m *FS) ReadDir(name string) ([]string, error) {
 	}
 	names := make([]string, 0)
 	for other := range m.seen {
-		if filepath.Dir(other) == name && other != name {
-			names = append(names, filepath.Base(other))
+		if path.Dir(other) == name && other != name {
+			names = append(names, path.Base(other))
 		}
 	}
 	slices.Sort(names)
@@ -379,7 +402,7 @@ func (m *FS) Stat(name string) (vfs.Info, error) {
 func (m *FS) SyncDir(name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name = filepath.Clean(name)
+	name = clean(name)
 	if _, err := m.find("sync", name); err != nil {
 		return err
 	}
@@ -401,7 +424,7 @@ func (m *FS) SyncDir(name string) error {
 func (m *FS) Lock(name, holder string) (vfs.Lock, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	name = filepath.Clean(name)
+	name = clean(name)
 	if m.locks[name] {
 		return nil, &vfs.LockedError{Name: name, Holder: string(m.seen[name].seen)}
 	}
@@ -417,7 +440,7 @@ func (m *FS) Lock(name, holder string) (vfs.Lock, error) {
 	l.before = n.seen
 	if v := m.begin(LockWrite, name, len(holder)); v.Err != nil {
 		if l.created && !m.crashed {
-			m.change(nameOp{dir: filepath.Dir(name), name: name})
+			m.change(nameOp{dir: path.Dir(name), name: name})
 		}
 		return nil, pathError("lock", name, v.Err)
 	}
@@ -451,7 +474,7 @@ func (l *lock) Undo() error {
 		return ErrCrashed
 	}
 	if l.created {
-		l.fs.change(nameOp{dir: filepath.Dir(l.name), name: l.name})
+		l.fs.change(nameOp{dir: path.Dir(l.name), name: l.name})
 	} else if n := l.fs.seen[l.name]; n != nil {
 		n.seen, n.durable = l.before, l.before
 	}
