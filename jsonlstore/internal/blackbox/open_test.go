@@ -436,7 +436,7 @@ func TestVerifyAndCat(t *testing.T) {
 	r, err := Verify(dir) // next to the open store
 	if err != nil || !r.OK() || r.Entries != 3 || r.First != 3 || r.Last != 5 || r.Torn != nil ||
 		r.State.CurrentTerm != 2 || r.Lines != 3 ||
-		!slices.Equal(r.Terms, []TermSpan{{1, 3, 4}, {2, 5, 5}}) {
+		!slices.Equal(r.Terms, []TermSpan{{Term: 1, First: 3, Last: 4}, {Term: 2, First: 5, Last: 5}}) {
 		t.Errorf("Verify: %+v, %v", r, err)
 	}
 	path := filepath.Join(dir, LogFile)

@@ -406,7 +406,8 @@ func TestStat(t *testing.T) {
 	if st.Entries != 12 || st.First != 1 || st.Last != 12 || st.Batches != 5 || st.Commit != 8 ||
 		st.RoomBytes != int64(room) || room == 0 ||
 		st.Types["command"] != 12 || st.Commands[codec.TextCommand] != 12 || st.DamageCount != 0 || st.Torn != nil ||
-		!slices.Equal(st.Terms, []TermSpan{{1, 1, 5}, {2, 6, 9}, {3, 10, 12}}) || st.State.CurrentTerm != 4 ||
+		!slices.Equal(st.Terms, []TermSpan{{Term: 1, First: 1, Last: 5}, {Term: 2, First: 6, Last: 9},
+			{Term: 3, First: 10, Last: 12}}) || st.State.CurrentTerm != 4 ||
 		st.State.VotedFor != "2@b" {
 		t.Fatalf("%+v", st)
 	}
