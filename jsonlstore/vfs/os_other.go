@@ -8,7 +8,7 @@ import (
 )
 
 func openRemovable(name string, flag int, perm fs.FileMode) (*os.File, error) {
-	return os.OpenFile(name, flag, perm) //nolint:gosec // the caller chooses the directory
+	return os.OpenFile(name, flag, perm)
 }
 
 func rename(oldName, newName string) error { return os.Rename(oldName, newName) }

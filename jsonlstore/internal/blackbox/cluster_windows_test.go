@@ -12,8 +12,8 @@ import (
 	. "github.com/aiondb/aiondb-ha/jsonlstore"
 )
 
-// TestWindowsClusterOfThree runs a cluster over TCP with small parts. Three times the leader stops, the others go on and
-// shorten their logs, and it returns. Then all restart, and each must have every acknowledged command.
+// TestWindowsClusterOfThree runs a cluster over TCP with small parts. Three times the leader stops, the others go on
+// and shorten their logs, and it returns. Then all restart, and each must have every acknowledged command.
 func TestWindowsClusterOfThree(t *testing.T) {
 	var members raft.Configuration
 	var transports []*raft.NetworkTransport
