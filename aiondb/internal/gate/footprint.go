@@ -186,7 +186,7 @@ func (t tokens) footprint(catalog *reach.Snapshot) footprint {
 		f.name = identifier(t.at(1))
 		f.extend(t.level(catalog))
 	case selfGoverned:
-		f.extend(reach.Definitions)
+		t.traceBlock(&f, catalog)
 		f.mode = schedule.Alone
 	case ordinary:
 		t.trace(&f, catalog)
@@ -288,6 +288,27 @@ func (t tokens) traceWrite(f *footprint, catalog *reach.Snapshot, at int) {
 	}
 	if t[0] == "insert" && !f.scope.All {
 		f.mode = t.insertMode(table, catalog)
+	}
+}
+
+// traceBlock finds the footprint of a DO block. Only one that has nothing but plain writes is limited to their tables.
+func (t tokens) traceBlock(f *footprint, catalog *reach.Snapshot) {
+	quote := strings.SplitAfterN(t.at(1), "$", 3)
+	if len(quote) < 3 || quote[0] != "$" {
+		f.extend(reach.Definitions)
+		return
+	}
+	body := lexer{sql: strings.TrimSuffix(quote[2], quote[0]+quote[1])}
+	for s := body.statement(nil); len(s) > 0; s = body.statement(nil) {
+		f.extend(s.level(catalog))
+		for i, word := range s {
+			if word == "insert" || word == "update" || word == "delete" {
+				*f = f.with(s[i:].footprint(catalog))
+				break
+			} else if reach.IsVerb(word) || writeWords[word] && word != "into" || word == "on" && s.at(i-1) == "comment" {
+				f.extend(reach.Definitions)
+			}
+		}
 	}
 }
 

@@ -92,7 +92,9 @@ func TestClassify(t *testing.T) {
 			"MATCH (a) SET a.k = 1", "MERGE INTO t", "INSERT INTO t WITH x AS (DELETE FROM heap) SELECT 1"},
 		"wrapped definitions": {"ALTER TABLE t", "SELECT dynamic()", "CALL p()", "what is this",
 			"DO $$ RAISE EXCEPTION 'x' $$"},
-		"alone definitions": {"DO $$ BEGIN NULL; EXCEPTION WHEN others THEN NULL; END $$"},
+		"alone definitions": {"DO $$ BEGIN EXECUTE x; EXCEPTION WHEN others THEN NULL; END $$", "DO 'EXCEPTION'"},
+		"alone t heap": {"DO $a$ BEGIN INSERT INTO t VALUES ($$;$$); EXCEPTION WHEN x THEN " +
+			"INSERT INTO heap SELECT 1; END $a$"},
 	} {
 		for _, sql := range texts {
 			if got := classify(sql, catalog).summary(); got != want {

@@ -68,9 +68,8 @@ func newScheduled(t *testing.T) *scheduled {
 func (s *scheduled) until(what string, condition func() bool) {
 	s.t.Helper()
 	for began := time.Now(); !condition(); runtime.Gosched() {
-		if time.Since(began) > 20*time.Second {
-			s.t.Error("no sign of ", what)
-			return
+		if time.Since(began) > 10*time.Second {
+			panic("no sign of " + what) // sessions would keep the test from ending
 		}
 	}
 }

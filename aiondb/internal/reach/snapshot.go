@@ -30,7 +30,12 @@ var builtIn = map[string]Level{"nextval": Sequences, "setval": Sequences, "pg_sl
 var verbs = map[string]Level{"insert": AnyTable, "update": AnyTable, "delete": AnyTable, "merge": AnyTable,
 	"copy": AnyTable, "lock": AnyTable, "truncate": AnyTable, "execute": Definitions, "call": Definitions,
 	"create": Definitions, "alter": Definitions, "drop": Definitions, "grant": Definitions, "revoke": Definitions,
-	"analyze": Definitions, "refresh": Definitions}
+	"analyze": Definitions, "refresh": Definitions, "vacuum": Definitions,
+	"reindex": Definitions, "reassign": Definitions, "restore": Definitions, "commit": Definitions,
+	"rollback": Definitions}
+
+// IsVerb reports whether a word in procedural code may begin a statement that writes.
+func IsVerb(word string) bool { return verbs[word] > Nothing }
 
 // Table is what a write to the tables of one name involves.
 type Table struct {
