@@ -323,13 +323,13 @@ func (t tokens) nestsWrite() bool {
 }
 
 func (t tokens) insertMode(table reach.Table, catalog *reach.Snapshot) schedule.Mode {
-	checks := table.Checked || t.has("conflict") || t.has("returning")
+	checks := table.Checked || table.AnyKey || len(table.Keys) > 0
 	switch {
 	case !t.short(catalog) || table.Always > reach.Nothing || table.Defaults == reach.Time:
 		return schedule.Wrapped
-	case table.Checked && t.severalRows(): // the extended protocol would keep the rows before one that fails
+	case checks && t.severalRows(): // the server would miss equal keys among them, or keep those before one that fails
 		return schedule.Wrapped
-	case checks || table.AnyKey || len(table.Keys) > 0 || max(table.Defaults, t.level(catalog)) > reach.Nothing:
+	case checks || t.has("conflict") || t.has("returning") || max(table.Defaults, t.level(catalog)) > reach.Nothing:
 		return schedule.Direct
 	}
 	return schedule.Append

@@ -81,7 +81,7 @@ func TestClassify(t *testing.T) {
 		"wrapped t": {"INSERT INTO t SELECT 1", "INSERT INTO t VALUES (pg_sleep(1))", "INSERT INTO t VALUES (pure())",
 			"INSERT INTO t VALUES (1); SELECT 1", "COPY t FROM STDIN", `UPDATE ONLY t x SET v = a[1,2], "K" = 2`,
 			"UPDATE t SET (v, k) = (1, 2)", "INSERT INTO t VALUES (1) ON CONFLICT (k) DO UPDATE SET v = 1"},
-		"wrapped indexed":         {"UPDATE indexed SET v = 1"},
+		"wrapped indexed":         {"INSERT INTO indexed VALUES (1, 1), (2, 1)", "UPDATE indexed SET v = 1"},
 		"wrapped stamped":         {"UPDATE stamped SET v = 1", "INSERT INTO stamped VALUES (1)"},
 		"direct sequences":        {"SELECT pg_catalog.nextval('s')"},
 		"wrapped sequences":       {"SELECT nextval('s') FROM t", "UPDATE serial SET k = DEFAULT"},

@@ -170,7 +170,7 @@ func (m *mix) faults() (faults []string) {
 	add := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	for _, table := range m.known(mixTables) {
 		stored := map[string]int{}
-		for _, row := range c.Do("SELECT k, w FROM " + table) {
+		for _, row := range c.Do("SELECT id, w FROM " + table) {
 			stored[row]++
 		}
 		for _, row := range rows {
@@ -182,7 +182,7 @@ func (m *mix) faults() (faults []string) {
 			case n > 1, n == 0 && row.verdict == acknowledged, n == 1 && row.verdict == refused:
 				add("a scan finds %d of %+v: %v", n, row, row.err)
 			case n == 1 && table != "heap":
-				found := c.Do(fmt.Sprintf("SELECT k, w FROM %s WHERE k = %d", table, row.k))
+				found := c.Do(fmt.Sprintf("SELECT id, w FROM %s WHERE id = %d", table, row.k))
 				if !slices.Equal(found, []string{text}) {
 					add("the key of %+v finds %q", row, found)
 				}
@@ -194,7 +194,7 @@ func (m *mix) faults() (faults []string) {
 		}
 	}
 	if !m.basic {
-		if ids := c.Do("SELECT id + 0 FROM numbered"); len(slices.Compact(ids)) < len(ids) {
+		if ids := c.Do("SELECT num + 0 FROM numbered"); len(slices.Compact(ids)) < len(ids) {
 			add("a serial number is there twice")
 		}
 	}

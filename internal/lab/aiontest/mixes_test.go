@@ -12,24 +12,24 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// mixTables are the tables of TestConcurrentInserts. A row has a key k, and a number w that no other row has. The
+// mixTables are the tables of TestConcurrentInserts. A row has a key id, and a number w that no other row has. The
 // stand-in knows the first of them.
 var mixTables = []string{"keyed", "numbered", "heap", "checked"}
 
 var mixSetup = []string{
-	"CREATE TABLE keyed (k INT PRIMARY KEY, w INT)",
-	"CREATE TABLE numbered (id SERIAL PRIMARY KEY, k INT UNIQUE, w INT)",
-	"CREATE TABLE heap (k INT, w INT)",
-	"CREATE TABLE checked (k INT PRIMARY KEY, w INT CHECK (w > 0))",
+	"CREATE TABLE keyed (id INT PRIMARY KEY, w INT)",
+	"CREATE TABLE numbered (num SERIAL PRIMARY KEY, id INT UNIQUE, w INT)",
+	"CREATE TABLE heap (id INT, w INT)",
+	"CREATE TABLE checked (id INT PRIMARY KEY, w INT CHECK (w > 0))",
 	"CREATE SEQUENCE tickets",
 	"CREATE NODE LABEL item ON keyed",
-	"CREATE TABLE inbox (k INT, w INT)",
-	"CREATE FUNCTION forward() RETURNS trigger AS $$ BEGIN INSERT INTO keyed (k, w) VALUES (NEW.k, NEW.w); RETURN NEW; " +
-		"END $$ LANGUAGE plpgsql",
+	"CREATE TABLE inbox (id INT, w INT)",
+	"CREATE FUNCTION forward() RETURNS trigger AS $$ BEGIN INSERT INTO keyed (id, w) VALUES (NEW.id, NEW.w); " +
+		"RETURN NEW; END $$ LANGUAGE plpgsql",
 	"CREATE TRIGGER forwards AFTER INSERT ON inbox FOR EACH ROW EXECUTE FUNCTION forward()",
-	"CREATE FUNCTION put(a INT, b INT) RETURNS INT AS $$ BEGIN INSERT INTO keyed (k, w) VALUES (a, b); RETURN a; END $$ " +
-		"LANGUAGE plpgsql",
-	"CREATE VIEW window_on_keyed AS SELECT k, w FROM keyed",
+	"CREATE FUNCTION put(a INT, b INT) RETURNS INT AS $$ BEGIN INSERT INTO keyed (id, w) VALUES (a, b); RETURN a; " +
+		"END $$ LANGUAGE plpgsql",
+	"CREATE VIEW window_on_keyed AS SELECT id, w FROM keyed",
 }
 
 // insertion is a way to insert. In its statements, @ is the table, and {k1}, {w1}, {k2} and {w2} are the values of two
@@ -43,36 +43,36 @@ type insertion struct {
 }
 
 const (
-	insertFirst  = "INSERT INTO @ (k, w) VALUES ({k1}, {w1})"
-	insertSecond = "INSERT INTO @ (k, w) VALUES ({k2}, {w2})"
+	insertFirst  = "INSERT INTO @ (id, w) VALUES ({k1}, {w1})"
+	insertSecond = "INSERT INTO @ (id, w) VALUES ({k2}, {w2})"
 )
 
 var insertions = []insertion{
 	{name: "plain", statements: []string{insertFirst}, basic: true},
 	{name: "two rows", statements: []string{insertFirst + ", ({k2}, {w2})"}, basic: true},
-	{name: "returning", statements: []string{insertFirst + " RETURNING k"}, basic: true},
+	{name: "returning", statements: []string{insertFirst + " RETURNING id"}, basic: true},
 	{name: "transaction", statements: []string{"BEGIN", insertFirst, insertSecond, "COMMIT"}, basic: true},
-	{name: "two statements", statements: []string{insertFirst + " RETURNING k", insertSecond}, apart: true},
+	{name: "two statements", statements: []string{insertFirst + " RETURNING id", insertSecond}, apart: true},
 	{name: "savepoint", statements: []string{"BEGIN", insertFirst, "SAVEPOINT s",
-		"INSERT INTO @ (k, w) VALUES (-{w1}, {w1})",
+		"INSERT INTO @ (id, w) VALUES (-{w1}, {w1})",
 		"ROLLBACK TO s", "COMMIT"}},
 	{name: "repeatable read", statements: []string{"BEGIN ISOLATION LEVEL REPEATABLE READ", insertFirst, "COMMIT"}},
-	{name: "new key", statements: []string{"BEGIN", "INSERT INTO @ (k, w) VALUES (-{w1}, {w1})",
-		"UPDATE @ SET k = {k1} WHERE k = -{w1}", "COMMIT"}},
-	{name: "query", statements: []string{"INSERT INTO @ (k, w) SELECT {k1}, {w1}"}},
-	{name: "other spelling", statements: []string{`/* ; */ insert into PUBLIC."@"(k,w)values({k1},{w1})`}},
+	{name: "new key", statements: []string{"BEGIN", "INSERT INTO @ (id, w) VALUES (-{w1}, {w1})",
+		"UPDATE @ SET id = {k1} WHERE id = -{w1}", "COMMIT"}},
+	{name: "query", statements: []string{"INSERT INTO @ (id, w) SELECT {k1}, {w1}"}},
+	{name: "other spelling", statements: []string{`/* ; */ insert into PUBLIC."@"(id,w)values({k1},{w1})`}},
 	{name: "sequence", statements: []string{"SELECT nextval('tickets')", insertFirst}, apart: true},
-	{name: "copy", statements: []string{"COPY @ (k, w) FROM STDIN" + copyData + "{k1}\t{w1}; {k2}\t{w2}"}},
+	{name: "copy", statements: []string{"COPY @ (id, w) FROM STDIN" + copyData + "{k1}\t{w1}; {k2}\t{w2}"}},
 	{name: "block", statements: []string{"DO $$ BEGIN " + insertFirst + "; END $$"}},
 	{name: "execute", statements: []string{"EXECUTE put_keyed({k1}, {w1})"}, table: "keyed"},
-	{name: "cypher", statements: []string{"CREATE (:item {k: {k1}, w: {w1}})"}, table: "keyed"},
-	{name: "trigger", statements: []string{"INSERT INTO inbox (k, w) VALUES ({k1}, {w1})"}, table: "keyed"},
+	{name: "cypher", statements: []string{"CREATE (:item {id: {k1}, w: {w1}})"}, table: "keyed"},
+	{name: "trigger", statements: []string{"INSERT INTO inbox (id, w) VALUES ({k1}, {w1})"}, table: "keyed"},
 	{name: "function", statements: []string{"SELECT put({k1}, {w1})"}, table: "keyed"},
-	{name: "view", statements: []string{"INSERT INTO window_on_keyed (k, w) VALUES ({k1}, {w1})"}, table: "keyed"},
+	{name: "view", statements: []string{"INSERT INTO window_on_keyed (id, w) VALUES ({k1}, {w1})"}, table: "keyed"},
 }
 
 // mixPrepare runs at the start of each session.
-const mixPrepare = "PREPARE put_keyed(INT, INT) AS INSERT INTO keyed (k, w) VALUES ($1, $2)"
+const mixPrepare = "PREPARE put_keyed(INT, INT) AS INSERT INTO keyed (id, w) VALUES ($1, $2)"
 
 // verdict is what a client knows about its row.
 type verdict string
