@@ -23,7 +23,8 @@ type owner struct {
 // and prepared transactions can outlast the Gate of an epoch.
 type Scheduler struct {
 	catalog  *reach.Catalog
-	defining atomic.Int64 // sessions whose definitions the server may have, and the catalog not yet
+	defining atomic.Int64  // sessions whose definitions the server may have, and the catalog not yet
+	commits  atomic.Uint64 // counts the starts and ends of turns that commit
 
 	mu       sync.Mutex
 	schedule *schedule.Schedule[owner]

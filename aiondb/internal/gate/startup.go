@@ -32,6 +32,7 @@ const (
 	stateWarning     = "01000"
 	stateProtocol    = "08P01"
 	stateUnsupported = "0A000"
+	stateDuplicate   = "23505"
 	stateAborted     = "25P02"
 	stateRefused     = "28000"
 	stateRolledBack  = "40000"

@@ -243,6 +243,8 @@ func (q *requests) modeFor(f *footprint, inTransaction bool) schedule.Mode {
 // committing runs something that commits, and then ends the turn. After a definition the turn lasts until the catalog
 // has it.
 func (q *requests) committing(commit func() error) error {
+	q.scheduler.commits.Add(1)
+	defer q.scheduler.commits.Add(1)
 	if q.defined {
 		q.redefines = true
 		q.scheduler.defining.Add(1)

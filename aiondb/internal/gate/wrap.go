@@ -29,9 +29,10 @@ func encode(message pgproto3.Message) []byte {
 
 // attempt is the result of a statement in a transaction of the gate.
 type attempt struct {
-	answer  []byte // what the client has not got yet, without errors
-	failure []byte // the ErrorResponse; nil after a commit
-	seen    bool   // the client has taken part, so the statement cannot be repeated
+	answer    []byte // what the client has not got yet, without errors
+	failure   []byte // the ErrorResponse; nil after a commit
+	seen      bool   // the client has taken part, so the statement cannot be repeated
+	overtaken bool   // another session has committed meanwhile
 }
 
 // wrap runs a statement in a transaction of its own. The client gets the answer after the commit, and sees no
@@ -49,7 +50,7 @@ func (q *requests) wrap(s statementRequest, f footprint) error {
 			return err
 		}
 		q.scheduler.leave(q.session)
-		if n == maxAttempts || time.Since(began) > retryWindow || !q.repeatable(s, result) {
+		if n == maxAttempts || time.Since(began) > retryWindow || !q.repeatable(s, f, result) {
 			return q.conclude(s, result)
 		}
 		if _, err := q.scheduler.claim(q.session, schedule.Wrapped, f.scope); err != nil {
@@ -62,8 +63,11 @@ func (q *requests) wrap(s statementRequest, f footprint) error {
 	}
 }
 
-func (q *requests) repeatable(s statementRequest, result attempt) bool {
-	return !result.seen && bytes.Contains(result.failure, []byte("\x00C"+stateConflict+"\x00")) &&
+// repeatable reports whether another attempt may succeed. A transaction sees the sequences as of its start, so after
+// another commit it can take a number that is in use.
+func (q *requests) repeatable(s statementRequest, f footprint, result attempt) bool {
+	has := func(state string) bool { return bytes.Contains(result.failure, []byte("\x00C"+state+"\x00")) }
+	return !result.seen && (has(stateConflict) || has(stateDuplicate) && result.overtaken && f.scope.Sequences) &&
 		(s.kind == 'Q' || len(q.lastBind) > 0 && samePortal(q.lastBind, s.message))
 }
 
@@ -75,6 +79,7 @@ func samePortal(a, b []byte) bool {
 }
 
 func (q *requests) attempt(s statementRequest, again bool) (result attempt, err error) {
+	commits := q.scheduler.commits.Load()
 	if result.failure, err = q.own(s.kind, "BEGIN"); err != nil || result.failure != nil {
 		return result, err
 	}
@@ -87,6 +92,7 @@ func (q *requests) attempt(s statementRequest, again bool) (result attempt, err 
 		}
 	}
 	if result, err = q.executeHeld(s); err != nil || result.failure != nil {
+		result.overtaken = q.scheduler.commits.Load() != commits
 		return result, err
 	}
 	if _, err = q.scheduler.claim(q.session, schedule.Commit, schedule.Scope{}); err == nil {
@@ -112,7 +118,8 @@ func (q *requests) executeHeld(s statementRequest) (result attempt, err error) {
 		if err := q.execute(r, message); err != nil {
 			return result, err
 		}
-		if result = (attempt{r.answer, r.failure, result.seen || r.copying}); r.failed && r.failure == nil {
+		result = attempt{answer: r.answer, failure: r.failure, seen: result.seen || r.copying}
+		if r.failed && r.failure == nil {
 			result.failure = []byte{} // the client has the error of its COPY
 		}
 		if !r.suspended {

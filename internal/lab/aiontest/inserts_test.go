@@ -31,6 +31,7 @@ const (
 	mixClients = 16
 	// rowsPerKill is the least number of rows that are sent between two kills. A long run also waits for killInterval.
 	rowsPerKill  = 500
+	rowsPerStep  = 50
 	killInterval = 20 * time.Second
 )
 
@@ -47,18 +48,9 @@ func TestConcurrentInserts(t *testing.T) {
 				break
 			}
 		}
-		before := c.checkpoints()
+		before := c.countInLogs(checkpointMade)
 		m.progress(0)
-		if !*mixUnscheduled { // a damaged key would end the test here, before it names the rows
-			handrun.Eventually(c.t, func() string {
-				for i, made := range c.checkpoints() {
-					if made == before[i] {
-						return fmt.Sprint("a checkpoint of node ", i+1)
-					}
-				}
-				return ""
-			})
-		}
+		m.awaitCheckpoints(before)
 		if faults := m.faults(); len(faults) > 0 {
 			c.t.Errorf("%d faults with the seed %d:\n%s", len(faults), *mixSeed, strings.Join(faults[:min(20, len(faults))],
 				"\n"))
@@ -77,12 +69,31 @@ func TestConcurrentInsertsNeedTheScheduler(t *testing.T) {
 	}
 }
 
-// checkpoints returns how many checkpoints each node has made.
-func (c *cluster) checkpoints() (made []int) {
+// What a node logs about a checkpoint.
+const (
+	checkpointMade   = "made a checkpoint"
+	checkpointFailed = "cannot make a checkpoint"
+)
+
+// awaitCheckpoints waits until each node has made another checkpoint, or one has failed.
+func (m *mix) awaitCheckpoints(before []int) {
+	for i, n := range before {
+		for rows := 0; m.countInLogs(checkpointMade)[i] == n; rows += rowsPerStep {
+			if slices.Max(m.countInLogs(checkpointFailed)) > 0 || rows > 20*rowsPerKill {
+				m.t.Errorf("node %d makes no checkpoints", i+1)
+				return
+			}
+			m.step()
+		}
+	}
+}
+
+// countInLogs returns how often each node has logged a text.
+func (c *cluster) countInLogs(text string) (made []int) {
 	for _, n := range c.Nodes() {
 		log, err := os.ReadFile(n.LogPath)
 		c.must(err)
-		made = append(made, bytes.Count(log, []byte("made a checkpoint")))
+		made = append(made, bytes.Count(log, []byte(text)))
 	}
 	return made
 }
@@ -144,16 +155,19 @@ func (m *mix) work(ctx context.Context, client *mixer, conn *pgconn.PgConn) {
 
 // progress waits for rowsPerKill more rows, and for some time.
 func (m *mix) progress(least time.Duration) {
-	const step = rowsPerKill / 10
-	for end, rows := time.Now().Add(least), 0; rows < rowsPerKill || time.Now().Before(end); rows += step {
-		goal := m.sent.Load() + step
-		handrun.Eventually(m.t, func() string {
-			if m.sent.Load() < goal {
-				return "more inserts"
-			}
-			return ""
-		})
+	for end, rows := time.Now().Add(least), 0; rows < rowsPerKill || time.Now().Before(end); rows += rowsPerStep {
+		m.step()
 	}
+}
+
+func (m *mix) step() {
+	goal := m.sent.Load() + rowsPerStep
+	handrun.Eventually(m.t, func() string {
+		if m.sent.Load() < goal {
+			return "more inserts"
+		}
+		return ""
+	})
 }
 
 func (m *mix) rows() (all []sentRow) {
@@ -169,7 +183,7 @@ func (m *mix) faults() (faults []string) {
 	rows, c := m.rows(), Connect(m.t, m.hosts())
 	add := func(format string, args ...any) { faults = append(faults, fmt.Sprintf(format, args...)) }
 	for _, table := range m.known(mixTables) {
-		stored := map[string]int{}
+		stored, keys := map[string]int{}, map[int64]sentRow{}
 		for _, row := range c.Do("SELECT id, w FROM " + table) {
 			stored[row]++
 		}
@@ -182,6 +196,10 @@ func (m *mix) faults() (faults []string) {
 			case n > 1, n == 0 && row.verdict == acknowledged, n == 1 && row.verdict == refused:
 				add("a scan finds %d of %+v: %v", n, row, row.err)
 			case n == 1 && table != "heap":
+				if other, taken := keys[row.k]; taken {
+					add("one key has both %+v and %+v", other, row)
+				}
+				keys[row.k] = row
 				found := c.Do(fmt.Sprintf("SELECT id, w FROM %s WHERE id = %d", table, row.k))
 				if !slices.Equal(found, []string{text}) {
 					add("the key of %+v finds %q", row, found)
@@ -194,7 +212,8 @@ func (m *mix) faults() (faults []string) {
 		}
 	}
 	if !m.basic {
-		if ids := c.Do("SELECT num + 0 FROM numbered"); len(slices.Compact(ids)) < len(ids) {
+		ids := c.Do("SELECT num + 0 FROM numbered WHERE num + 0 > 0") // the server's COPY fills in no serial numbers
+		if len(slices.Compact(ids)) < len(ids) {
 			add("a serial number is there twice")
 		}
 	}
@@ -220,5 +239,6 @@ func (m *mix) checkCoverage() {
 			m.t.Errorf("the form %q has failed all %d times", name, n)
 		}
 	}
-	m.t.Logf("rows: %v; errors: %v; checkpoints: %v; acknowledged by form: %v", verdicts, states, m.checkpoints(), worked)
+	m.t.Logf("rows: %v; errors: %v; checkpoints: %v; acknowledged by form: %v", verdicts, states,
+		m.countInLogs(checkpointMade), worked)
 }

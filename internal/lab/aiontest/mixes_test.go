@@ -17,7 +17,8 @@ import (
 var mixTables = []string{"keyed", "numbered", "heap", "checked"}
 
 var mixSetup = []string{
-	"CREATE TABLE keyed (id INT PRIMARY KEY, w INT)",
+	// Cypher damages a key of the type INT, even with one client; see TestFaultsOfALoneServer.
+	"CREATE TABLE keyed (id BIGINT PRIMARY KEY, w INT)",
 	"CREATE TABLE numbered (num SERIAL PRIMARY KEY, id INT UNIQUE, w INT)",
 	"CREATE TABLE heap (id INT, w INT)",
 	"CREATE TABLE checked (id INT PRIMARY KEY, w INT CHECK (w > 0))",
