@@ -27,7 +27,14 @@ func TestNothingPlannedAbortsAnUpgrade(t *testing.T) {
 		r.refused(p.Members.Remove(ctx, r.third.id, MemberOptions{AcceptRisk: true}), holder)
 		r.refused(p.Members.step(fsm.MemberChange{NodeID: r.third.id}, plan.Evidence{}), holder)
 		for _, step := range []plan.TimingStep{{Do: plan.HandOver}, {Do: plan.Adopt, Node: p.id}} {
-			r.refused(p.Timing.take(step, &times{settings: Settings{CheckTimeout: time.Hour}}, 0), holder)
+			taken := make(chan error, 1)
+			go func() { taken <- p.Timing.take(step, &times{settings: Settings{CheckTimeout: time.Hour}}, 0) }()
+			select {
+			case err := <-taken:
+				r.refused(err, holder)
+			case <-time.After(time.Second): // a step has no deadline
+				r.Fatalf("the step %q has begun", step.Do)
+			}
 		}
 		var seen findings.Snapshot
 		if r.replica.Observe(&seen); seen.Tell().RestartRisk != holder {
