@@ -100,13 +100,6 @@ func (c *command) checkAlone(stdout io.Writer) (done bool, err error) {
 	dir := c.dataDir()
 	owner, err := aiondb.Owner(dir)
 	switch {
-	case c.tool == "doctor" && owner == "" && err == nil && aiondb.IsBackup(dir):
-		// The server's own check follows. It takes a cut log for a whole one.
-		found, err := aiondb.Tool{}.CheckBackup(context.Background(), dir)
-		if err != nil && !found.Used {
-			return true, err
-		}
-		return false, nil
 	case c.tool == "help" || owner == "" && err == nil:
 		return false, nil
 	case err == nil && (c.tool == "doctor" || c.tool == "upgrade"):

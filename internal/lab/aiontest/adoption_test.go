@@ -117,7 +117,7 @@ func TestBackupAndDoctor(t *testing.T) {
 		run(t, 0, "was set aside", env, tool(t), "backup", aside, saved, "--unchecked")
 		c.must(os.Rename(aside, filepath.Join(home, "aiondb")))
 		c.must(os.Remove(filepath.Join(saved, "aiondb.storage")))
-		run(t, 1, "aiondb.storage is missing", env, append(doctors[0][:len(doctors[0])-1], saved)...)
+		run(t, 1, "aiondb.storage is missing", env, tool(t), "doctor", saved)
 
 		run(t, 0, "NOT CHECKED", []string{}, tool(t), "release", home)
 	})
