@@ -1,6 +1,10 @@
 package clock
 
-import "testing"
+import (
+	"runtime"
+	"testing"
+	"time"
+)
 
 func TestBootNeverGoesBack(t *testing.T) {
 	last := Boot()
@@ -25,6 +29,10 @@ func TestQuickRunsAsBoot(t *testing.T) {
 		low := Boot() - after
 		_, now := Quick()
 		high := Boot() - before
+		if runtime.GOOS == "darwin" { // each clock rounds its ticks; and under tools/as-macos, NTP slews one of them
+			slack := time.Microsecond + high/1000
+			low, high = low-slack, high+slack
+		}
 		if passed := now - start; passed < low || passed > high {
 			t.Fatalf("%v have passed, by Boot %v to %v", passed, low, high)
 		}
