@@ -13,6 +13,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// Supported is true where User can name a user. Elsewhere even the owners of a node need a token.
+const Supported = true
+
 // socket is what the kernel reports about a TCP socket.
 type socket struct {
 	local, remote netip.AddrPort

@@ -18,6 +18,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/peer"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -136,6 +137,8 @@ type Node struct {
 	Witness bool   // it has no database
 	DataDir string
 	LogPath string
+	// TokenFile has the API token, on a system where the commands of the node's own user need one. Otherwise it is "".
+	TokenFile string
 }
 
 // StateDir is where the node keeps its Raft log and its fencing token.
@@ -163,7 +166,8 @@ type Cluster struct {
 	temp bool
 
 	password string // of SQL clients
-	// token is for nodes in other network namespaces, which cannot see who calls them. Otherwise it is empty.
+	// token is for nodes that cannot see who calls them: those in other network namespaces, and on other systems than
+	// Linux. Otherwise it is empty.
 	token protocol.Secret
 
 	ports  *freeport.Set
@@ -245,8 +249,13 @@ func (c *Cluster) prepare() error {
 	var random [secretBytes]byte
 	_, _ = rand.Read(random[:]) // never fails: see crypto/rand
 	secret := hex.EncodeToString(random[:])
-	if c.cfg.Host != nil {
+	if c.cfg.Host != nil || !peer.Supported {
 		c.token, _ = credentials.DeriveTokens([]byte(secret))
+	}
+	if path := c.tokenFile(); path != "" {
+		if err := os.WriteFile(path, c.token.Bytes(), 0o600); err != nil {
+			return fmt.Errorf("write the API token: %w", err)
+		}
 	}
 	for machine := 1; machine <= c.cfg.Nodes; machine++ {
 		if _, err := c.newNode(machine); err != nil {
@@ -287,6 +296,14 @@ func (c *Cluster) Dir() string { return c.dir }
 
 // SecretPath returns the path of the file with the cluster's secret.
 func (c *Cluster) SecretPath() string { return filepath.Join(c.dir, "secret") }
+
+// tokenFile returns Node.TokenFile.
+func (c *Cluster) tokenFile() string {
+	if peer.Supported {
+		return ""
+	}
+	return filepath.Join(c.dir, "api-token")
+}
 
 // Environ returns the whole environment of a node. Of two entries for the same name, the
 // later one counts.

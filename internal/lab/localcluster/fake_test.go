@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"os/signal"
+	"runtime"
 	"strconv"
 	"syscall"
 	"testing"
@@ -77,7 +78,11 @@ func fakeNode(how string) int {
 // fakeParent starts a cluster of nodes that ignore every request to end, prints their
 // process IDs, and waits to be killed.
 func fakeParent() int {
-	c, err := New(Config{Dir: os.Getenv(parentEnv), Args: []string{}, Env: []string{fakeEnv + "=deaf", parentEnv + "="}})
+	how := "=deaf"
+	if runtime.GOOS != "linux" { // only Linux kills a child with its parent; elsewhere a node watches its input
+		how = "=attentive"
+	}
+	c, err := New(Config{Dir: os.Getenv(parentEnv), Args: []string{}, Env: []string{fakeEnv + how, parentEnv + "="}})
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
@@ -86,7 +91,9 @@ func fakeParent() int {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	_ = c.Pause(2)
+	if runtime.GOOS == "linux" {
+		_ = c.Pause(2)
+	}
 	for _, n := range c.Nodes() {
 		fmt.Println(c.PID(n.ID))
 	}

@@ -43,6 +43,7 @@ func (c *Cluster) newNode(machine int) (Node, error) {
 		DataDir: filepath.Join(c.dir, "node-"+strconv.Itoa(machine)), // named after the first node on the machine
 		LogPath: filepath.Join(c.dir, "node-"+id.String()+".log"),
 	}
+	n.TokenFile = c.tokenFile()
 	client, err := api.NewClient(api.Config{Addresses: []string{"http://" + n.APIAddr}, Token: c.token,
 		Timeout: apiTimeout})
 	if err != nil {

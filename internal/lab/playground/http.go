@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/http"
 	"net/http/httputil"
-	"net/url"
 	"slices"
 	"strconv"
 	"sync"
@@ -45,7 +44,7 @@ type demo struct {
 func (p *Playground) Serve(ctx context.Context, l net.Listener) {
 	handler := p.handler()
 	if _, forwarded := l.(*net.UnixListener); !forwarded {
-		handler = guard(handler)
+		handler = guard(p.key, handler)
 	}
 	defer serve(l, handler)()
 	p.check(ctx)
@@ -54,7 +53,7 @@ func (p *Playground) Serve(ctx context.Context, l net.Listener) {
 // Forward serves the dashboard of a demo in other namespaces, until stop is called. It checks the callers, which that
 // demo cannot see. So no other user may have access to the socket.
 func Forward(l net.Listener, socket string) (stop func()) {
-	return serve(l, guard(&httputil.ReverseProxy{
+	return serve(l, guard("", &httputil.ReverseProxy{
 		Rewrite: func(r *httputil.ProxyRequest) { r.Out.URL.Scheme, r.Out.URL.Host = "http", "demo" },
 		Transport: &http.Transport{DisableKeepAlives: true,
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -96,29 +95,6 @@ func (p *Playground) handler() http.Handler {
 		})
 	}
 	return mux
-}
-
-// guard passes on only the requests of a local browser, and actions only of the demo's user.
-func guard(next http.Handler) http.Handler {
-	// A page of another site must not kill nodes, not even under a name that leads to loopback.
-	sameOrigin := http.NewCrossOriginProtection().Handler(http.MaxBytesHandler(next, maxBodyBytes))
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if !api.Loopback((&url.URL{Host: r.Host}).Hostname()) {
-			http.Error(w, "open the demo at 127.0.0.1 or localhost", http.StatusForbidden)
-			return
-		}
-		// The demo acts with the rights of its user. Where the system names no caller, its buttons must still work.
-		if r.Method == http.MethodPost {
-			if err := httpapi.CheckOwner(r); err != nil && !errors.Is(err, errors.ErrUnsupported) {
-				w.Header().Set("Content-Type", "application/json")
-				w.WriteHeader(http.StatusForbidden)
-				_ = json.NewEncoder(w).Encode(api.Error{Code: api.CodeForbidden, Message: fmt.Sprintf(
-					"this request needs root or the user of the demo, but %v: use the keys in the demo's terminal", err)})
-				return
-			}
-		}
-		sameOrigin.ServeHTTP(w, r)
-	})
 }
 
 func (p *Playground) postAction(r *http.Request) (any, error) {

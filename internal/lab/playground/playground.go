@@ -54,6 +54,7 @@ type Playground struct {
 	cluster *localcluster.Cluster
 	load    *localcluster.Load
 	tell    func(Action, protocol.NodeID)
+	key     string // see newKey
 
 	mu            sync.Mutex
 	held          map[protocol.NodeID]Action // the nodes that stay down until Revive
@@ -64,7 +65,7 @@ type Playground struct {
 
 // New returns a playground. It calls tell after each action.
 func New(cluster *localcluster.Cluster, load *localcluster.Load, tell func(Action, protocol.NodeID)) *Playground {
-	return &Playground{cluster: cluster, load: load, tell: tell, held: map[protocol.NodeID]Action{}}
+	return &Playground{cluster: cluster, load: load, tell: tell, key: newKey(), held: map[protocol.NodeID]Action{}}
 }
 
 // Holds reports whether a node was killed or frozen here, and not revived.

@@ -16,7 +16,7 @@ var keyActions = map[rune]playground.Action{'k': playground.Kill, 'f': playgroun
 func (d *demo) printControls(page string) {
 	d.Line("  %s  the cluster keeps running under a light load, until %s", d.Bold("your turn"), d.Bold("Ctrl-C"))
 	d.Line("")
-	d.Line("    %s  the live timeline, with buttons for each node", d.Cyan("http://"+page+"/"))
+	d.Line("    %s  the live timeline, with buttons for each node", d.Cyan(page))
 	if term.IsTerminal(d.cfg.Keys) {
 		d.Line("    %s kills the primary, %s freezes it, %s revives all; %s kills node 2", d.Bold("k"), d.Bold("f"),
 			d.Bold("r"), d.Bold("2k"))

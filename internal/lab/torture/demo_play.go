@@ -42,7 +42,7 @@ func (d *demo) play(ctx context.Context) error {
 	})
 	controls.Go(func() { ground.Serve(ctx, page) })
 	controls.Go(func() { term.ReadKeys(ctx, d.cfg.Keys, d.keys(ctx, ground, quit)) })
-	d.printControls(pageAddr)
+	d.printControls(ground.URL(pageAddr))
 	d.printSuggestions(ctx)
 	epoch := d.load.Epoch()
 	downSince := map[protocol.NodeID]time.Time{}
@@ -126,12 +126,15 @@ func (d *demo) printSuggestions(ctx context.Context) {
 		database = [2]string{fmt.Sprintf("PGSERVICEFILE=%s %spsql service=%s", service, enter, localcluster.ServiceName),
 			"SQL on the primary, wherever it is; the clients write to the table demo"}
 	}
+	switchover := fmt.Sprintf("%s switchover --to %d --api http://%s", d.cfg.Program, replica, api)
+	if file := d.cluster.Node(replica).TokenFile; file != "" {
+		switchover += " --api-token-file " + file
+	}
 	for _, s := range [][2]string{
 		database,
 		{fmt.Sprintf("kill -9 %d", pid), "kills the primary; it is restarted after a while"},
 		{enter + fmt.Sprintf("%s status --api http://%s", d.cfg.Program, api), "the cluster, from any node"},
-		{enter + fmt.Sprintf("%s switchover --to %d --api http://%s", d.cfg.Program, replica, api),
-			"a planned change of the primary"},
+		{enter + switchover, "a planned change of the primary"},
 	} {
 		d.wrapped("    ", d.Dim("# "+s[1]))
 		const indent, more = "    ", " \\"
