@@ -16,6 +16,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -98,7 +99,7 @@ func TestAnswersMatchOpenAPI(t *testing.T) {
 	}
 	cluster := newTestCluster(t)
 	n := cluster.nodes[cluster.primary(protocol.NoNode)]
-	server := httptest.NewServer(n.Handler())
+	server := httptest.NewServer(fakenode.AsOwner(n.Handler()))
 	defer server.Close()
 	var backup strings.Builder
 	await(t, "a backup with the timing", func() bool {

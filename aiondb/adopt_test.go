@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 
@@ -33,7 +34,11 @@ func TestAdoptionAndRelease(t *testing.T) {
 	w.Verify(lone)
 	g := newGroup(t, 3)
 	g.tune = func(c *Config) { c.Adopt = map[protocol.NodeID]string{1: home}[c.NodeID] }
-	wantError(t, g.TryStart(1), "stop that server")
+	if runtime.GOOS == "linux" {
+		wantError(t, g.TryStart(1), "stop that server")
+	} else {
+		t.Log("left out: only Linux shows that a server has the files open")
+	}
 	kill()
 	g.Start(1, 2, 3)
 	w.Verify(g.promote(g.Fence()))

@@ -29,7 +29,7 @@ const token = "an-admin-token-0123456789-0123456789"
 
 // handler serves the API of a node to everybody on this machine.
 func handler(n *fakenode.Node) http.Handler {
-	return httpapi.New(n, httpapi.NewAuth(httpapi.NewAccess(nil, credentials.Tokens{}), nil), nil)
+	return fakenode.AsOwner(httpapi.New(n, httpapi.NewAuth(httpapi.NewAccess(nil, credentials.Tokens{}), nil), nil))
 }
 
 func serve(t *testing.T, h http.Handler) string {

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -25,6 +26,9 @@ import (
 // AIONDB_TEST_GUARD_BIN names another minor version, with whose headers it is built. Headers in dir come first.
 func buildGuard(t *testing.T, bin, dir string) string {
 	t.Helper()
+	if runtime.GOOS != "linux" {
+		t.Skip("aiondb_guard works only on Linux")
+	}
 	config := filepath.Join(cmp.Or(os.Getenv("AIONDB_TEST_GUARD_BIN"), bin), "pg_config")
 	headers, err := exec.Command(config, "--includedir-server").Output()
 	if err == nil {

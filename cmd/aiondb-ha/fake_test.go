@@ -9,15 +9,23 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/peer"
 	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 )
 
 const testSecret = "0123456789abcdef0123456789abcdef"
 
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 // handler returns the API of a node that accepts the tokens.
 func handler(f *fakenode.Node, tokens credentials.Tokens) http.Handler {
 	access := httpapi.NewAccess([][]byte{[]byte(testSecret)}, tokens)
-	return httpapi.New(f, httpapi.NewAuth(access, nil), nil)
+	return fakenode.AsOwner(httpapi.New(f, httpapi.NewAuth(access, nil), nil))
 }
 
 // cli runs command lines against a fake node.
@@ -32,6 +40,15 @@ func newCLIWithTokens(t *testing.T, f *fakenode.Node, tokens credentials.Tokens)
 	server := httptest.NewServer(handler(f, tokens))
 	t.Cleanup(server.Close)
 	return &cli{t, server.URL}
+}
+
+// asOwner adds the token of startNode to a command line, on a system where the node cannot recognize its owner.
+func asOwner(t *testing.T, args ...string) []string {
+	if peer.Supported {
+		return args
+	}
+	admin, _ := credentials.DeriveTokens([]byte(testSecret))
+	return append(args, "--api-token-file", privateFile(t, string(admin.Bytes())))
 }
 
 // run runs one command line and returns its exit code and output.

@@ -42,13 +42,14 @@ func TestFilesAndValuesOnARunningNode(t *testing.T) {
 	c.expect("\x1f\x8b\x08", 1, "gunzip", "snapshot", "restore", "-")
 	c.expect("", 1, "ha/", "kv", "put", "ha/delete-setting", "color")
 	r := rand.New(rand.NewPCG(1, 0))
+	restore := asOwner(t, "snapshot", "restore", "-")
 	for range 20 {
 		c.expect("", 0, "is deleted", "config", "del", "color")
 		c.expect("", 1, "color", "config", "get", "color")
-		c.expect(string(resave.File(r, strings.Replace(backup, " #", "#", 1))), 1, "checksum", "snapshot", "restore", "-")
+		c.expect(string(resave.File(r, strings.Replace(backup, " #", "#", 1))), 1, "checksum", restore...)
 		resaved := string(resave.File(r, backup, "# before the upgrade"))
 		c.expect(resaved, 0, "1 settings", "snapshot", "inspect", "-")
-		c.expect(resaved, 0, "with 1 changes", "snapshot", "restore", "-")
+		c.expect(resaved, 0, "with 1 changes", restore...)
 		c.expect("", 0, value, "config", "get", "color") // a pipe gets the bytes
 	}
 

@@ -41,13 +41,6 @@ func TestCheckChild(t *testing.T) {
 	os.Exit(a.run(flag.Args()))
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // checkBench is a directory with places that a node can and cannot use.
 type checkBench struct{ dir string }
 

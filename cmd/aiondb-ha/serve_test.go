@@ -243,7 +243,7 @@ func TestServeNeedsTheOwner(t *testing.T) {
 func TestMembersNeedAnotherNode(t *testing.T) {
 	s := startNode(t, t.TempDir())
 	c := &cli{t, s.ready()}
-	for _, args := range [][]string{{"node", "add", s.address()}, {"node", "replace", "1"}} {
+	for _, args := range [][]string{asOwner(t, "node", "add", s.address()), asOwner(t, "node", "replace", "1")} {
 		if code, _, stderr := c.run("", args...); code != 1 || !strings.Contains(stderr, "run the command on another node") {
 			t.Errorf("%s: exit %d: %s", args, code, stderr)
 		}

@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/peer"
 	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 )
 
@@ -71,7 +72,8 @@ func walk(t *testing.T, f *fakenode.Node, s *service, send sender, want func(rou
 		rules, timing := document(t, f.Rules()), document(t, f.Timing())
 		method, path, _ := strings.Cut(row.pattern, " ")
 		status, body := send(method, pathParameter.ReplaceAllString(path, "2"), row.example, header...)
-		refused := status == http.StatusUnauthorized && strings.Contains(body, "sudo") || status == http.StatusForbidden
+		advised := strings.Contains(body, "aiondb-ha token") && strings.Contains(body, "sudo") == peer.Supported
+		refused := status == http.StatusUnauthorized && advised || status == http.StatusForbidden
 		if refused == want(row) {
 			t.Errorf("%s: status %d: %.200s", row.pattern, status, body)
 		}

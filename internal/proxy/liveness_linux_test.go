@@ -9,12 +9,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// forget drops all packets that come to a link, as a firewall does that has lost its table.
+// forget drops all packets that come to a link, as a firewall does that has lost its table. It demands a higher
+// TTL than the server sends, which needs no privilege.
 func forget(t *testing.T, l *link) {
 	t.Helper()
 	check(t, control(l.socket, func(fd int) {
-		check(t, unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
-			&unix.SockFprog{Len: 1, Filter: &unix.SockFilter{Code: unix.BPF_RET | unix.BPF_K}}))
+		check(t, unix.SetsockoptInt(fd, unix.IPPROTO_IP, unix.IP_MINTTL, 255))
 	}))
 }
 

@@ -16,6 +16,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"runtime"
 	"strconv"
 	"strings"
 	"sync"
@@ -184,6 +185,9 @@ func writeCertificate(base string) error {
 // realServers returns the addresses of the servers.
 func realServers(t *testing.T) serverPair {
 	t.Helper()
+	if runtime.GOOS != "linux" {
+		t.Skip("aiondb_guard works only on Linux")
+	}
 	pair, err := servers()
 	if errors.Is(err, errNoPostgres) {
 		t.Skip(err)

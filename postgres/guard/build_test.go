@@ -2,12 +2,16 @@ package guard
 
 import (
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 )
 
 // The tests of internal/proxy load what Install has built into a real server.
 func TestInstallNamesWhatIsMissing(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("aiondb_guard works only on Linux")
+	}
 	dir := t.TempDir()
 	write := func(name, text string) {
 		if err := os.WriteFile(dir+"/"+name, []byte(text), 0o700); err != nil {

@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
 )
@@ -13,6 +14,9 @@ import (
 //
 //test:quick
 func TestFailedNodeExits(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("a lease file takes Linux")
+	}
 	n := startNodes(t, 3, "AIONDB_HA_LEASE_FILE=lease")
 	n.makePrimary(1)
 	n.Excuse(1)

@@ -199,5 +199,13 @@ func run(t *testing.T, env []string, args ...string) result {
 // cli runs a command against the API of a node.
 func cli(t *testing.T, n localcluster.Node, args ...string) result {
 	t.Helper()
-	return run(t, append(os.Environ(), "NO_COLOR=1"), append(args, "--api", "http://"+n.APIAddr)...)
+	return run(t, append(ownerEnviron(n), "NO_COLOR=1"), append(args, "--api", "http://"+n.APIAddr)...)
+}
+
+// ownerEnviron returns the environment in which a command may control a node.
+func ownerEnviron(n localcluster.Node) []string {
+	if n.TokenFile == "" {
+		return os.Environ()
+	}
+	return append(os.Environ(), "AIONDB_HA_API_TOKEN_FILE="+n.TokenFile)
 }

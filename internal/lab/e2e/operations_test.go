@@ -252,7 +252,7 @@ func TestBackup(t *testing.T) {
 	n := startNodes(t, 1)
 	execute := func(n *nodes, step []string) {
 		t.Helper()
-		r := run(t, append(os.Environ(), "AIONDB_HA_API_ADDR="+n.Node(1).APIAddr), step...)
+		r := run(t, append(ownerEnviron(n.Node(1)), "AIONDB_HA_API_ADDR="+n.Node(1).APIAddr), step...)
 		if r.code != 0 || r.stdout == "" {
 			t.Fatalf("aiondb-ha %s: status %d: %s", strings.Join(step, " "), r.code, r.stderr)
 		}

@@ -51,6 +51,8 @@ func TestUserChangesUnderARunningNode(t *testing.T) {
 	h := &Home{Bin: install(t, "15.1"), Log: hclog.NewNullLogger()}
 	if os.Geteuid() == 0 {
 		h.User = "nobody"
+	} else {
+		t.Log("left out: only root can act as other users")
 	}
 	first, err := h.Inspect()
 	if err != nil {

@@ -29,6 +29,8 @@ func TestUpgradeReplacesOnlyTheProgramsThatItKnew(t *testing.T) {
 		if err := errors.Join(os.Chown(server, 0, 0), os.Chmod(bin, 0o777)); err != nil || BinOf(home.Dir, "") != "" {
 			t.Errorf("root uses a program that others can replace: %v", err)
 		}
+	} else {
+		t.Log("left out: only root can give files to another user")
 	}
 	if err := os.Remove(server); err != nil || BinOf(home.Dir, "/pg/15") != "/pg/15" {
 		t.Errorf("the node uses programs that are gone: %v", err)
