@@ -124,34 +124,43 @@ REPLAY = $$($(GO) run ./internal/lab/replay/overlay bin/replay)
 
 # REPORT runs go test, and remembers what each run has left out.
 RESULTS := $(CURDIR)/bin/test-results.jsonl
-REPORT  := GO="$(GO)" $(CURDIR)/bin/testreport $(RESULTS)
+REPORT  := GO="$(GO)" "$(CURDIR)/bin/testreport" "$(RESULTS)"
 
 bin/testreport: $(wildcard internal/lab/testreport/*.go)
 	$(GO) build -o $@ ./internal/lab/testreport
 
 # With PART=quick a target runs only the tests of make test, and with PART=long all others; see tools/make/long.mk.
 PART :=
-# $(call parts,PART,TARGETS) makes each target even if one fails, and prints its time.
-parts = failed=; for part in $(2); do \
-		began=$$(date +%s); $(MAKE) -s $$part PART=$(1) || failed="$$failed $$part"; \
-		echo "make $$part PART=$(1) took $$(($$(date +%s) - began)) s"; \
-	done; $(REPORT) list
+# PACKAGES="./fsm ./gossip" limits the tests of Go, and RACE= runs them without the race detector.
+PACKAGES := work
+RACE     := -race
+# $(call parts,PART,TARGETS) makes each target even if one fails, and ends with the summary.
+parts = failed= began=$$(date +%s); \
+	for part in $(2); do $(MAKE) -s $$part PART=$(1) || failed="$$failed $$part"; done; \
+	$(REPORT) summary; echo "make $@ took $$(($$(date +%s) - began)) s."
 verdict = [ -z "$$failed" ] || { echo "FAILED: make$$failed"; exit 1; }
 
-.PHONY: test test-long
-test: bin/testreport ## run the quick tests of every package under the race detector, and list what was left out
+.PHONY: test test-long left-out
+test: bin/testreport ## run the quick tests under the race detector (PACKAGES=./fsm chooses)
 	@command -v cc >/dev/null || { echo "the race detector needs a C compiler: install gcc or clang" >&2; exit 1; }
-	@rm -f $(RESULTS)
+	@rm -f "$(RESULTS)"
 	@[ -n "$$AIONDB_BIN" ] || $(REPORT) skip "the engine aiondb" "AIONDB_BIN is not set: a stand-in replaced AionDB"
-	+@$(call parts,quick,test-go test-processes test-nested); \
-		echo "make test-long runs the long tests, most of those with servers and clusters, and those of C and Rust"; \
-		echo "CI also runs: make test-searches test-releases slow-tests upgrade-test"; $(verdict)
+	+@$(call parts,quick,test-go test-processes); \
+		echo "make test-long runs the long tests, and those of C and Rust."; $(verdict)
 
+test-long: LIBRARIES = $(if $(filter Linux,$(shell uname)),test-c test-rust test-rust-demo)
 test-long: bin/testreport ## run what make test leaves out: long tests, most servers and clusters, C and Rust
-	+@$(call parts,long,test-go test-processes test-c test-rust test-rust-demo); $(verdict)
+	@[ -n "$(LIBRARIES)" ] || $(REPORT) skip "C and Rust" "the C library needs Linux"
+	+@$(call parts,long,test-go test-processes test-nested $(LIBRARIES)); $(verdict)
+
+left-out: bin/testreport ## list what the runs since make test have skipped, and why
+	@$(REPORT) list
 
 GO_PARTS := test-clock test-race test-postgres test-processes test-oldest test-models test-nested test-releases
-GOTEST    = $(REPORT) test -timeout $(TEST_TIMEOUT) $(CHOICE) $(TESTFLAGS)
+# make vet checks the code once. go test would analyze all dependencies again for each set of flags.
+GOTEST    = $(REPORT) test -vet=off -timeout $(TEST_TIMEOUT) $(CHOICE) $(TESTFLAGS)
+# $(call test_listed,FLAGS,COMMAND) tests the packages that the command prints, if there are any.
+test_listed = packages=$$($(2)); [ -z "$$packages" ] || $(GOTEST) $(RACE) $(1) $$packages
 
 .PHONY: $(GO_PARTS)
 $(GO_PARTS): bin/testreport
@@ -161,24 +170,25 @@ $(GO_PARTS) test-go: export GOGC = 400
 test-clock test-race: CHOICE = $(BY_LONG_$(PART))
 test-postgres test-processes: CHOICE = $(BY_SAMPLE_$(PART))
 # The packages of test-clock and test-race.
-ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list work) | grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$'
+ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list $(PACKAGES)) | grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$'
 
 test-clock:
-	$(GOTEST) -race -cpu 1 $$($(ORDINARY) | grep -xF "$$($(SYNCTEST))")
+	$(call test_listed,-cpu 1,$(ORDINARY) | grep -xF "$$($(SYNCTEST))")
 
 # Many of these tests wait for timers. In the quick part no servers of PostgreSQL run beside, so one more package does.
 test-race:
-	$(GOTEST) -race $(if $(filter quick,$(PART)),-p $$(($(CORES) + 1))) $$($(ORDINARY) | grep -vxF "$$($(SYNCTEST))")
+	$(call test_listed,$(if $(filter quick,$(PART)),-p $$(($(CORES) + 1))),$(ORDINARY) | grep -vxF "$$($(SYNCTEST))")
 
+test-postgres: POSTGRES = $(GO) list $(PACKAGES) | grep '/postgres$$'
 test-postgres:
-	$(if $(filter quick,$(PART)),$(GOTEST) -race -short -run . ./postgres)
-	$(GOTEST) -race ./postgres
+	$(if $(filter quick,$(PART)),$(call test_listed,-short -run .,$(POSTGRES)))
+	$(call test_listed,,$(POSTGRES))
 
 # The tests of PostgreSQL's engine mostly wait for servers, and no heartbeat depends on them. So others run beside.
-# Without the first line, both sides would compile the same packages at the same time.
+# The first line compiles. Without it, both sides would compile the same packages at the same time.
 .PHONY: test-go
 test-go: bin/testreport
-	@$(GO) build -race work
+	@$(GO) list -export $(RACE) $(PACKAGES) >/dev/null
 	@$(MAKE) -s test-postgres & $(MAKE) -s test-clock; clock=$$?; \
 		$(MAKE) -s test-race; race=$$?; wait $$! && exit $$((clock + race))
 
@@ -187,7 +197,12 @@ test-searches: ## run the model checker, the simulator with replayed seeds, and 
 	@$(MAKE) -s -k test-models test-oldest
 
 test-processes:
-	$(GOTEST) -race -p 1 $$($(GO) list work | grep -E '$(PROCESSES)')
+	$(call test_listed,-p 1,$(GO) list $(PACKAGES) | grep -E '$(PROCESSES)')
+
+# Repeats the tests that an ordinary user had to leave out, unless they have run since.
+.PHONY: test-root
+test-root: bin/testreport
+	$(REPORT) again .ci/skips -vet=off -timeout $(TEST_TIMEOUT) -count=1 $(RACE)
 
 # The race detector skips tests that use one goroutine or take long. The next two targets run them.
 # make crash-images opens more images, and make sim-day simulates more failovers.
@@ -265,7 +280,7 @@ format: ## fail if a file is not formatted
 		if [ -n "$$out" ]; then echo "not formatted, run gofmt -w on:"; echo "$$out"; exit 1; fi
 
 .PHONY: vet
-vet: ## go vet
+vet: ## run go vet on all code and tests; GOOS=darwin checks those for macOS
 	$(GO) vet work
 	$(call nested,$(GO) vet ./...)
 

@@ -16,7 +16,7 @@ BY_SAMPLE_quick := -run $(call marked,quick)
 BY_SAMPLE_long  := -skip $(call marked,quick)
 
 # The packages that have a long test. The others would be linked for nothing.
-PACKAGES_long := { names=$(call marked,long); $(GO) list -f '{{.ImportPath}} {{.Dir}}' work | \
+PACKAGES_long := { names=$(call marked,long); $(GO) list -f '{{.ImportPath}} {{.Dir}}' $(PACKAGES) | \
 	while read -r package dir; do \
 		! grep -hos '^func Test[[:alnum:]_]*' "$$dir"/*_test.go | cut -c 6- | grep -qE "$$names" || echo $$package; \
 	done; }

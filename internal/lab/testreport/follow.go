@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -55,7 +56,7 @@ func follow(events io.Reader, out io.Writer, to *json.Encoder) error {
 					e.Logged = append(e.Logged, strings.TrimSpace(line))
 				}
 			}
-			e.Reasons = reasons(e.Action, text)
+			e.Reasons, e.UID = reasons(e.Action, text), os.Geteuid()
 			if err := to.Encode(e.result); err != nil {
 				return err
 			}

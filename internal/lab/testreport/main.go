@@ -2,7 +2,9 @@
 //
 //	testreport RESULTS test ARGUMENT...      runs go test, and adds to the file RESULTS
 //	testreport RESULTS skip NAME REASON      records that something else was not tested
-//	testreport RESULTS list                  lists what was left out
+//	testreport RESULTS again ALLOWED FLAG... repeats the tests that a user other than root has left out
+//	testreport RESULTS summary               prints the counts and the failures
+//	testreport RESULTS list                  also lists what was left out
 //	testreport RESULTS check ALLOWED FILE... also fails for a reason that no line of the file ALLOWED matches,
 //	                                         for a test in a FILE of Go tests that no run has chosen,
 //	                                         and for a test that another FILE cites and that has not passed
@@ -15,8 +17,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 )
 
@@ -27,7 +31,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: testreport RESULTS test|skip|list|check ARGUMENT")
+var errUsage = errors.New("usage: testreport RESULTS test|skip|again|summary|list|check ARGUMENT")
 
 func run(args []string) error {
 	if len(args) < 2 {
@@ -38,23 +42,44 @@ func run(args []string) error {
 		return err
 	}
 	defer file.Close()
-	switch verb, rest := args[1], args[2:]; {
+	verb, rest := args[1], args[2:]
+	switch {
 	case verb == "test":
 		return goTest(rest, json.NewEncoder(file))
 	case verb == "skip" && len(rest) == 2:
 		return json.NewEncoder(file).Encode(result{Test: rest[0], Action: "skip", Reasons: rest[1:]})
-	case verb == "list", verb == "check" && len(rest) > 0:
-		all, err := load(file)
-		if err != nil {
-			return err
-		}
-		all.list(os.Stdout)
-		if verb == "list" {
-			return nil
-		}
-		return check(all, rest)
 	}
-	return errUsage
+	all, err := load(file)
+	switch {
+	case err != nil:
+		return err
+	case verb == "summary":
+		all.summary(os.Stdout)
+	case verb == "list":
+		all.list(os.Stdout)
+	case verb == "check" && len(rest) > 0:
+		all.list(os.Stdout)
+		return check(all, rest)
+	case verb == "again" && len(rest) > 0:
+		return again(all, rest[0], rest[1:], json.NewEncoder(file))
+	default:
+		return errUsage
+	}
+	return nil
+}
+
+// again runs the tests of forRoot, one package at a time.
+func again(all results, allowedFile string, flags []string, to *json.Encoder) error {
+	allowed, err := os.ReadFile(allowedFile)
+	if err != nil {
+		return err
+	}
+	tests := all.forRoot(string(allowed))
+	for _, pkg := range slices.Sorted(maps.Keys(tests)) {
+		choice := []string{"-run", "^(" + strings.Join(tests[pkg], "|") + ")$", pkg}
+		err = errors.Join(err, goTest(slices.Concat(flags, choice), to))
+	}
+	return err
 }
 
 func goTest(args []string, to *json.Encoder) error {

@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -37,8 +38,9 @@ func TestTwoRunsOfGoTest(t *testing.T) {
 		t.Fatal(err)
 	}
 	var summary bytes.Buffer
-	if all.list(&summary); !strings.HasSuffix(summary.String(), "loud\n") {
-		t.Errorf("the end of the list does not say why a test has failed:\n%s", &summary)
+	all.summary(&summary)
+	if text := summary.String(); !strings.HasSuffix(text, "loud\n") || strings.Contains(text, "no tool") {
+		t.Errorf("the summary must end with the cause of the failure, and list no skip:\n%s", &summary)
 	}
 	all.list(&shown)
 	for text, want := range map[string]bool{"loud": true, "last words": true, "no tool": true, "the real server": true,
@@ -77,5 +79,22 @@ func TestEveryTestMustBeChosen(t *testing.T) {
 		if err := all.checkChosen(c.file, c.source); (err == nil) != c.ok {
 			t.Errorf("%s with %q: %v", c.file, c.source, err)
 		}
+	}
+}
+
+func TestRootRepeatsWhatAUserLeftOut(t *testing.T) {
+	all, err := load(strings.NewReader(`
+		{"Package": "a", "Test": "TestWhole", "Action": "pass", "UID": 7}
+		{"Package": "a", "Test": "TestSkipped", "Action": "skip", "Reasons": ["allowed"], "UID": 7}
+		{"Package": "a", "Test": "TestStandIn", "Action": "pass", "Reasons": ["allowed"], "UID": 7}
+		{"Package": "a", "Test": "TestPartly", "Action": "pass", "Reasons": ["needs root"], "UID": 7}
+		{"Package": "b", "Test": "TestTable/1", "Action": "skip", "Reasons": ["needs root"], "UID": 7}
+		{"Package": "b", "Test": "TestTable/2", "Action": "skip", "Reasons": ["needs root"], "UID": 7}
+		{"Package": "c", "Test": "TestRanSince", "Action": "skip", "Reasons": ["needs root"], "UID": 7}
+		{"Package": "c", "Test": "TestRanSince", "Action": "pass"}
+		{"Package": "c", "Test": "TestSkippedByRoot", "Action": "skip", "Reasons": ["no tool"]}`))
+	const want = "map[a:[TestPartly TestSkipped] b:[TestTable]]"
+	if got := fmt.Sprint(all.forRoot("allowed")); err != nil || got != want {
+		t.Errorf("got %s, %v; want %s", got, err, want)
 	}
 }

@@ -23,6 +23,7 @@ type result struct {
 	Elapsed       float64  // seconds
 	Reasons       []string `json:",omitempty"` // for the skip, or for what was left out
 	Logged        []string `json:",omitempty"` // the first lines of a test that has failed
+	UID           int      `json:",omitempty"` // of the user who ran it
 }
 
 // results has one result for each test: a failure in any run, otherwise a pass in any.
@@ -43,16 +44,16 @@ func load(from io.Reader) (results, error) {
 	return slices.SortedFunc(maps.Values(byName), func(a, b result) int { return strings.Compare(a.Test, b.Test) }), nil
 }
 
+// list prints each reason for leaving something out with its tests, and then the summary.
 func (all results) list(out io.Writer) {
 	const maxNames = 3
-	counts, tests := map[string]int{}, map[string][]string{}
+	tests := map[string][]string{}
 	for _, r := range all {
-		counts[r.Action]++
 		for _, reason := range r.Reasons {
 			tests[reason] = append(tests[reason], r.Test)
 		}
 	}
-	fmt.Fprintf(out, "\n%d passed, %d failed, %d skipped\n\nLeft out:\n", counts["pass"], counts["fail"], counts["skip"])
+	fmt.Fprint(out, "\nLeft out:\n")
 	for _, reason := range slices.Sorted(maps.Keys(tests)) {
 		names := tests[reason]
 		if more := len(names) - maxNames; more > 0 {
@@ -60,6 +61,19 @@ func (all results) list(out io.Writer) {
 		}
 		fmt.Fprintf(out, "  %s\n      %s\n", reason, strings.Join(names, ", "))
 	}
+	all.summary(out)
+}
+
+// summary prints the counts and the failures.
+func (all results) summary(out io.Writer) {
+	counts, partly := map[string]int{}, 0
+	for _, r := range all {
+		if counts[r.Action]++; r.Action == "pass" && len(r.Reasons) > 0 {
+			partly++
+		}
+	}
+	fmt.Fprintf(out, "\n%d passed (%d in part or with a stand-in), %d failed, %d skipped. make left-out says why.\n",
+		counts["pass"], partly, counts["fail"], counts["skip"])
 	for _, r := range all { // last, because CI may show only the end of a run
 		if r.Action == "fail" {
 			fmt.Fprintln(out, "FAILED:", r.Package, r.Test)
@@ -92,6 +106,20 @@ func (all results) checkReasons(file, allowed string) error {
 		}
 	}
 	return errors.Join(faults...)
+}
+
+// forRoot returns by package the tests that root should repeat: those that another user has skipped, or has run in
+// part for a reason that is not allowed. A subtest needs its whole test.
+func (all results) forRoot(allowed string) map[string][]string {
+	tests := map[string][]string{}
+	for _, r := range all {
+		name, _, _ := strings.Cut(r.Test, "/")
+		if r.UID != 0 && !slices.Contains(tests[r.Package], name) &&
+			(r.Action == "skip" || results{r}.checkReasons("", allowed) != nil) {
+			tests[r.Package] = append(tests[r.Package], name)
+		}
+	}
+	return tests
 }
 
 var cited = regexp.MustCompile("`(?:[\\w/]+\\.)?(Test[A-Z]\\w*)`")
