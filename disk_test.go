@@ -75,6 +75,8 @@ func (d *modelDatabase) setWriting(since time.Time) {
 
 // A primary whose disk hangs is replaced although there are no writes. So is one whose
 // database reports a hung disk.
+//
+//test:long
 func TestHungDisk(t *testing.T) {
 	for name, fault := range map[string]func(c *testCluster, id protocol.NodeID) (end func()){
 		"of the state directory": func(c *testCluster, id protocol.NodeID) func() {

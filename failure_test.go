@@ -29,6 +29,8 @@ func (d *readOnlyDisk) OpenReadWrite(name string) (vfs.File, error) {
 }
 
 // A primary on a read-only file system closes itself and says why. Its host opens it again after the repair.
+//
+//test:long
 func TestNodeFailsInItsHost(t *testing.T) {
 	c := newTestCluster(t)
 	id := c.primary(protocol.NoNode)%3 + 1

@@ -182,6 +182,7 @@ func TestStuckJobMakesWay(t *testing.T) {
 	}
 }
 
+//test:long
 func TestFailingJobMovesOnAndBacksOff(t *testing.T) {
 	c := newJobCluster(t, 3, nil, func(context.Context) error { return errors.New("no luck") })
 	await(t, "a third call on some node", func() bool { return len(c.history()) > 2*len(c.nodes) })

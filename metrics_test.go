@@ -26,6 +26,8 @@ const (
 )
 
 // The metrics that the alerts and the dashboard use exist, and Prometheus accepts them.
+//
+//test:long
 func TestMetricsOfDashboardAndAlerts(t *testing.T) {
 	if err := exporter.CollectLibraries(); err != nil {
 		t.Fatal(err)

@@ -265,6 +265,8 @@ func TestSwitchoverFromAnyNodeAndRestart(t *testing.T) {
 
 // A change of the timing reaches all nodes while they run, and outlives a restart. The settings
 // of a node do not.
+//
+//test:long
 func TestTimingOfTheCluster(t *testing.T) {
 	c := newTestCluster(t)
 	c.primary(protocol.NoNode)

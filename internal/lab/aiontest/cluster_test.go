@@ -245,14 +245,11 @@ func TestLinkedRefusals(t *testing.T) {
 	}
 }
 
-//test:quick
 func TestAionDBDemo(t *testing.T) {
 	run(t, 0, `"lost_writes":0`, nil, tool(t), "demo", "--engine", "aiondb", "--aiondb-bin", Server(t), "--json")
 }
 
 // A primary that has handed over may have nothing of the next epoch in its log.
-//
-//test:quick
 func TestFormerPrimaryIsNotReleased(t *testing.T) {
 	c := newCluster(t, false)
 	c.must(c.StartAll())

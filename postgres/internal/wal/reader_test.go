@@ -78,6 +78,8 @@ func storeWAL(t testing.TB, data string, timeline protocol.Epoch, wal []byte, fr
 }
 
 // The WAL may be cut anywhere, also while the last segment is received again for a new timeline.
+//
+//test:long
 func TestWALEndsWithLastWholeRecord(t *testing.T) {
 	for seed := range uint64(150) {
 		random, data := rand.New(rand.NewPCG(seed, 0)), t.TempDir()
