@@ -61,7 +61,8 @@ func toy(t *testing.T, seed uint64, noise bool) string {
 					echo <- id
 					if noise && i%10 == 0 {
 						garbage = make([]byte, 4<<20)
-						_ = syscall.Nanosleep(&syscall.Timespec{Nsec: int64(id%8/7*25+1) * 1e6}, nil)
+						pause := syscall.NsecToTimeval(int64(id%8/7*25+1) * 1e6)
+						syscall.Select(0, nil, nil, nil, &pause) // sleeps in real time, also on macOS
 					}
 					see(id, "locked")
 					slow.Unlock()
