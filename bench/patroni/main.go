@@ -1,3 +1,5 @@
+//go:build linux
+
 // Command patroni compares aiondb-ha with Patroni and etcd, each with three PostgreSQL servers on this machine.
 // Both get the same clients, faults and pgbench. One of them runs at a time, and they take turns. It needs Linux.
 package main
