@@ -327,8 +327,8 @@ func (t tokens) insertMode(table reach.Table, catalog *reach.Snapshot) schedule.
 	switch {
 	case !t.short(catalog) || table.Always > reach.Nothing || table.Defaults == reach.Time:
 		return schedule.Wrapped
-	case checks && t.severalRows(): // the server would miss equal keys among them, or keep those before one that fails
-		return schedule.Wrapped
+	case checks && t.severalRows() && !t.distinctKeys(table):
+		return schedule.Wrapped // the server would miss equal keys among them, or keep those before one that fails
 	case checks || t.has("conflict") || t.has("returning") || max(table.Defaults, t.level(catalog)) > reach.Nothing:
 		return schedule.Direct
 	}

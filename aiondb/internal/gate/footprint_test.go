@@ -21,7 +21,8 @@ func define(c *reach.Catalog, kind format.Kind, texts ...string) {
 // defineTable describes a table with the columns k and v.
 func defineTable(c *reach.Catalog, id int, name, defaultOfK, more string) {
 	define(c, format.DescribeTable, fmt.Sprintf(`{"table_id":%d,"name":{"schema":"public","name":%q},"columns":[`+
-		`{"column_id":1,"name":"k","default_value":%q},{"column_id":2,"name":"v"}]%s}`, id, name, defaultOfK, more))
+		`{"column_id":1,"name":"k","data_type":"Int","default_value":%q},{"column_id":2,"name":"v"}]%s}`, id, name,
+		defaultOfK, more))
 }
 
 func sampleCatalog() *reach.Catalog {
@@ -31,6 +32,7 @@ func sampleCatalog() *reach.Catalog {
 	}
 	defineTable(c, 11, "t", "", `,"primary_key":[1]`)
 	defineTable(c, 12, "serial", "nextval('s')", "")
+	defineTable(c, 14, "numbered", "nextval('s')", `,"primary_key":[1]`)
 	defineTable(c, 13, "child", "", `,"foreign_keys":[{"referenced_table":"public.parent","on_delete":"SetDefault"}]`)
 	define(c, format.DescribeIndex, `{"index_id":1,"table_id":2,"unique":true,"key_columns":[{"column_id":2}]}`)
 	for name, body := range map[string]string{"public.put": "BEGIN INSERT INTO t VALUES (1); END", "relay": "SELECT PUT()",
@@ -75,17 +77,22 @@ func TestClassify(t *testing.T) {
 		"append heap":   {"INSERT INTO heap VALUES (1), (2)"},
 		"append calmed": {"INSERT INTO calmed VALUES (1)"},
 		"direct heap":   {"INSERT INTO heap VALUES (1) RETURNING k"},
-		"direct t":      {`; /* x */ Insert Into "default".Public."T"(k) VALUES ($1);`},
+		"direct t": {`; /* x */ Insert Into "default".Public."T"(k) VALUES ($1);`,
+			"INSERT INTO t VALUES (1, f(1, 2)), (2, 1)",
+			"INSERT INTO t (v, k) VALUES (ARRAY[1, 1], 1), (0, 2)"},
 		"direct child":  {"INSERT INTO child VALUES (1)"},
 		"wrapped child": {"INSERT INTO child VALUES (1), (2)"},
-		"wrapped t": {"INSERT INTO t SELECT 1", "INSERT INTO t VALUES (pg_sleep(1))", "INSERT INTO t VALUES (pure())",
+		"wrapped t": {"INSERT INTO t VALUES (1, 1), (01, 2)", "INSERT INTO t (v, k) VALUES (1, 1), (2, 1)",
+			"INSERT INTO t VALUES (1 + 1, 1), (2, 2)", "INSERT INTO t (v) VALUES (1), (2)",
+			"INSERT INTO t SELECT 1", "INSERT INTO t VALUES (pg_sleep(1))", "INSERT INTO t VALUES (pure())",
 			"INSERT INTO t VALUES (1); SELECT 1", "COPY t FROM STDIN", `UPDATE ONLY t x SET v = a[1,2], "K" = 2`,
 			"UPDATE t SET (v, k) = (1, 2)", "INSERT INTO t VALUES (1) ON CONFLICT (k) DO UPDATE SET v = 1"},
-		"wrapped indexed":         {"INSERT INTO indexed VALUES (1, 1), (2, 1)", "UPDATE indexed SET v = 1"},
-		"wrapped stamped":         {"UPDATE stamped SET v = 1", "INSERT INTO stamped VALUES (1)"},
-		"direct sequences":        {"SELECT pg_catalog.nextval('s')"},
-		"wrapped sequences":       {"SELECT nextval('s') FROM t", "UPDATE serial SET k = DEFAULT"},
-		"direct sequences serial": {"INSERT INTO serial DEFAULT VALUES"},
+		"wrapped indexed":           {"INSERT INTO indexed VALUES (1, 1), (2, 1)", "UPDATE indexed SET v = 1"},
+		"wrapped stamped":           {"UPDATE stamped SET v = 1", "INSERT INTO stamped VALUES (1)"},
+		"direct sequences":          {"SELECT pg_catalog.nextval('s')"},
+		"wrapped sequences":         {"SELECT nextval('s') FROM t", "UPDATE serial SET k = DEFAULT"},
+		"direct sequences serial":   {"INSERT INTO serial DEFAULT VALUES"},
+		"direct sequences numbered": {"INSERT INTO numbered (v) VALUES (1), (1)"},
 		"wrapped all": {"INSERT INTO fires VALUES (1)", "DELETE FROM renamed", "UPDATE ruled SET v = 1", "DELETE FROM parent",
 			"INSERT INTO shows VALUES (1)", "INSERT INTO unknown VALUES (1)", "SELECT * FROM calls", `SELECT "relay" ()`,
 			"WITH x AS (INSERT INTO t VALUES (1)) SELECT 1", "EXPLAIN ANALYZE INSERT INTO t VALUES (1)", "CREATE (:item)",

@@ -47,6 +47,7 @@ type column struct {
 	ID      uint64 `json:"column_id"`
 	Name    string `json:"name"`
 	Type    string `json:"raw_type_name"`
+	Stored  any    `json:"data_type"`
 	Default string `json:"default_value"`
 }
 

@@ -2,8 +2,8 @@ package reach
 
 import (
 	"maps"
+	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
@@ -26,6 +26,9 @@ var builtIn = map[string]Level{"nextval": Sequences, "setval": Sequences, "pg_sl
 	"pg_sleep_until": Time, "pg_advisory_lock": Time, "pg_advisory_lock_shared": Time, "pg_advisory_xact_lock": Time,
 	"pg_advisory_xact_lock_shared": Time}
 
+// serial matches a default that is nothing but the next value of a sequence.
+var serial = regexp.MustCompile(`^nextval\([^()]*\)$`)
+
 // verbs has the words with which the body of a function writes.
 var verbs = map[string]Level{"insert": AnyTable, "update": AnyTable, "delete": AnyTable, "merge": AnyTable,
 	"copy": AnyTable, "lock": AnyTable, "truncate": AnyTable, "execute": Definitions, "call": Definitions,
@@ -37,6 +40,12 @@ var verbs = map[string]Level{"insert": AnyTable, "update": AnyTable, "delete": A
 // IsVerb reports whether a word in procedural code may begin a statement that writes.
 func IsVerb(word string) bool { return verbs[word] > Nothing }
 
+// Column is a column of a Table.
+type Column struct {
+	Name            string
+	Integer, Serial bool
+}
+
 // Table is what a write to the tables of one name involves.
 type Table struct {
 	// Always is the reach of every write, through triggers, rules and checks.
@@ -45,6 +54,8 @@ type Table struct {
 	Defaults Level
 	// Keys has the columns on which a unique index depends.
 	Keys []string
+	// Columns is nil if several tables have the name.
+	Columns []Column
 	// AnyKey means that a change of any column may change a key, for example through a trigger.
 	AnyKey bool
 	// Checked means that the server checks and stores the rows of an INSERT one by one.
@@ -173,13 +184,18 @@ func (s *Snapshot) change(table string, edit func(*Table)) {
 
 func (s *Snapshot) addTable(d *descriptor) {
 	name := Fold(string(d.Name))
-	t := s.tables[name]
+	t, several := s.tables[name]
 	t.Checked = t.Checked || len(d.Checks)+len(d.ForeignKeys) > 0
 	if len(d.Identities) > 0 {
 		t.Defaults = max(t.Defaults, Sequences)
 	}
 	for _, c := range d.Columns {
 		t.Always, t.Defaults = max(t.Always, s.levelOfText(c.Type)), max(t.Defaults, s.levelOfText(c.Default))
+		t.Columns = append(t.Columns, Column{Fold(c.Name), c.Stored == "Int" || c.Stored == "BigInt",
+			serial.MatchString(c.Default)})
+	}
+	if several {
+		t.Columns = nil
 	}
 	for _, check := range d.Checks {
 		t.Always = max(t.Always, s.levelOfText(check.Expression))
@@ -197,7 +213,7 @@ func (t *Table) addKey(d *descriptor, id uint64) {
 		t.AnyKey = true
 		return
 	}
-	if t.Keys = append(t.Keys, Fold(d.Columns[i].Name)); !strings.HasPrefix(d.Columns[i].Default, "nextval(") {
+	if t.Keys = append(t.Keys, Fold(d.Columns[i].Name)); !serial.MatchString(d.Columns[i].Default) {
 		t.Keys = append(t.Keys, Words(d.Columns[i].Default)...)
 	}
 }
