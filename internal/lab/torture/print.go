@@ -136,7 +136,6 @@ func (r *run) printVerdict() {
 	r.Line("")
 	if r.engine.Name == engines.AionDB.Name {
 		r.Line("  %s  the reads avoid AionDB's cache of results, which can return an old row", r.Yellow("note"))
-		r.Line("  %s  no table gets both single INSERTs and transactions, of which AionDB can lose one", r.Yellow("note"))
 	}
 	for _, text := range v.Violations {
 		r.Line("  %s  %s", r.Red("wrong"), term.Safe(text))
