@@ -339,7 +339,7 @@ func (g *Gossip) Close() error {
 		g.announce.Lock()
 		g.leave()
 		g.announce.Unlock()
-		g.closeErr = g.config.Transport.Shutdown()
+		g.closeErr = shutDown(g.config.Transport)
 		g.wg.Wait()
 	})
 	return g.closeErr
