@@ -4,7 +4,7 @@ go 1.26
 
 require (
 	github.com/aiondb/aiondb-ha/jsonlstore v0.0.0-20261229232447-ebe055d1f3b7
-	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261226061414-49de2e382521
+	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261231102141-43cce2d55359
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/go-metrics v0.7.0

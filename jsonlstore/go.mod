@@ -3,7 +3,7 @@ module github.com/aiondb/aiondb-ha/jsonlstore
 go 1.24.0
 
 require (
-	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261226061414-49de2e382521
+	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261231102141-43cce2d55359
 	github.com/hashicorp/go-hclog v1.6.2
 	github.com/hashicorp/go-metrics v0.5.4
 	github.com/hashicorp/raft v1.7.3
