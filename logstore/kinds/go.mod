@@ -2,4 +2,4 @@ module github.com/aiondb/aiondb-ha/logstore/kinds
 
 go 1.26
 
-require github.com/aiondb/aiondb-ha v0.0.0-20261230034013-646a281d0553
+require github.com/aiondb/aiondb-ha v0.0.0-20261231102145-51a48549a443
