@@ -26,6 +26,7 @@ type request struct {
 	continued bool    // another part of the same script follows unless this one fails
 	held      bool    // it is wrapped, and its answers wait for the commit
 	denial    *denial // what the client gets in place of the server's error
+	shift     int     // the characters of its script that come before it
 
 	// Under answers.mu.
 	done, failed       bool
@@ -165,6 +166,11 @@ func (a *answers) filter(out, b []byte) ([]byte, error) {
 		if a.seen = 0; len(a.open) == 0 {
 			a.open = append(a.open, &request{}) // of no kind: it ends with this message
 		}
+		if r := a.open[0]; r.shift > 0 && a.keeper == &r.failure {
+			if r.failure = shifted(r.failure, r.shift); !r.held {
+				out, r.failure = append(out, r.failure...), nil
+			}
+		}
 		if err := a.end(a.open[0], a.head[0], body); err != nil {
 			return nil, err
 		}
@@ -192,6 +198,8 @@ func (a *answers) begin(out []byte, kind byte) []byte {
 	case kind == 'E' && r.refusal != "":
 		a.hiding = true
 		out, _ = report("ERROR", stateUnsupported, r.refusal).Encode(out) // cannot fail
+	case kind == 'E' && r.shift > 0 && !r.held:
+		a.hiding, a.keeper = true, &r.failure
 	case kind == 'C' && r.forgotten != "":
 		a.forgets(r.forgotten)
 		out, _ = (*pgproto3.NoticeResponse)(report("WARNING", stateWarning, "AionDB keeps "+r.forgotten+
@@ -199,6 +207,16 @@ func (a *answers) begin(out []byte, kind byte) []byte {
 		r.forgotten = ""
 	}
 	return out
+}
+
+// shifted moves the position in an ErrorResponse.
+func shifted(failure []byte, by int) []byte {
+	var e pgproto3.ErrorResponse
+	if e.Decode(failure[headerBytes:]) != nil || e.Position == 0 {
+		return failure
+	}
+	e.Position += int32(by) //nolint:gosec // at most maxRequestBytes
+	return encode(&e)
 }
 
 // hold keeps a message of a wrapped statement, unless the client needs it for its part in COPY.

@@ -20,7 +20,8 @@ const (
 	resolves          // COMMIT PREPARED or ROLLBACK PREPARED
 	prepares          // PREPARE of a statement
 	executes          // EXECUTE
-	selfGoverned      // a DO block that handles errors or ends transactions, which a transaction around it would change
+	selfGoverned      // a DO block that handles errors or may end transactions
+	checkpoints       // CHECKPOINT, which fails in a transaction
 )
 
 // footprint is what the scheduler must know about a text. That of a read is the zero value.
@@ -33,9 +34,11 @@ type footprint struct {
 	mode  schedule.Mode // to ask for outside a transaction, unless the scope is empty
 
 	changes      bool // it changes rows, even if in a way that has no races
+	batches      bool // it inserts several rows, whose constraints the server checks only in a transaction
 	defines      bool
 	locks        bool
 	serializable bool // it chooses that isolation level, at which reads lock their tables
+	block
 }
 
 // unclassified is the footprint of a text that the gate does not understand.
@@ -59,8 +62,7 @@ func setOf(words string) map[string]bool {
 
 var (
 	// sessionVerbs begin the statements that write nothing to the database.
-	sessionVerbs = setOf("set reset show listen unlisten notify fetch move close deallocate discard " +
-		"checkpoint backup lock")
+	sessionVerbs = setOf("set reset show listen unlisten notify fetch move close deallocate discard backup lock")
 	// queryVerbs begin the statements of SQL and Cypher that only read, unless they have one of the writeWords.
 	queryVerbs = setOf("select with values table ( declare explain match optional return unwind")
 	writeWords = setOf("insert update delete merge create set remove into execute refresh")
@@ -68,7 +70,6 @@ var (
 	scanWords = setOf("select from table update")
 	// graphLibraries begin the names of the server's own procedures, which only read.
 	graphLibraries = setOf("db gds graph")
-	governingWords = setOf("exception commit rollback")
 )
 
 // tokens is one statement. Words are in lowercase, and quoted tokens are as written.
@@ -125,12 +126,9 @@ func (t tokens) role() role {
 	case "execute":
 		return executes
 	case "do":
-		words := tokens(reach.Words(strings.Join(t, " ")))
-		for i, word := range words {
-			if governingWords[word] && words.at(i-1) != "raise" {
-				return selfGoverned
-			}
-		}
+		return t.traceBlock(new(reach.Snapshot)).role
+	case "checkpoint":
+		return checkpoints
 	}
 	return ordinary
 }
@@ -177,7 +175,7 @@ func (t tokens) footprint(catalog *reach.Snapshot) footprint {
 	switch f.role {
 	case begins:
 		f.serializable = t.has("serializable")
-	case commits, undoes:
+	case commits, undoes, checkpoints:
 	case detaches, resolves:
 		f.name = t.at(2)
 	case prepares:
@@ -186,8 +184,7 @@ func (t tokens) footprint(catalog *reach.Snapshot) footprint {
 		f.name = identifier(t.at(1))
 		f.extend(t.level(catalog))
 	case selfGoverned:
-		t.traceBlock(&f, catalog)
-		f.mode = schedule.Alone
+		return t.traceBlock(catalog)
 	case ordinary:
 		t.trace(&f, catalog)
 	}
@@ -286,29 +283,9 @@ func (t tokens) traceWrite(f *footprint, catalog *reach.Snapshot, at int) {
 	if adds || rekeys {
 		f.scope.Tables = []string{name}
 	}
-	if t[0] == "insert" && !f.scope.All {
+	f.batches = t[0] == "insert" && table.Constrained() && t.severalRows() && !t.distinctKeys(table)
+	if t[0] == "insert" && !f.scope.All && !f.batches {
 		f.mode = t.insertMode(table, catalog)
-	}
-}
-
-// traceBlock finds the footprint of a DO block. Only one that has nothing but plain writes is limited to their tables.
-func (t tokens) traceBlock(f *footprint, catalog *reach.Snapshot) {
-	quote := strings.SplitAfterN(t.at(1), "$", 3)
-	if len(quote) < 3 || quote[0] != "$" {
-		f.extend(reach.Definitions)
-		return
-	}
-	body := lexer{sql: strings.TrimSuffix(quote[2], quote[0]+quote[1])}
-	for s := body.statement(nil); len(s) > 0; s = body.statement(nil) {
-		f.extend(s.level(catalog))
-		for i, word := range s {
-			if word == "insert" || word == "update" || word == "delete" {
-				*f = f.with(s[i:].footprint(catalog))
-				break
-			} else if reach.IsVerb(word) || writeWords[word] && word != "into" || word == "on" && s.at(i-1) == "comment" {
-				f.extend(reach.Definitions)
-			}
-		}
 	}
 }
 
@@ -323,13 +300,11 @@ func (t tokens) nestsWrite() bool {
 }
 
 func (t tokens) insertMode(table reach.Table, catalog *reach.Snapshot) schedule.Mode {
-	checks := table.Checked || table.AnyKey || len(table.Keys) > 0
 	switch {
 	case !t.short(catalog) || table.Always > reach.Nothing || table.Defaults == reach.Time:
 		return schedule.Wrapped
-	case checks && t.severalRows() && !t.distinctKeys(table):
-		return schedule.Wrapped // the server would miss equal keys among them, or keep those before one that fails
-	case checks || t.has("conflict") || t.has("returning") || max(table.Defaults, t.level(catalog)) > reach.Nothing:
+	case table.Constrained(), t.has("conflict"), t.has("returning"),
+		max(table.Defaults, t.level(catalog)) > reach.Nothing:
 		return schedule.Direct
 	}
 	return schedule.Append
@@ -366,7 +341,10 @@ func (t tokens) assigns(columns []string) bool {
 
 // covers reports whether a turn for one footprint is good for another too.
 func (f footprint) covers(other footprint) bool {
+	return (f.mode == other.mode || f.mode == schedule.Wrapped) && f.contains(other)
+}
+
+func (f footprint) contains(other footprint) bool {
 	both := f.scope.With(other.scope)
-	return (f.mode == other.mode || f.mode == schedule.Wrapped) && both.All == f.scope.All &&
-		both.Sequences == f.scope.Sequences && len(both.Tables) == len(f.scope.Tables)
+	return both.All == f.scope.All && both.Sequences == f.scope.Sequences && len(both.Tables) == len(f.scope.Tables)
 }

@@ -99,8 +99,9 @@ func TestClassify(t *testing.T) {
 			"MATCH (a) SET a.k = 1", "MERGE INTO t", "INSERT INTO t WITH x AS (DELETE FROM heap) SELECT 1"},
 		"wrapped definitions": {"ALTER TABLE t", "SELECT dynamic()", "CALL p()", "what is this",
 			"DO $$ RAISE EXCEPTION 'x' $$"},
-		"alone definitions": {"DO $$ BEGIN EXECUTE x; EXCEPTION WHEN others THEN NULL; END $$", "DO 'EXCEPTION'"},
-		"alone t heap": {"DO $a$ BEGIN INSERT INTO t VALUES ($$;$$); EXCEPTION WHEN x THEN " +
+		"alone definitions": {"DO $$ BEGIN EXECUTE x; EXCEPTION WHEN others THEN NULL; END $$"},
+		"alone t":           {"DO LANGUAGE plpgsql 'BEGIN COMMIT; INSERT INTO t VALUES (1); END'"},
+		"wrapped t heap": {"DO $a$ BEGIN INSERT INTO t VALUES ($$;$$); EXCEPTION WHEN x THEN " +
 			"INSERT INTO heap SELECT 1; END $a$"},
 	} {
 		for _, sql := range texts {
@@ -121,7 +122,7 @@ func TestUnreadableDefinitionMakesEveryTableUnknown(t *testing.T) {
 
 func TestSplit(t *testing.T) {
 	for _, want := range []string{"a; b", "a;| BEGIN; b; ';';| COMMIT;| c; -- end", "BEGIN;| SAVEPOINT s;| a;| END;;",
-		"PREPARE p AS a;| EXECUTE p"} {
+		"PREPARE p AS a;| EXECUTE p", "a;| CHECKPOINT;| b", "DO $$ BEGIN EXECUTE x; END $$;| a"} {
 		if got := strings.Join(split(strings.ReplaceAll(want, "|", "")), "|"); got != want {
 			t.Errorf("%s, want %s", got, want)
 		}
@@ -131,6 +132,7 @@ func TestSplit(t *testing.T) {
 // The pieces are the whole script, and no text in front of an INSERT hides it, unless it makes it a part of itself.
 func FuzzClassify(f *testing.F) {
 	f.Add(`BEGIN; UPDATE "t" SET (k) = 1; PREPARE p AS COPY t TO x; END`, uint8(format.DropTrigger), `{"name":"t"}`)
+	f.Add(`DO $$ BEGIN EXECUTE format('a %I', b) || quote_ident(c); RAISE 'x'; END $$`, uint8(0), "")
 	f.Fuzz(func(t *testing.T, sql string, kind uint8, definition string) {
 		c := sampleCatalog()
 		define(c, format.Kind(kind), definition)

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 )
@@ -216,8 +217,10 @@ func (q *requests) passScript(message []byte) error {
 		return q.passPart(&request{kind: 'Q', effects: parts[0].effects}, sql, message)
 	}
 	q.answers.owe(1)
+	before := 0
 	for i, p := range parts {
-		r := &request{kind: 'Q', effects: p.effects, continued: i < len(parts)-1}
+		r := &request{kind: 'Q', effects: p.effects, continued: i < len(parts)-1, shift: before}
+		before += utf8.RuneCountInString(p.sql)
 		err := q.passPart(r, p.sql, query(p.sql))
 		if err == nil && r.continued {
 			err = cmp.Or(q.complete(r), q.settle())
@@ -287,6 +290,8 @@ func (q *requests) passExtended(message []byte) error {
 	switch {
 	case q.scheduler != nil && r.kind == 'E':
 		return q.submit(statementRequest{r, message, q.lookUp(&q.bound, name)})
+	case r.kind == 'D' && q.unbound && len(q.lastBind) > 0 && name == "P"+portalOf(q.lastBind):
+		return q.describeClosed(r, message, name[1:])
 	case q.scheduler != nil:
 		q.noteTexts(r, message)
 	case r.defines:

@@ -119,6 +119,7 @@ func (q *requests) noteTexts(r *request, message []byte) {
 	case 'P':
 		q.bind(&q.prepared, name, &text{sql: second}, r)
 	case 'B':
+		q.unbound = false
 		q.bind(&q.bound, name, q.lookUp(&q.prepared, second), r)
 		if len(message) <= requestBytes {
 			q.lastBind = append(q.lastBind[:0], message...)

@@ -33,6 +33,7 @@ type turns struct {
 	prepared, bound texts
 	batch           uint64 // grows with each Sync and Query
 	lastBind        []byte // the Bind of the Execute that may follow; empty if there is none
+	unbound         bool   // the gate's commit has closed the portal of lastBind
 	skips           bool   // the gate drops the client's messages up to the next Sync, as the server does after an error
 	unread          []byte // a message that was read too early
 
@@ -110,7 +111,7 @@ func (q *requests) concerns(f footprint) bool {
 	case begins:
 		f.locks = f.locks || q.serializable
 	}
-	return !f.scope.Empty() || f.locks || f.serializable
+	return !f.scope.Empty() || f.locks || f.serializable || f.mayEnd()
 }
 
 // steer runs a statement that concerns the scheduler. Until it returns, the server's answers do not wait for the
@@ -191,6 +192,12 @@ func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snap
 	if inTransaction && (f.locks || f.serializable || q.serializable) {
 		q.scheduler.lock(q.session)
 	}
+	if f.handles && !q.canResend(s) {
+		f.mode = schedule.Alone
+	}
+	if f.mayEnd() || f.mode == schedule.Alone && !inTransaction {
+		return q.runBlock(s, f, inTransaction)
+	}
 	mode := q.modeFor(&f, inTransaction)
 	if mode == schedule.Refused {
 		if f.role == detaches {
@@ -234,7 +241,7 @@ func (q *requests) modeFor(f *footprint, inTransaction bool) schedule.Mode {
 		return schedule.Refused
 	case inTransaction:
 		return schedule.Write
-	case q.serializable && f.mode != schedule.Alone: // its commit can fail after the fast path has stored the row
+	case q.serializable: // its commit can fail after the fast path has stored the row
 		return schedule.Wrapped
 	}
 	return f.mode

@@ -31,8 +31,13 @@ func encode(message pgproto3.Message) []byte {
 type attempt struct {
 	answer    []byte // what the client has not got yet, without errors
 	failure   []byte // the ErrorResponse; nil after a commit
+	undone    []byte // the answer to a statement that has succeeded, although its transaction has failed
 	seen      bool   // the client has taken part, so the statement cannot be repeated
 	overtaken bool   // another session has committed meanwhile
+}
+
+func (a attempt) has(state string) bool {
+	return bytes.Contains(a.failure, []byte("\x00C"+state+"\x00"))
 }
 
 // wrap runs a statement in a transaction of its own. The client gets the answer after the commit, and sees no
@@ -42,7 +47,7 @@ func (q *requests) wrap(s statementRequest, f footprint) error {
 	q.gate.cfg.Traffic.count(s.request)
 	began, catalog := time.Now(), q.scheduler.catalog.Snapshot()
 	for n := 1; ; n++ {
-		result, err := q.attempt(s, n > 1)
+		result, err := q.attempt(s, f, n > 1)
 		if err == nil && result.failure != nil {
 			err = q.rollBack(s.kind)
 		}
@@ -50,6 +55,9 @@ func (q *requests) wrap(s statementRequest, f footprint) error {
 			return err
 		}
 		q.scheduler.leave(q.session)
+		if f.handles && (result.undone != nil || result.has(stateAborted)) {
+			return q.afterHandler(s, f, result)
+		}
 		if n == maxAttempts || time.Since(began) > retryWindow || !q.repeatable(s, f, result) {
 			return q.conclude(s, result)
 		}
@@ -66,19 +74,21 @@ func (q *requests) wrap(s statementRequest, f footprint) error {
 // repeatable reports whether another attempt may succeed. A transaction sees the sequences as of its start, so after
 // another commit it can take a number that is in use.
 func (q *requests) repeatable(s statementRequest, f footprint, result attempt) bool {
-	has := func(state string) bool { return bytes.Contains(result.failure, []byte("\x00C"+state+"\x00")) }
-	return !result.seen && (has(stateConflict) || has(stateDuplicate) && result.overtaken && f.scope.Sequences) &&
-		(s.kind == 'Q' || len(q.lastBind) > 0 && samePortal(q.lastBind, s.message))
+	raced := result.has(stateDuplicate) && result.overtaken && (f.scope.Sequences || f.handles)
+	return !result.seen && !f.opaque && (result.has(stateConflict) || raced) && q.canResend(s)
 }
 
-// samePortal compares the portals of two messages of the types Bind and Execute.
-func samePortal(a, b []byte) bool {
-	first, _ := cut(a[headerBytes:])
-	second, _ := cut(b[headerBytes:])
-	return first == second
+func (q *requests) canResend(s statementRequest) bool {
+	return s.kind == 'Q' || len(q.lastBind) > 0 && portalOf(q.lastBind) == portalOf(s.message)
 }
 
-func (q *requests) attempt(s statementRequest, again bool) (result attempt, err error) {
+// portalOf returns the portal of a Bind or an Execute.
+func portalOf(message []byte) string {
+	name, _ := cut(message[headerBytes:])
+	return name
+}
+
+func (q *requests) attempt(s statementRequest, f footprint, again bool) (result attempt, err error) {
 	commits := q.scheduler.commits.Load()
 	if result.failure, err = q.own(s.kind, "BEGIN"); err != nil || result.failure != nil {
 		return result, err
@@ -91,13 +101,21 @@ func (q *requests) attempt(s statementRequest, again bool) (result attempt, err 
 			return result, err
 		}
 	}
-	if result, err = q.executeHeld(s); err != nil || result.failure != nil {
-		result.overtaken = q.scheduler.commits.Load() != commits
+	result, err = q.executeHeld(s)
+	if result.overtaken = q.scheduler.commits.Load() != commits; err == nil && f.opaque {
+		if open, err := q.sync(); err != nil || !open { // the block has ended the transaction
+			return result, q.committing(func() error { return err })
+		}
+	}
+	if err != nil || result.failure != nil {
 		return result, err
 	}
 	if _, err = q.scheduler.claim(q.session, schedule.Commit, schedule.Scope{}); err == nil {
+		result.overtaken = q.scheduler.commits.Load() != commits
 		err = q.committing(func() (err error) {
-			result.failure, err = q.own(s.kind, "COMMIT")
+			if result.failure, err = q.own(s.kind, "COMMIT"); err == nil && result.failure == nil && q.executing.rolledBack {
+				result.failure, result.undone = errUndone.message(), result.answer
+			}
 			return err
 		})
 	}
@@ -114,7 +132,7 @@ func (q *requests) attempt(s statementRequest, again bool) (result attempt, err 
 // fetches its rows in batches gets them before the commit, as from PostgreSQL.
 func (q *requests) executeHeld(s statementRequest) (result attempt, err error) {
 	for message := s.message; ; {
-		r := &request{kind: s.kind, effects: s.effects, held: true}
+		r := &request{kind: s.kind, effects: s.effects, shift: s.shift, held: true}
 		if err := q.execute(r, message); err != nil {
 			return result, err
 		}
@@ -134,7 +152,7 @@ func (q *requests) executeHeld(s statementRequest) (result attempt, err error) {
 		if result = (attempt{seen: true}); err != nil {
 			return result, err
 		}
-		if message[0] != 'E' || !samePortal(message, s.message) {
+		if message[0] != 'E' || portalOf(message) != portalOf(s.message) {
 			q.unread = slices.Clone(message)
 			return result, nil
 		}
@@ -144,11 +162,22 @@ func (q *requests) executeHeld(s statementRequest) (result attempt, err error) {
 // conclude gives the client the answer to a wrapped statement.
 func (q *requests) conclude(s statementRequest, result attempt) error {
 	s.done, s.failed = true, result.failure != nil // the server has never seen this request itself
+	q.unbound = s.kind == 'E' && q.canResend(s)
 	answer := slices.Concat(result.answer, result.failure)
 	if q.skips = s.kind == 'E' && s.failed; s.kind == 'Q' && (s.failed || !s.continued) {
 		answer = append(answer, encode(&pgproto3.ReadyForQuery{TxStatus: 'I'})...)
 	}
 	return q.emit(answer)
+}
+
+// describeClosed describes the portal of a wrapped statement, which the client takes for open.
+func (q *requests) describeClosed(r *request, message []byte, portal string) error {
+	if failure, err := q.exchange(q.lastBind); err != nil || failure != nil {
+		return errors.Join(err, q.emit(failure))
+	}
+	q.send(r, message)
+	_, err := q.exchange(encode(&pgproto3.Close{ObjectType: 'P', Name: portal}))
+	return err
 }
 
 // emit adds whole messages to those that go to the client.
@@ -172,9 +201,6 @@ func (q *requests) own(kind byte, sql string) (failure []byte, err error) {
 		failure, err = q.exchange(encode(&pgproto3.Parse{Name: ownName, Query: sql}),
 			encode(&pgproto3.Bind{DestinationPortal: ownName, PreparedStatement: ownName}),
 			encode(&pgproto3.Execute{Portal: ownName}), encode(&pgproto3.Sync{}), drop, encode(&pgproto3.Sync{}))
-	}
-	if err == nil && failure == nil && sql == "COMMIT" && q.executing.rolledBack {
-		failure = errUndone.message()
 	}
 	return failure, err
 }

@@ -64,6 +64,9 @@ type Table struct {
 	Cascades bool
 }
 
+// Constrained reports whether an INSERT checks anything.
+func (t Table) Constrained() bool { return t.Checked || t.AnyKey || len(t.Keys) > 0 }
+
 // Snapshot is the state of a Catalog at one time. It does not change.
 type Snapshot struct {
 	levels   map[string]Level

@@ -47,7 +47,33 @@ type (
 	syncing = pgproto3.Sync
 )
 
-const handlingBlock = "DO $$ BEGIN INSERT INTO t VALUES (2); EXCEPTION WHEN others THEN NULL; END $$"
+func do(body string) string { return "DO $$ BEGIN " + body + "; END $$" }
+
+var committingBlock = do("INSERT INTO t VALUES (2); COMMIT; EXCEPTION WHEN others THEN NULL")
+
+// bothWays runs a statement in each protocol, and checks its SQLSTATE and the keys that it adds to the key 1.
+func (c *Client) bothWays(state, sql string, added ...string) {
+	c.t.Helper()
+	for _, by := range []transport{oneByOne, extended} {
+		c.Do("DELETE FROM t", "INSERT INTO t VALUES (1)")
+		_, err := sendUntilError(c.t.Context(), c.PgConn, by, []string{sql})
+		if e, ok := errors.AsType[*pgconn.PgError](err); (err != nil || state != "") && (!ok || e.Code != state) {
+			c.t.Errorf("%s, %s: %v, want %q", sql, by, err, state)
+		}
+		c.Want("SELECT k + 0 FROM t", append([]string{"1"}, added...)...)
+	}
+}
+
+// endsBeside runs a block that ends its transaction and then inserts, while another transaction is open.
+func endsBeside(before, end string) func(a, b *Client) {
+	return func(a, b *Client) {
+		a.Do("BEGIN", "INSERT INTO t VALUES (1)")
+		b.Do(before)
+		b.exchange("12", &parse{Query: do(end + "; INSERT INTO t VALUES (2)")}, &bind{}, &execute{}, &syncing{})
+		a.Do("SELECT pg_sleep(0.1)", "COMMIT")
+		b.exchange("CZ")
+	}
+}
 
 // turnCases each begin with an empty table t, and end with the keys 1 and 2 in it.
 var turnCases = map[string]func(a, b *Client){
@@ -59,6 +85,39 @@ var turnCases = map[string]func(a, b *Client){
 	"a prepared transaction": func(a, b *Client) {
 		a.Do("BEGIN", "INSERT INTO t VALUES (1)", "PREPARE TRANSACTION 'p'")
 		b.Do("INSERT INTO t VALUES (2)", "COMMIT PREPARED 'p'")
+	},
+	"COMMIT in a block":               endsBeside("BEGIN", "COMMIT"),
+	"a computed ROLLBACK":             endsBeside("BEGIN", "EXECUTE reverse('kcabllor')"),
+	"a computed COMMIT, when wrapped": endsBeside("SELECT 1", "EXECUTE reverse('timmoc')"),
+	"handlers": func(a, _ *Client) {
+		const put, handler = "INSERT INTO t VALUES ", "; EXCEPTION WHEN unique_violation THEN "
+		a.bothWays("23505", do(put+"(3), (3)"+handler+"NULL"))
+		a.bothWays("P0001", do(put+"(3); RAISE EXCEPTION 'x'"+handler+"NULL"))
+		a.bothWays("", do(put+"(3); "+put+"(1)"+handler+"NULL"))
+		a.bothWays("0A000", do(put+"(1)"+handler+put+"(3), (3)"))
+		a.bothWays("23505", do("EXECUTE lower('"+put+"(3), (3)')"))
+		a.bothWays("", do("EXECUTE reverse('timmoc'); "+put+"(2)"), "2")
+		a.bothWays("", do(put+"(2); BEGIN "+put+"(1)"+handler+"NULL; END"), "2")
+		a.bothWays("", do(put+"(1)"+handler+put+"(2)"), "2")
+	},
+	"a migration beside a transaction": func(a, b *Client) {
+		a.Do("CREATE TABLE migrated (k INT)", "BEGIN", "INSERT INTO t VALUES (1), (2)")
+		add := do("ALTER TABLE migrated ADD COLUMN v INT; EXCEPTION WHEN others THEN NULL")
+		b.Do(add, add, "SELECT v FROM migrated")
+		a.Do("COMMIT")
+	},
+	"a script in parts": func(a, _ *Client) {
+		a.Do("INSERT INTO t SELECT 1; CHECKPOINT; INSERT INTO t SELECT 2")
+		for _, sql := range []string{"BEGIN; COMMIT; SELECT nope FROM t", "COMMIT; INSERT INTO t SELECT nope FROM t"} {
+			_, err := a.Try(sql)
+			if e, ok := errors.AsType[*pgconn.PgError](err); !ok || int(e.Position) != 1+strings.Index(sql, "nope") {
+				a.t.Errorf("%s: %#v", sql, err)
+			}
+		}
+	},
+	"Describe after Execute": func(a, _ *Client) {
+		a.exchange("12CnZ", &parse{Query: "INSERT INTO t SELECT g FROM generate_series(1, 2) g"}, &bind{}, &execute{},
+			&pgproto3.Describe{ObjectType: 'P'}, &syncing{})
 	},
 	"a chain": func(a, b *Client) {
 		a.Do("BEGIN; COMMIT AND CHAIN; INSERT INTO t VALUES (1)")
@@ -102,13 +161,13 @@ var turnCases = map[string]func(a, b *Client){
 	},
 	"a timeout and a cancel request": func(a, b *Client) {
 		a.Do("BEGIN", "INSERT INTO t VALUES (1)")
-		b.fails("40001", handlingBlock)
-		b.exchange("12", &parse{Query: handlingBlock}, &bind{}, &execute{}, &syncing{})
+		b.fails("40001", committingBlock)
+		b.exchange("12", &parse{Query: committingBlock}, &bind{}, &execute{}, &syncing{})
 		a.Do("SELECT pg_sleep(0.1)")
 		_ = b.CancelRequest(b.t.Context()) // the answer shows an error
 		b.exchange("E57014Z")
 		a.Do("COMMIT")
-		b.Do(handlingBlock, handlingBlock)
+		b.Do(committingBlock, committingBlock)
 	},
 }
 
