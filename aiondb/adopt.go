@@ -111,6 +111,9 @@ func (db *DB) adopt() error {
 			return fmt.Errorf("adopt %s: %w", from, err)
 		}
 		return mark(false)
+	case end.LSN == 0 && fragment(from) != "":
+		return fmt.Errorf("%s has %s, but no %s: this database or backup is incomplete: copy it again. To begin with an "+
+			"empty database, move %[2]s away", from, fragment(from), format.Catalog.Dir())
 	case now.Adopted == "" || now.Adopted == was.Adopted:
 		return mark(false)
 	case was.Adopted != "":
@@ -119,6 +122,16 @@ func (db *DB) adopt() error {
 	}
 	return fmt.Errorf("there are two different databases: the cluster's in %s, and a lone server's in %s. Both are "+
 		"kept. %s", dir, from, continueWith(dir, from))
+}
+
+// fragment returns the name of a part of a database that a directory has, or "".
+func fragment(dataDir string) string {
+	for _, name := range databaseFiles() {
+		if exists(filepath.Join(dataDir, name)) {
+			return name
+		}
+	}
+	return ""
 }
 
 // continueWith returns the remedies for a node with two databases. None removes the cluster's.

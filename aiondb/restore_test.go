@@ -46,6 +46,23 @@ func TestIncompleteBackupIsRefused(t *testing.T) {
 	}
 }
 
+// A transfer may send the files in any order, and stop before the first that marks a backup.
+func TestBackupWithoutItsListIsNotTakenForEmpty(t *testing.T) {
+	g, whole := newGroup(t, 1), filepath.Join(t.TempDir(), "monday")
+	g.begin(1).Do(insert(1, 1))
+	g.Stop(1)
+	_, err := Tool{Force: true}.Backup(t.Context(), g.Dir(1), whole)
+	g.Must(err)
+	unlisted := g.copyOf(whole, "*/aiondb-ha.*")
+	for _, missing := range []string{"*wal", "[^w]*", "[^c]*", "a*", "c*", "w*", "*/*", "c*/*", "w*/*", "*/wal_*1.*",
+		"c*/wal_*1.*", "w*/wal_*1.*"} {
+		t.Run(missing, func(t *testing.T) {
+			part := g.copyOf(unlisted, missing)
+			adopting(t, part).wantRefusal(part, part)
+		})
+	}
+}
+
 func TestReleasedDatabaseIsAdoptedAfterUse(t *testing.T) {
 	g, home := newGroup(t, 1), t.TempDir()
 	g.begin(1).Do(insert(1, 1))

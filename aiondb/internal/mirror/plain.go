@@ -122,7 +122,7 @@ func readLone(from directory, l format.Log, first uint64, visit func(byte, forma
 			}
 			return nil
 		})
-	if err == nil && !found && first > 1 {
+	if err == nil && !found && (first > 1 || numbers[0] > 1) {
 		return gap
 	}
 	return err
