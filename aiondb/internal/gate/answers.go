@@ -60,6 +60,7 @@ type answers struct {
 	erred    bool          // a statement of the transaction has failed
 	owed     int           // see owe
 	steered  bool          // see requests.steer
+	turn     *request      // whose end is that of the session's turn; may be nil
 
 	backlog    []byte        // for the client
 	arrived    chan struct{} // has an element when take has news

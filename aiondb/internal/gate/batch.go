@@ -17,7 +17,7 @@ func (t tokens) distinctKeys(table reach.Table) bool {
 	rows := t[values+1:].lists()
 	return rows != nil && !slices.ContainsFunc(table.Keys, func(key string) bool {
 		at := slices.IndexFunc(table.Columns, func(c reach.Column) bool { return c.Name == key })
-		if at < 0 || !table.Columns[at].Integer {
+		if at < 0 || !table.Columns[at].Integer() {
 			return true
 		}
 		if open := slices.Index(t[:values], "("); open >= 0 {

@@ -62,7 +62,10 @@ func (s *session) receive() {
 		if a.fault == nil && !a.steered && len(a.open) == 0 && a.status == 'I' {
 			s.scheduler.leave(s)
 		}
-		a.announce()
+		if a.announce(); a.turn != nil && a.turn.done { // the next writer need not wait for this session's goroutine
+			a.turn = nil
+			s.scheduler.leave(s)
+		}
 		ends, full := a.closed || a.fault != nil, !a.hasRoom()
 		if a.mu.Unlock(); ends {
 			return
@@ -178,6 +181,13 @@ func (a *answers) owe(delta int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.owed += delta
+}
+
+// endTurnWith names a request that has not been sent yet, and leaves no transaction open.
+func (a *answers) endTurnWith(r *request) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.turn = r
 }
 
 // steer sets whether requests.steer runs, and reports whether the server has no request and no transaction.

@@ -162,8 +162,9 @@ func (q *requests) pass(message []byte) error {
 			return err
 		}
 	}
-	if (len(q.savepoints) > 0 || q.began != nil || q.defined) && q.answers.idle() {
-		q.savepoints, q.began, q.defined = nil, nil, false
+	drafted := len(q.drafts.tables)+len(q.drafts.labels) > 0
+	if (len(q.savepoints) > 0 || q.began != nil || q.defined || drafted) && q.answers.idle() {
+		q.savepoints, q.began, q.defined, q.drafts = nil, nil, false, drafts{}
 	}
 	if kind == 'Q' {
 		return q.passScript(message)
@@ -236,9 +237,12 @@ func (q *requests) passScript(message []byte) error {
 }
 
 func (q *requests) passPart(r *request, sql string, message []byte) error {
-	if r.refusal != "" {
+	if typed, refusal := q.review(sql, r.effects); refusal != "" {
+		r.effects = effects{refusal: refusal}
 		q.send(r, query(refusedSQL))
 		return nil
+	} else if typed != sql {
+		sql, message = typed, query(typed)
 	}
 	if err := q.guardCommit(r.effects); err != nil {
 		return err
@@ -259,9 +263,7 @@ func (q *requests) passExtended(message []byte) error {
 	var e effects
 	switch r.kind {
 	case 'P':
-		sql, _ := cut(rest)
-		if e = q.divide(sql)[0].effects; e.refusal != "" { // the server prepares no script
-			message, _ = (&pgproto3.Parse{Name: name, Query: refusedSQL}).Encode(nil) // shorter than the original
+		if e, message = q.checkParse(message); e.refusal != "" {
 			r.refusal = e.refusal
 			break
 		}
@@ -299,6 +301,24 @@ func (q *requests) passExtended(message []byte) error {
 	}
 	q.send(r, message)
 	return nil
+}
+
+// checkParse returns the effects of a Parse, and the message that the server gets.
+func (q *requests) checkParse(message []byte) (effects, []byte) {
+	name, rest := cut(message[headerBytes:])
+	sql, _ := cut(rest)
+	e := q.divide(sql)[0].effects // the server prepares no script
+	typed, refusal := q.review(sql, e)
+	if e.refusal = refusal; refusal != "" {
+		return e, encode(&pgproto3.Parse{Name: name, Query: refusedSQL})
+	}
+	if typed != sql {
+		if parse := new(pgproto3.Parse); parse.Decode(message[headerBytes:]) == nil {
+			parse.Query = typed
+			return e, encode(parse)
+		}
+	}
+	return e, message
 }
 
 // define executes a statement that changes the catalog, if no scheduler wraps it. Outside a transaction, the extended

@@ -39,6 +39,7 @@ type turns struct {
 
 	began   *reach.Snapshot // the catalog at the start of the transaction, which goes on seeing it
 	defined bool            // the transaction may have changed definitions
+	drafts  drafts
 }
 
 // statementRequest is a Query or an Execute of the client.
@@ -189,6 +190,9 @@ func (q *requests) sync() (inTransaction bool, err error) {
 
 // takeTurn waits for the turn that a statement needs, and runs it.
 func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snapshot, inTransaction bool) error {
+	if err := q.reviewAgain(s, f); err != nil {
+		return err
+	}
 	if inTransaction && (f.locks || f.serializable || q.serializable) {
 		q.scheduler.lock(q.session)
 	}
@@ -221,6 +225,8 @@ func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snap
 		return nil
 	case schedule.Wrapped:
 		return q.wrap(s, f)
+	case schedule.Direct, schedule.Append:
+		q.answers.endTurnWith(s.request)
 	}
 	err = q.committing(func() error { return q.execute(s.request, s.message) })
 	if err == nil && f.role == resolves && !s.failed {

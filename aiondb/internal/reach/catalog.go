@@ -41,14 +41,16 @@ type descriptor struct {
 	Body     string `json:"body"`
 	Query    string `json:"query_sql"`
 	Target   string `json:"target_type"`
+	Label    string `json:"label"`
 }
 
 type column struct {
-	ID      uint64 `json:"column_id"`
-	Name    string `json:"name"`
-	Type    string `json:"raw_type_name"`
-	Stored  any    `json:"data_type"`
-	Default string `json:"default_value"`
+	ID       uint64 `json:"column_id"`
+	Name     string `json:"name"`
+	Type     string `json:"raw_type_name"`
+	Stored   any    `json:"data_type"`
+	Default  string `json:"default_value"`
+	Nullable *bool  `json:"nullable"`
 }
 
 // name is the name of an object. The log has either a text, or a schema and a name.
@@ -76,6 +78,11 @@ type hook struct {
 	name, table string
 }
 
+type label struct {
+	name string
+	edge bool
+}
+
 // Catalog collects the committed definitions. It keeps dropped functions, views, rules and policies, because their
 // records do not always tell which one is meant. The zero value is empty. It is safe for concurrent use.
 type Catalog struct {
@@ -85,6 +92,7 @@ type Catalog struct {
 	tables    map[uint64]*descriptor
 	indexes   map[uint64]*descriptor // the unique ones
 	hooks     map[hook]string        // with the function of a trigger
+	labels    map[label]uint64       // with their tables
 	views     map[string]bool
 	functions map[string]bool
 	implicit  map[string]bool            // the objects that run code without a call, such as views
@@ -99,12 +107,12 @@ func (c *Catalog) Apply(p format.Payload) {
 	if c.tables == nil {
 		c.tables, c.indexes, c.hooks = map[uint64]*descriptor{}, map[uint64]*descriptor{}, map[hook]string{}
 		c.views, c.functions, c.implicit = map[string]bool{}, map[string]bool{}, map[string]bool{}
-		c.mentions = map[string]map[string]bool{}
+		c.mentions, c.labels = map[string]map[string]bool{}, map[label]uint64{}
 	}
 	switch p.Kind() { //nolint:exhaustive // other objects run no code
 	case format.DescribeTable, format.DescribeIndex, format.CreateFunction, format.CreateView, format.CreateTrigger,
 		format.CreateRule, format.CreatePolicy, format.AlterPolicy, format.CreateDomain, format.AlterDomain,
-		format.CreateCast:
+		format.CreateCast, format.CreateNodeLabel, format.CreateEdgeLabel:
 		d := new(descriptor)
 		c.unread = json.Unmarshal(p.Text(), d) != nil || c.unread
 		c.define(p, d)
@@ -113,6 +121,8 @@ func (c *Catalog) Apply(p format.Payload) {
 		maps.DeleteFunc(c.indexes, func(_ uint64, d *descriptor) bool { return d.TableID == p.Field(0) })
 	case format.ForgetIndex:
 		delete(c.indexes, p.Field(0))
+	case format.DropNodeLabel, format.DropEdgeLabel:
+		delete(c.labels, label{strings.ToLower(string(p.Text())), p.Kind() == format.DropEdgeLabel})
 	case format.DropTrigger:
 		if names := p.Names(); len(names) == 2 {
 			delete(c.hooks, hook{format.CreateTrigger, names[0], names[1]})
@@ -137,6 +147,8 @@ func (c *Catalog) define(p format.Payload, d *descriptor) {
 	case format.CreateFunction:
 		c.functions[object] = true
 		c.noteWords(object, d.Body)
+	case format.CreateNodeLabel, format.CreateEdgeLabel:
+		c.labels[label{strings.ToLower(d.Label), p.Kind() == format.CreateEdgeLabel}] = d.TableID
 	case format.CreateView:
 		c.views[object] = true
 		c.note(object, d.Query)

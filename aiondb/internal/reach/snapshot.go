@@ -42,8 +42,20 @@ func IsVerb(word string) bool { return verbs[word] > Nothing }
 
 // Column is a column of a Table.
 type Column struct {
-	Name            string
-	Integer, Serial bool
+	Name string
+	// Type is the catalog's name of a type without parameters, such as "Int".
+	Type string
+	// Key means that it is part of a unique index, and Required that it must not be NULL.
+	Serial, Key, Required bool
+}
+
+// Integer reports whether the column has an integer type.
+func (c Column) Integer() bool { return c.Type == "Int" || c.Type == "BigInt" }
+
+// Label is a label of nodes or edges, with its table.
+type Label struct {
+	Name, Table string
+	Columns     []Column
 }
 
 // Table is what a write to the tables of one name involves.
@@ -72,7 +84,11 @@ type Snapshot struct {
 	levels   map[string]Level
 	implicit map[string]bool
 	tables   map[string]Table
+	labels   []Label
 }
+
+// Labels returns all labels. The caller must not change them.
+func (s *Snapshot) Labels() []Label { return s.labels }
 
 // Level returns the reach of a statement that mentions a folded name. A function counts only if it is called.
 func (s *Snapshot) Level(name string, called bool) Level {
@@ -144,8 +160,17 @@ func (s *Snapshot) levelOfText(text string) (level Level) {
 }
 
 func (c *Catalog) describeTables(s *Snapshot) {
-	for _, d := range c.tables {
-		s.addTable(d)
+	keys := map[uint64][]column{}
+	for _, index := range c.indexes {
+		keys[index.TableID] = append(keys[index.TableID], index.Keys...)
+	}
+	for id, d := range c.tables {
+		s.addTable(d, keys[id])
+	}
+	for l, id := range c.labels {
+		if d := c.tables[id]; d != nil {
+			s.labels = append(s.labels, Label{Fold(l.name), Fold(string(d.Name)), d.columns(keys[id])})
+		}
 	}
 	for _, d := range c.tables {
 		for _, key := range d.ForeignKeys {
@@ -185,7 +210,19 @@ func (s *Snapshot) change(table string, edit func(*Table)) {
 	}
 }
 
-func (s *Snapshot) addTable(d *descriptor) {
+// columns describes the columns of a table, given those of its unique indexes.
+func (d *descriptor) columns(keys []column) (all []Column) {
+	for _, c := range d.Columns {
+		stored, _ := c.Stored.(string)
+		primary, numbered := slices.Contains(d.PrimaryKey, c.ID), serial.MatchString(c.Default)
+		all = append(all, Column{Name: Fold(c.Name), Type: stored, Serial: numbered,
+			Key:      primary || slices.ContainsFunc(keys, func(key column) bool { return key.ID == c.ID }),
+			Required: primary || numbered || c.Nullable != nil && !*c.Nullable})
+	}
+	return all
+}
+
+func (s *Snapshot) addTable(d *descriptor, keys []column) {
 	name := Fold(string(d.Name))
 	t, several := s.tables[name]
 	t.Checked = t.Checked || len(d.Checks)+len(d.ForeignKeys) > 0
@@ -194,10 +231,8 @@ func (s *Snapshot) addTable(d *descriptor) {
 	}
 	for _, c := range d.Columns {
 		t.Always, t.Defaults = max(t.Always, s.levelOfText(c.Type)), max(t.Defaults, s.levelOfText(c.Default))
-		t.Columns = append(t.Columns, Column{Fold(c.Name), c.Stored == "Int" || c.Stored == "BigInt",
-			serial.MatchString(c.Default)})
 	}
-	if several {
+	if t.Columns = d.columns(keys); several {
 		t.Columns = nil
 	}
 	for _, check := range d.Checks {

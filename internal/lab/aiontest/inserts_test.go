@@ -212,9 +212,8 @@ func (m *mix) faults() (faults []string) {
 		}
 	}
 	if !m.basic {
-		ids := c.Do("SELECT num + 0 FROM numbered WHERE num + 0 > 0") // the server's COPY fills in no serial numbers
-		if len(slices.Compact(ids)) < len(ids) {
-			add("a serial number is there twice")
+		if n := c.Do("SELECT count(*) - count(DISTINCT num + 0) FROM numbered"); n[0] != "0" {
+			add("%s serial numbers are NULL or there twice", n[0])
 		}
 	}
 	return faults
@@ -229,6 +228,9 @@ func (m *mix) checkCoverage() {
 		if sent[row.form]++; row.verdict == acknowledged {
 			worked[row.form]++
 		} else if e, ok := errors.AsType[*pgconn.PgError](row.err); ok {
+			if row.form == "copy" && row.table == "numbered" && e.Code == "0A000" { // it lacks the serial column
+				continue
+			}
 			if states[e.Code]++; states[e.Code] == 1 && !slices.Contains(expected, e.Code) {
 				m.t.Errorf("%+v: %v", row, e)
 			}

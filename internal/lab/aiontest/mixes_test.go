@@ -14,11 +14,12 @@ import (
 
 // mixTables are the tables of TestConcurrentInserts. A row has a key id, and a number w that no other row has. The
 // stand-in knows the first of them.
-var mixTables = []string{"keyed", "numbered", "heap", "checked"}
+var mixTables = []string{"keyed", "numbered", "heap", "checked", "wide"}
 
 var mixSetup = []string{
-	// Cypher damages a key of the type INT, even with one client; see TestFaultsOfALoneServer.
-	"CREATE TABLE keyed (id BIGINT PRIMARY KEY, w INT)",
+	"CREATE TABLE keyed (id INT PRIMARY KEY, w INT)",
+	"CREATE TABLE wide (id BIGINT PRIMARY KEY, w INT)",
+	"CREATE NODE LABEL wide_item ON wide",
 	"CREATE TABLE numbered (num SERIAL PRIMARY KEY, id INT UNIQUE, w INT)",
 	"CREATE TABLE heap (id INT, w INT)",
 	"CREATE TABLE checked (id INT PRIMARY KEY, w INT CHECK (w > 0))",
@@ -65,8 +66,12 @@ var insertions = []insertion{
 	{name: "sequence", statements: []string{"SELECT nextval('tickets')", insertFirst}, apart: true},
 	{name: "copy", statements: []string{"COPY @ (id, w) FROM STDIN" + copyData + "{k1}\t{w1}; {k2}\t{w2}"}},
 	{name: "block", statements: []string{"DO $$ BEGIN " + insertFirst + "; END $$"}},
+	{name: "block with a handler", statements: []string{do(insertFirst + ", ({k2}, {w2}); " +
+		"EXCEPTION WHEN division_by_zero THEN NULL")}},
+	{name: "block that commits", statements: []string{do("EXECUTE reverse('timmoc'); " + insertFirst)}},
 	{name: "execute", statements: []string{"EXECUTE put_keyed({k1}, {w1})"}, table: "keyed"},
 	{name: "cypher", statements: []string{"CREATE (:item {id: {k1}, w: {w1}})"}, table: "keyed"},
+	{name: "cypher, BIGINT", statements: []string{"CREATE (:wide_item {id: {k1}, w: {w1}})"}, table: "wide"},
 	{name: "trigger", statements: []string{"INSERT INTO inbox (id, w) VALUES ({k1}, {w1})"}, table: "keyed"},
 	{name: "function", statements: []string{"SELECT put({k1}, {w1})"}, table: "keyed"},
 	{name: "view", statements: []string{"INSERT INTO window_on_keyed (id, w) VALUES ({k1}, {w1})"}, table: "keyed"},

@@ -119,6 +119,24 @@ var turnCases = map[string]func(a, b *Client){
 		a.exchange("12CnZ", &parse{Query: "INSERT INTO t SELECT g FROM generate_series(1, 2) g"}, &bind{}, &execute{},
 			&pgproto3.Describe{ObjectType: 'P'}, &syncing{})
 	},
+	"Cypher": func(a, _ *Client) {
+		a.exchange("1Z", &parse{Name: "early", Query: "CREATE (:item {id: 3})"}, &syncing{})
+		a.Do("CREATE TABLE items (id INT PRIMARY KEY); CREATE NODE LABEL item ON items; CREATE (:item {id: 1})")
+		a.exchange("2E0A000Z", &bind{PreparedStatement: "early"}, &execute{}, &syncing{})
+		a.exchange("12CZ", &parse{Query: "MERGE (:item {id: $1})", ParameterOIDs: []uint32{20}},
+			&bind{Parameters: [][]byte{[]byte("3")}}, &execute{}, &syncing{})
+		a.fails("23505", "INSERT INTO items SELECT 3")
+		a.Do("MATCH (n:item {id: 3}) SET n.id = 2")
+		a.fails("23505", "INSERT INTO items SELECT 1")
+		a.fails("23505", "INSERT INTO items SELECT 2")
+		a.fails("0A000", "CREATE (:item)")
+		a.Do("INSERT INTO t SELECT id FROM items", "CREATE (:own {v: 1})", "CREATE (:own {v: 2}), (:own {id: 'a'})")
+	},
+	"COPY without a required column": func(a, _ *Client) {
+		a.Do("INSERT INTO t VALUES (1), (2)", "CREATE TABLE copied (id SERIAL, n INT NOT NULL)")
+		a.exchange("E0A000Z", &pgproto3.Query{String: "COPY copied (n) FROM STDIN"})
+		a.exchange("E0A000Z", &parse{Query: "COPY copied (id) FROM STDIN"}, &bind{}, &execute{}, &syncing{})
+	},
 	"a chain": func(a, b *Client) {
 		a.Do("BEGIN; COMMIT AND CHAIN; INSERT INTO t VALUES (1)")
 		b.Do("INSERT INTO t VALUES (2)")
