@@ -124,7 +124,9 @@ func startRaft(addrs []string, store *jsonlstore.Store, snapshots raft.SnapshotS
 	conf := raft.DefaultConfig()
 	conf.LocalID, conf.Logger = all.Servers[*id-1].ID, logger
 	conf.HeartbeatTimeout, conf.ElectionTimeout, conf.LeaderLeaseTimeout = *timeout, *timeout, *timeout
-	transport, err := raft.NewTCPTransportWithLogger(addrs[*id-1], nil, 3, time.Second, logger)
+	// With more requests in flight, a refusal can block Raft's pipeline, and then its Shutdown, for ever.
+	transport, err := raft.NewTCPTransportWithConfig(addrs[*id-1], nil,
+		&raft.NetworkTransportConfig{MaxRPCsInFlight: 1, MaxPool: 3, Timeout: time.Second, Logger: logger})
 	if err != nil {
 		return nil, err
 	}

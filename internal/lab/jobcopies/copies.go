@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -160,6 +161,7 @@ func (c *Copies) End(id int, signal os.Signal) error {
 	p := c.processes[id]
 	delete(c.processes, id)
 	_ = p.Process.Signal(signal)
+	defer time.AfterFunc(Patience, func() { _ = p.Process.Signal(syscall.SIGABRT) }).Stop() // it prints its stacks
 	<-p.silent
 	return p.Wait()
 }
