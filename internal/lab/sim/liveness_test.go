@@ -369,7 +369,13 @@ func TestPassedOverVotersTakeTurns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > DefaultBound/2 {
-		t.Errorf("%+v: %v", r.Liveness, r)
+	// No write is possible before the snapshot has arrived, so a drawn length of that would decide the result.
+	for transfer, bound := range map[time.Duration]time.Duration{time.Second: DefaultBound / 2,
+		longestTransfer: DefaultBound/2 + longestTransfer - time.Second} {
+		r := Run(t, s, Options{transfer: transfer})
+		t.Logf("with snapshots of %v: %+v", transfer, r.Liveness)
+		if len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > bound {
+			t.Errorf("want at most %v: %v", bound, r)
+		}
 	}
 }
