@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -23,7 +24,9 @@ const lookupLimit = 3 * time.Second
 //
 // Settings may be checked on another machine. What this machine lacks is then only a note, because it says nothing
 // about the node. A fault of this user is a warning unless the node's directory is this user's too.
-func Check(ctx context.Context, s settings.Settings, environ []string) (warnings, notes []string, err error) {
+// provided has the keys of the paths that a service manager will prepare. They cause no warning about the way of start.
+func Check(ctx context.Context, s settings.Settings, environ []string,
+	provided ...string) (warnings, notes []string, err error) {
 	here, found := inspectAddresses(ctx, s)
 	found.Add(engines.Perhaps, "data_dir", checkOwners(s.Node)) // root may check the node of a service
 	found.Add(engines.ThisMachine, "", checkData(s))
@@ -43,6 +46,7 @@ func Check(ctx context.Context, s settings.Settings, environ []string) (warnings
 		switch {
 		case f.Scope != engines.Everywhere && !here:
 			notes = append(notes, "if the node is to run on this machine: "+text)
+		case f.Scope == engines.Perhaps && slices.Contains(provided, f.Key):
 		case f.Scope == engines.Perhaps:
 			warnings = append(warnings, text)
 		case f.Scope == engines.ThisUser && !mine:

@@ -24,6 +24,7 @@ const (
 // Finding is a fault that a start of the node would meet.
 type Finding struct {
 	Scope Scope
+	Key   string // of the setting, or ""
 	Err   error
 }
 
@@ -42,5 +43,5 @@ func (f *Findings) Add(scope Scope, key string, err error) {
 	if key != "" {
 		err = fmt.Errorf("%s: %w", key, err)
 	}
-	*f = append(*f, Finding{scope, err})
+	*f = append(*f, Finding{scope, key, err})
 }

@@ -133,12 +133,13 @@ func (m *Machine) check(ctx context.Context, inv Invitation, v values) error {
 	if err != nil {
 		return err
 	}
-	warnings, notes, err := daemon.Check(ctx, s, environ)
+	var provided []string
+	if m.Service != nil { // it is not root, and systemd gives it its directories
+		provided = []string{"data_dir", "lease_file"}
+	}
+	warnings, notes, err := daemon.Check(ctx, s, environ, provided...)
 	for _, warning := range slices.Concat(s.Warnings, warnings, notes) {
-		// The service is not root, and systemd gives it its directories.
-		if m.Service == nil || !strings.HasPrefix(warning, "data_dir: ") && !strings.HasPrefix(warning, "lease_file: ") {
-			m.Warn(warning)
-		}
+		m.Warn(warning)
 	}
 	return err
 }
