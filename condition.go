@@ -47,7 +47,7 @@ func apiCondition(c *Condition) *api.Condition {
 	}
 	return &api.Condition{Settings: settings, Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
 		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy), Stream: c.Stream,
-		StreamReason: c.StreamReason, Version: c.Version, Findings: slices.Clone(c.Findings)}
+		StreamReason: c.StreamReason, Version: c.Version, Findings: slices.Clone(c.Findings), FaultCode: c.FaultCode}
 }
 
 // reportedCondition returns the condition that a member has reported lately, or nil.

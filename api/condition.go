@@ -29,6 +29,8 @@ type Condition struct {
 	Version string `json:"version,omitempty"`
 	// Findings has the Warnings with their codes. It is absent if the node runs a release without codes.
 	Findings []protocol.Finding `json:"findings,omitempty"`
+	// FaultCode is the code of the finding about Fault. It is absent if that is database_down.
+	FaultCode string `json:"fault_code,omitempty"`
 }
 
 // CopyProgress is how far the copy of a database has got.

@@ -20,6 +20,8 @@ type Condition struct {
 	// operator has to act. A primary has a fault if it takes no connections or completes no commits.
 	// A replica has one if it answers no queries or cannot follow the primary.
 	Fault string
+	// FaultCode is the code of the finding about Fault, such as database_disk_full. "" means database_down.
+	FaultCode string `json:",omitempty"`
 	// Disconnected reports that the only fault of this replica is that it gets no log from the primary. The
 	// cause may lie with the primary, so the replica still counts as ready to take over.
 	Disconnected bool

@@ -1,6 +1,9 @@
 package findings
 
-import "github.com/aiondb/aiondb-ha/protocol"
+import (
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
 
 // The codes of the findings of a node. Programs rely on them: add codes, and never change one.
 const (
@@ -54,6 +57,7 @@ const (
 	FailoverPaused        = "failover_paused"
 	TooFewCopies          = "too_few_copies"
 	TooManyWitnesses      = "too_many_witnesses"
+	FindingsOmitted       = "findings_omitted"
 )
 
 // kind is what all findings with one code have in common.
@@ -71,6 +75,7 @@ type kind struct {
 
 const critical, warning, info = protocol.SeverityCritical, protocol.SeverityWarning, protocol.SeverityInfo
 
+// kinds lists all our codes: those of a node, and then those of the engines.
 var kinds = []kind{
 	{code: NodeFailed, severity: critical, next: "use another node; repair the disk of this one, and start it again"},
 	{code: NodeHalted, severity: critical,
@@ -170,4 +175,89 @@ var kinds = []kind{
 		next: "start the other nodes with data, or replace them"},
 	{code: TooManyWitnesses, severity: critical, begins: []string{"no write can reach a quorum"},
 		next: "add nodes with data"},
+	{code: FindingsOmitted, severity: warning, next: "run `aiondb-ha status` on that node"},
+
+	{code: codes.DatabaseDiskFull, severity: warning,
+		next: "free space on that disk, and delete none of the database's files"},
+	{code: codes.DatabaseLogUncompacted, severity: warning, next: "remove the cause before the disk is full"},
+
+	{code: codes.PostgresPrimaryPortClosed, severity: warning,
+		next: "correct the primary's firewall, or run `aiondb-ha switchover`"},
+	{code: codes.PostgresReadOnly, severity: critical,
+		next: "reset default_transaction_read_only, unless you want it"},
+	{code: codes.PostgresConnectionsFull, severity: critical, next: "end idle sessions, or raise max_connections"},
+	{code: codes.PostgresCommitsWait, severity: warning,
+		next: "if this stays, start the other replicas, or check the link of that one"},
+	{code: codes.PostgresReadsWithheld, severity: warning, next: "start the other nodes, so that there is a primary"},
+	{code: codes.PostgresNoLease, severity: critical, next: "bring a majority of the voters back"},
+	{code: codes.PostgresDatabaseUnusable, severity: critical,
+		next: "install the missing locale or library, or correct the setting"},
+	{code: codes.PostgresObjectUnusable, severity: warning,
+		next: "install what the object needs on that machine, or drop the object"},
+	{code: codes.PostgresCollationChanged, severity: warning,
+		next: "give all machines the same locale libraries, and rebuild the indexes on text"},
+	{code: codes.PostgresNotDurable, severity: warning, next: "turn on fsync and full_page_writes"},
+	{code: codes.PostgresSubscriptionAsync, severity: warning,
+		next: "run ALTER SUBSCRIPTION with SET (synchronous_commit = on)"},
+	{code: codes.PostgresReplayDelayed, severity: info, next: "unset recovery_min_apply_delay, unless you want it"},
+	{code: codes.PostgresReplayPaused, severity: warning, next: "run SELECT pg_wal_replay_resume() on that server"},
+	{code: codes.PostgresBackupCatchingUp, severity: warning,
+		next: "check that there is a primary, and that it or the archive has the WAL"},
+	{code: codes.PostgresRecoveryTargetIgnored, severity: warning,
+		next: "remove the setting, or restore without the nodes"},
+	{code: codes.PostgresArchiveFailing, severity: warning,
+		next: "read the log of PostgreSQL, and repair the archive before the disk is full"},
+	{code: codes.PostgresArchiveStuck, severity: warning, next: "see whether archive_command hangs"},
+	{code: codes.PostgresArchiveIncomplete, severity: warning,
+		next: "repair the archive, or archive those files yourself"},
+	{code: codes.PostgresSlotAbandoned, severity: warning, next: "start the consumer of the slot, or drop the slot"},
+	{code: codes.PostgresSlotLeftOver, severity: warning, next: "drop the slot on that replica"},
+	{code: codes.PostgresSlotInvalid, severity: warning, next: "drop the slot, and set its consumer up again"},
+	{code: codes.PostgresSlotUnprotected, severity: warning,
+		next: "change what the text names, or set the consumer up again after each failover"},
+	{code: codes.PostgresSlotCopyBehind, severity: warning, next: "let the consumer of the slot catch up"},
+	{code: codes.PostgresSlotReadOnReplica, severity: warning,
+		next: "connect the consumer to the primary, or give it another slot"},
+	{code: codes.PostgresSlotConsumersWait, severity: warning, next: "remove the obstacle that the text names"},
+	{code: codes.PostgresLimitTooLow, severity: warning,
+		next: "raise the setting with `aiondb-ha postgres set`, and restart the servers"},
+	{code: codes.PostgresLimitRaised, severity: info,
+		next: "when all nodes have the same value, restart the servers once more"},
+	{code: codes.PostgresRestartPending, severity: info, next: "run `aiondb-ha postgres restart`"},
+	{code: codes.PostgresSettingRefused, severity: warning,
+		next: "set another value, or run `aiondb-ha postgres unset`"},
+	{code: codes.PostgresSettingOverridden, severity: warning,
+		next: "run ALTER SYSTEM RESET on that server, or remove the line from its files"},
+	{code: codes.PostgresSettingsDiffer, severity: warning,
+		next: "configure the same on all nodes, or use `aiondb-ha postgres set`"},
+	{code: codes.PostgresGuardOutdated, severity: warning,
+		next: "run `aiondb-ha postgres install-guard`, and restart the node"},
+	{code: codes.PostgresGuardDiffers, severity: warning,
+		next: "install the guard on all machines, and restart the nodes that lack it"},
+	{code: codes.PostgresWouldNotStart, severity: warning, next: "repair the installation before any restart"},
+	{code: codes.PostgresDebianConflict, severity: warning,
+		next: "keep Debian's own server from starting, before the next boot"},
+	{code: codes.PostgresFilesUnwritable, severity: warning,
+		next: "check the free space and the permissions of the node's directory"},
+	{code: codes.PostgresQueryRefused, severity: warning, next: "read the log of PostgreSQL"},
+
+	{code: codes.AionDBStartFailed, severity: warning, next: "read the log of that node, and keep its data"},
+	{code: codes.AionDBSteppedDown, severity: warning,
+		next: "remove the cause, and then the file that the text names"},
+	{code: codes.AionDBStandbyFailed, severity: warning, next: "read the log of that node"},
+	{code: codes.AionDBMirrorBroken, severity: critical,
+		next: "keep the primary running; if this stays, repair what the text names"},
+	{code: codes.AionDBCheckpointFailed, severity: warning, next: "remove the cause before the log reaches its limit"},
+	{code: codes.AionDBLogLarge, severity: warning, next: "see why checkpoints fail or fall behind"},
+	{code: codes.AionDBCatalogLarge, severity: warning,
+		next: "plan a stop, to run `aiondb-ha release` and adopt its result"},
+	{code: codes.AionDBUpdated, severity: info, next: "restart one node after the other, the primary last"},
+	{code: codes.AionDBAdoptionDiffers, severity: warning, next: "check what the text names, and restart the node"},
+	{code: codes.AionDBCertificateUnusable, severity: warning, next: "correct the files before any restart"},
+	{code: codes.AionDBCertificateExpired, severity: critical, next: "replace the certificate for SQL clients"},
+	{code: codes.AionDBRoleMissing, severity: warning,
+		next: "correct the bootstrap user and its password on all nodes, and restart them"},
+	{code: codes.AionDBWorkersBusy, severity: warning, next: "look for statements that run long"},
+	{code: codes.AionDBObjectsVolatile, severity: warning,
+		next: "create those objects again after each failover or restart"},
 }

@@ -56,3 +56,33 @@ func TestTextsOfOlderNodesGetTheirCodes(t *testing.T) {
 		}
 	}
 }
+
+func TestEveryCodeIsListedAndInTheGuide(t *testing.T) {
+	read := func(name string) string {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	guide, source := read("../../docs/runbooks/findings.md"), read("codes.go")+read("codes/codes.go")
+	named, listed := []string{DatabaseUpdated}, []string{}
+	for _, constant := range regexp.MustCompile(`= "(\w+)"`).FindAllStringSubmatch(source, -1) {
+		named = append(named, constant[1])
+	}
+	for _, k := range kinds {
+		listed = append(listed, k.code)
+		want := "`" + k.code + "`"
+		if strings.HasPrefix(k.code, "postgres_") || strings.HasPrefix(k.code, "aiondb_") {
+			want = string(k.severity) + " .*" + want
+		}
+		if !regexp.MustCompile(want).MatchString(guide) {
+			t.Errorf("docs/runbooks/findings.md has no line like %s", want)
+		}
+	}
+	slices.Sort(named)
+	slices.Sort(listed)
+	if !slices.Equal(named, slices.Compact(listed)) {
+		t.Errorf("the constants are\n%q\nand kinds has\n%q", named, listed)
+	}
+}

@@ -1,6 +1,7 @@
 package findings
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,7 +18,7 @@ func Merge(warnings []string, coded []Finding) []Finding {
 		all = append(all, Finding{Text: text})
 	}
 	for _, f := range coded {
-		if i := slices.Index(warnings, f.Text); i >= 0 {
+		if i := slices.Index(all, Finding{Text: f.Text}); i >= 0 {
 			all[i] = f
 		} else {
 			all = append(all, f)
@@ -42,7 +43,8 @@ func (s Snapshot) databases() (all []Finding) {
 		if n.Condition == nil {
 			continue
 		}
-		if fault := New(DatabaseDown, n.NodeID, DatabaseFault(n.NodeID, n.Condition)); fault.Text != "" {
+		code := cmp.Or(n.Condition.FaultCode, DatabaseDown)
+		if fault := New(code, n.NodeID, DatabaseFault(n.NodeID, n.Condition)); fault.Text != "" {
 			if n.NodeID == s.Primary {
 				fault.Severity = critical
 			}

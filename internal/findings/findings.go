@@ -8,13 +8,14 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Finding is a condition that needs the attention of an operator.
 type Finding = protocol.Finding
 
-// kindOf returns the kind of a code. The code of an engine or an embedder is a warning without a next step.
+// kindOf returns the kind of a code. A code that is not ours is a warning without a next step.
 func kindOf(code string) kind {
 	if i := slices.IndexFunc(kinds, func(k kind) bool { return k.code == code }); i >= 0 {
 		return kinds[i]
@@ -60,12 +61,7 @@ func Complete(given []Finding, plain string, node protocol.NodeID) (all []Findin
 }
 
 // Texts returns findings as plain warnings.
-func Texts(all []Finding) (texts []string) {
-	for _, f := range all {
-		texts = append(texts, f.Text)
-	}
-	return texts
-}
+func Texts(all []Finding) []string { return codes.Texts(all) }
 
 // Find returns the first finding with a code, and whether there is one.
 func Find(all []Finding, code string) (Finding, bool) {

@@ -38,6 +38,17 @@ func labelOf(f Finding) (l label) {
 	return l
 }
 
+// omitted returns the finding that stands for those without room, with the highest of their severities.
+func omitted(rest []Finding) Finding {
+	sum := New(FindingsOmitted, protocol.NoNode, "")
+	for _, severity := range []protocol.Severity{info, warning, critical} {
+		if slices.ContainsFunc(rest, func(f Finding) bool { return f.Severity == severity }) {
+			sum.Severity = severity
+		}
+	}
+	return sum
+}
+
 // Pack encodes a condition in at most limit bytes. What does not fit is left out: the access rules first, then the
 // next steps, then the last warnings, then the ends of the fault and of the reason for the stream.
 func Pack(c *api.Condition, limit int) []byte {
@@ -46,7 +57,8 @@ func Pack(c *api.Condition, limit int) []byte {
 	}
 	short := packet{Condition: *c}
 	short.Findings = nil
-	for _, f := range OfDatabase(c) {
+	all := OfDatabase(c)
+	for _, f := range all {
 		short.Labels = append(short.Labels, labelOf(f))
 	}
 	for kept := min(len(c.Warnings), len(short.Labels)); ; {
@@ -60,11 +72,13 @@ func Pack(c *api.Condition, limit int) []byte {
 			short.Labels[step].Next = ""
 		case kept > 0:
 			kept--
-			short.Labels = append(short.Labels[:kept], label{})
+			short.Labels = append(short.Labels[:kept], labelOf(omitted(all[kept:])))
 			short.Warnings = append(c.Warnings[:kept:kept],
 				fmt.Sprintf("see the status of that node for %d more", len(c.Warnings)-kept))
 		case short.Settings != nil && len(short.Settings.Unused) > 0 && short.Settings.Unused["*"] == "":
 			short.Settings = &api.SettingsState{Digest: c.Settings.Digest, Unused: map[string]string{"*": "see its status"}}
+		case len(short.FaultCode) > max(len(short.Fault), len(short.StreamReason)):
+			short.FaultCode = ""
 		case len(short.StreamReason) > len(short.Fault):
 			short.StreamReason = strings.ToValidUTF8(short.StreamReason[:len(short.StreamReason)*3/4], "") + "…"
 		default:

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 )
 
 const packetLen = 1200
@@ -17,12 +18,13 @@ func condition(warnings []string, coded ...Finding) *api.Condition {
 }
 
 func TestLongConditionFitsAReport(t *testing.T) {
-	long := condition(slices.Repeat([]string{"w"}, 499), Finding{Code: "c", Text: "t", Next: "n"})
-	long.Fault = strings.Repeat("é<", 5000)
+	long := condition(slices.Repeat([]string{"w"}, 499), Finding{Code: "c", Text: "t", Severity: critical, Next: "n"})
+	long.Fault, long.FaultCode = strings.Repeat("é<", 5000), strings.Repeat("c", packetLen)
 	report := Pack(long, packetLen)
 	got := Unpack(string(report))
 	if len(report) > packetLen || got == nil || !strings.HasPrefix(got.Fault, "é<é<") ||
-		!strings.HasSuffix(got.Findings[0].Text, "500 more") || long.Warnings[0] != "w" {
+		!strings.HasSuffix(got.Findings[0].Text, "500 more") || long.Warnings[0] != "w" ||
+		got.Findings[0].Code != FindingsOmitted || got.Findings[0].Severity != critical {
 		t.Errorf("the report is %s", report)
 	}
 }
@@ -43,5 +45,20 @@ func TestPacketsPassBetweenReleases(t *testing.T) {
 	}
 	if got := OfDatabase(Unpack(`{"warnings":["` + restart + `"]}`)); got[0].Code != DatabaseUpdated {
 		t.Errorf("from an older node: %+v", got)
+	}
+}
+
+func TestCodesOfAnEngineReachOtherNodes(t *testing.T) {
+	twice := slices.Repeat(codes.Of(codes.PostgresRestartPending, "t"), 2)
+	sent := condition(Texts(twice), twice...)
+	sent.Serving, sent.Fault, sent.FaultCode = false, "no space", codes.DatabaseDiskFull
+	if _, plain := Find(sent.Findings, DatabaseWarning); plain {
+		t.Errorf("a repeated text has lost its code: %+v", sent.Findings)
+	}
+	got := Snapshot{Status: api.Status{Primary: 2},
+		Nodes: []api.NodeInfo{{NodeID: 2, Condition: Unpack(string(Pack(sent, packetLen)))}}}.databases()
+	if len(got) != 2 || got[0].Code != codes.DatabaseDiskFull || got[0].Severity != critical ||
+		got[1].Code != codes.PostgresRestartPending || got[1].Severity != info || got[1].Next == "" {
+		t.Errorf("%+v", got)
 	}
 }

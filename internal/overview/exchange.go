@@ -86,7 +86,8 @@ func (r *Recorder) ask(ctx context.Context, peer protocol.NodeID) (answer record
 	case bytes.HasPrefix(reply.Payload, []byte("{")):
 		err = json.Unmarshal(reply.Payload, &answer)
 	default:
-		answer.Warnings = []string{"an older version runs there, and only its own status has its warnings"}
+		answer.Findings = findings.Each(findings.FindingsOmitted, protocol.NoNode,
+			"an older version runs there, and only its own status has its warnings")
 		err = json.Unmarshal(reply.Payload, &answer.Failovers)
 	}
 	return answer, err

@@ -27,7 +27,8 @@ var rooms = []string{"files", "decide", "wal", "stream", "process", "role", "ses
 func belowRoom(pkg string) (allowed []string, isRoom bool) {
 	name, isRoom := strings.CutPrefix(pkg, "postgres/internal/")
 	allowed = []string{"protocol", "failover", "internal/pgwire", "internal/durable", "internal/priority", "internal/term",
-		"internal/plan/ops", "internal/plan/upgrade", "github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}
+		"internal/plan/ops", "internal/plan/upgrade", "internal/findings/codes",
+		"github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}
 	for _, room := range rooms[:max(slices.Index(rooms, name), 0)] {
 		allowed = append(allowed, "postgres/internal/"+room)
 	}
