@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
@@ -150,26 +151,18 @@ func (db *DB) Upgrade(ctx context.Context, t upgrade.Task, o upgrade.Order) (upg
 // Condition implements failover.ConditionReporter.
 func (db *DB) Condition() failover.Condition {
 	c, settings := db.monitor.Condition(), db.applier.Report.Look()
-	coded := func(code string, texts []string) []string {
-		for _, text := range texts {
-			c.Findings = append(c.Findings, protocol.Finding{Code: code, Text: text})
-		}
-		return texts
-	}
+	var port codes.List
 	if db.role.Look().Primacy == nil {
-		c.Warnings = slices.Concat(coded("postgres_primary_port_closed", db.portWatch.Warnings.Look()), c.Warnings)
+		port = db.portWatch.Warnings.Look()
 	}
-	c.Warnings = slices.Concat(coded("postgres_archive_incomplete", db.archive.Warnings.Look()), c.Warnings,
-		db.reviewer.Warnings.Look(), coded("postgres_slot_consumers_wait", db.gate.Warnings.Look()), settings.Warnings)
 	obstacle, update := db.updates.Look()
-	code := protocol.CodeDatabaseUpdated
-	if obstacle != "" {
-		code = "postgres_would_not_start"
-	}
-	c.RestartFault, c.Warnings = obstacle, append(c.Warnings, coded(code, update)...)
+	c.RestartFault = obstacle
+	c.Findings = slices.Concat(db.archive.Warnings.Look(), port, c.Findings, db.reviewer.Warnings.Look(),
+		db.gate.Warnings.Look(), settings.Warnings, update)
 	c.Stream, c.StreamReason = db.mover.Way()
 	c.Settings = settings.State
 	db.databases.Amend(&c)
+	c.Warnings = codes.Texts(c.Findings)
 	return c
 }
 

@@ -3,7 +3,6 @@ package conf
 import (
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"os"
 	"slices"
@@ -11,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -59,7 +59,7 @@ type Applier struct {
 // Report says which of the cluster's values are in effect.
 type Report struct {
 	State    *failover.SettingsState // nil: the cluster has not said yet
-	Warnings []string
+	Warnings codes.List
 }
 
 // Run makes rounds until the node closes. Those without a reason repair the files, and notice changes by hand.
@@ -94,7 +94,7 @@ func (a *Applier) apply(ctx context.Context) (settled bool) {
 		return true // the review reports a server that answers no query
 	}
 	if trouble != nil {
-		warnings = append(warnings, "cannot write the cluster's settings: "+trouble.Error())
+		warnings.Add(codes.PostgresFilesUnwritable, "cannot write the cluster's settings: "+trouble.Error())
 	}
 	if state.Values == nil {
 		state = nil
@@ -140,19 +140,19 @@ func (a *Applier) askUnused(ctx context.Context) ([][]string, error) {
 
 // describe completes a state, and returns the warnings about it.
 func (a *Applier) describe(ctx context.Context, l process.Launch,
-	state *failover.SettingsState) (warnings []string, _ error) {
+	state *failover.SettingsState) (warnings codes.List, _ error) {
 	rows, err := a.askUnused(ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, name := range slices.Sorted(maps.Keys(state.Unused)) {
-		warnings = append(warnings, fmt.Sprintf("this server does not use the cluster's %s: %s. Set another value, or "+
-			"unset it", name, state.Unused[name]))
+		warnings.Addf(codes.PostgresSettingRefused, "this server does not use the cluster's %s: %s. Set another value, or "+
+			"unset it", name, state.Unused[name])
 		state.Unused[name] = RefusedHere
 	}
 	state.OwnRules = a.rules
 	if slices.ContainsFunc(rows, func(row []string) bool { return row[1] == readOnly }) {
-		warnings = append(warnings, readOnlyWarning(state.Values))
+		warnings.Add(codes.PostgresReadOnly, readOnlyWarning(state.Values))
 	}
 	changed, names := Values(l.Values).Differing(Read(a.Server.Data())), map[string][]string{}
 	for _, row := range rows {
@@ -171,15 +171,17 @@ func (a *Applier) describe(ctx context.Context, l process.Launch,
 		for _, name := range names[AwaitsRestart] {
 			state.Unused[name] = RefusedHere
 		}
-		return append(warnings, failure.Error()), nil
+		warnings.Add(codes.PostgresSettingRefused, failure.Error())
+		return warnings, nil
 	}
 	if list := names[Overridden]; list != nil {
-		warnings = append(warnings, fmt.Sprintf("this server overrides the cluster's %s: run ALTER SYSTEM RESET on it, "+
-			"or remove the line after the last include in %s", strings.Join(list, ", "), MainFile))
+		warnings.Addf(codes.PostgresSettingOverridden,
+			"this server overrides the cluster's %s: run ALTER SYSTEM RESET on it, "+
+				"or remove the line after the last include in %s", strings.Join(list, ", "), MainFile)
 	}
 	if list := names[AwaitsRestart]; list != nil {
-		warnings = append(warnings, fmt.Sprintf("the new value of %s awaits a restart of PostgreSQL",
-			strings.Join(list, ", ")))
+		warnings.Addf(codes.PostgresRestartPending, "the new value of %s awaits a restart of PostgreSQL",
+			strings.Join(list, ", "))
 	}
 	return warnings, nil
 }

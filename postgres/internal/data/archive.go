@@ -12,6 +12,7 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
@@ -30,7 +31,7 @@ const spoolDir = "unarchived"
 type Archive struct {
 	Server   *process.Server
 	Chores   *session.Session
-	Warnings role.Shared[[]string]
+	Warnings role.Shared[codes.List]
 
 	spooling  sync.Mutex
 	stoppedAt string     // the spooled file at which Send has last given up; owned by Send
@@ -191,10 +192,11 @@ func (a *Archive) RestorePartialFiles() error {
 
 // Send archives the files in the spoolDir, and warns while that fails. Calls must not overlap.
 func (a *Archive) Send(ctx context.Context) {
-	var warnings []string
+	var warnings codes.List
 	if err := errors.Join(a.takeRefused(ctx), a.archiveSpool(ctx)); err != nil {
-		warnings = []string{fmt.Sprintf("the archive may lack the WAL files in %s (%v): repair it, or archive and remove "+
-			"them yourself", a.Server.Path(spoolDir), err)}
+		warnings.Addf(codes.PostgresArchiveIncomplete,
+			"the archive may lack the WAL files in %s (%v): repair it, or archive and remove "+
+				"them yourself", a.Server.Path(spoolDir), err)
 	}
 	a.Warnings.Set(warnings)
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -91,7 +92,7 @@ type databaseReport struct {
 	complete bool      // each kind has had one
 	fault    string
 	better   []protocol.NodeID
-	warnings []string
+	warnings codes.List
 }
 
 // Amend adds the last report to a condition of the server.
@@ -101,14 +102,14 @@ func (w *Databases) Amend(c *failover.Condition) {
 	case ready && r.fault != "":
 		c.Fault, c.Disconnected = r.fault, false
 	case r.fault != "":
-		c.Warnings = append([]string{r.fault}, c.Warnings...)
+		c.Findings = append(codes.Of(codes.PostgresDatabaseUnusable, r.fault), c.Findings...)
 	case ready && !r.complete && now.Target.Named() && (r.began.IsZero() || time.Since(r.began) < pace.Patience):
 		c.Fault, c.Disconnected = cmp.Or(c.Fault, faultUnvisited), false
 	}
 	if now.Primacy != nil {
 		c.Better = r.better
 	}
-	c.Warnings = slices.Concat(c.Warnings, r.warnings)
+	c.Findings = slices.Concat(c.Findings, r.warnings)
 }
 
 // Run visits databases until the node closes.
@@ -243,7 +244,7 @@ func (w *Databases) compare(ctx context.Context, db *database) {
 // publish makes the report. It has one text of each sort, because thousands of databases may lack the same.
 func (w *Databases) publish(complete bool) {
 	r := databaseReport{began: w.report.Look().began, complete: complete}
-	var own, shared, warnings []string
+	var own, shared, changed, lacking []string
 	for _, db := range w.all {
 		switch {
 		case db.harm > 0 && db.shared:
@@ -254,11 +255,16 @@ func (w *Databases) publish(complete bool) {
 			}
 		}
 		if db.warning != "" {
-			warnings = append(warnings, db.warning)
+			lacking = append(lacking, db.warning)
+		}
+		if db.changed != "" {
+			changed = append(changed, db.changed)
 		}
 	}
 	r.fault = firstOf(own)
-	r.warnings = slices.DeleteFunc([]string{firstOf(shared), firstOf(warnings)}, func(s string) bool { return s == "" })
+	r.warnings.Add(codes.PostgresDatabaseUnusable, firstOf(shared))
+	r.warnings.Add(codes.PostgresCollationChanged, firstOf(changed))
+	r.warnings.Add(codes.PostgresObjectUnusable, firstOf(lacking))
 	w.report.Set(r)
 }
 

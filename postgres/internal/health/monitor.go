@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
@@ -126,21 +127,22 @@ func (m *Monitor) Condition() failover.Condition {
 	}
 	v.ready = v.ready && m.Server.Running()
 	c := failover.Condition{Fault: cmp.Or(m.hungReceiver(), diagnose(now, held, v)), ReplayLag: v.replayLag,
-		Warnings: m.refusal(now), Copy: held.Copy}
+		Copy: held.Copy}
 	if c.Fault == "" && now.Primacy == nil && m.Server.InUse().Guard != "" && m.Tenure.Withheld.Load() {
 		c.Fault = faultWithheld
 	}
 	c.Disconnected = strings.HasPrefix(c.Fault, FaultNoWAL) || c.Fault == faultWithheld
 	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
 	if full := m.full.Look(); full != "" {
-		c.Fault = "the disk of " + full + " is full: free space on it"
+		c.Fault, c.FaultCode = "the disk of "+full+" is full: free space on it", codes.DatabaseDiskFull
 		c.Disconnected, c.CannotCommit = false, now.Primacy != nil
 	}
 	if reason := cmp.Or(held.Origin.Foreign, now.Foreign); reason != "" {
-		c.Fault, c.Disconnected = m.Server.Keeps(reason, now.Target.Named()), false
+		c.Fault, c.FaultCode, c.Disconnected = m.Server.Keeps(reason, now.Target.Named()), "", false
 	}
+	warnings := m.refusal(now)
 	if c.Fault == "" && now.Primacy != nil && v.uncounted > decide.Flow(faultAfter, v.distance) {
-		c.Warnings = append(c.Warnings, warnCatchUp)
+		warnings.Add(codes.PostgresCommitsWait, warnCatchUp)
 	}
 	if held.Restored() {
 		advice := "If neither the primary nor restore_command has the WAL, run: " + m.Server.RecopyCommand()
@@ -148,22 +150,24 @@ func (m *Monitor) Condition() failover.Condition {
 			advice = "That needs a primary. If no other node has the data, finish the restore without the nodes, and let a " +
 				"new cluster adopt it: see " + conf.PointInTime
 		}
-		c.Warnings = append(c.Warnings, "the data is a restored backup, and this node has no vote until it has caught up. "+
-			advice)
+		warnings.Add(codes.PostgresBackupCatchingUp,
+			"the data is a restored backup, and this node has no vote until it has caught up. "+advice)
 	}
+	c.Findings = warnings
 	return c
 }
 
 // refusal returns a warning if the guard keeps clients from reading a server, with the ways out.
-func (m *Monitor) refusal(now role.Standing) []string {
+func (m *Monitor) refusal(now role.Standing) codes.List {
 	switch {
 	case m.Server.InUse().Guard == "" || !m.Server.Running():
 	case now.Primacy == nil && m.Tenure.Withheld.Load() && !now.Target.Named():
-		return []string{faultWithheld + ". That ends when it follows a primary. " + readAnyway}
+		return codes.Of(codes.PostgresReadsWithheld, faultWithheld+". That ends when it follows a primary. "+readAnyway)
 	case now.LeaseIsOver():
-		return []string{"PostgreSQL refuses queries, because it has no lease. While failover is paused, that lasts until " +
-			"a majority is back. " + readAnyway + ". Or restart this node: it then serves reads as a replica, if all its " +
-			"commits were confirmed"}
+		return codes.Of(codes.PostgresNoLease,
+			"PostgreSQL refuses queries, because it has no lease. While failover is paused, that lasts until "+
+				"a majority is back. "+readAnyway+". Or restart this node: it then serves reads as a replica, if all its "+
+				"commits were confirmed")
 	}
 	return nil
 }

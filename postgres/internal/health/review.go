@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
@@ -28,43 +28,46 @@ const (
 )
 
 // checks has a query for each warning. Its first column fills the warning, unless there is no row.
-var checks = []struct{ query, warning string }{
+var checks = []struct{ query, code, warning string }{
 	{`SELECT name FROM unnest('{fsync,full_page_writes}'::text[]) name WHERE current_setting(name) = 'off'`,
-		"a crash of this machine can lose or damage data: turn on %s"},
+		codes.PostgresNotDurable, "a crash of this machine can lose or damage data: turn on %s"},
 	{`SELECT 'aiondb-ha postgres install-guard' WHERE current_setting('aiondb_guard.lease_file', true) <> ''
 		AND ` + session.AskConfirmed + ` IS NULL`,
+		codes.PostgresGuardOutdated,
 		"aiondb_guard is of an earlier release, with which a former primary shows commits that are lost: run `%s`, and " +
 			"restart this node"},
 	{`SELECT CASE WHEN setdatabase = 0 THEN 'ROLE ALL' ELSE format('DATABASE %I', datname) END
 		FROM pg_db_role_setting LEFT JOIN pg_database ON oid = setdatabase, unnest(setconfig) s
 		WHERE setrole = 0 AND s ~* '^default_transaction_read_only=` + conf.IsTrue + `'
 		AND (setdatabase = 0 OR datallowconn AND NOT datistemplate) ORDER BY setdatabase LIMIT 1`,
+		codes.PostgresReadOnly,
 		"transactions are read-only by default, so clients cannot write: unless you want that, run " +
 			"ALTER %s RESET default_transaction_read_only"},
 	{`SELECT subname FROM pg_subscription WHERE NOT pg_is_in_recovery() AND subenabled
 		AND lower(subsynccommit) NOT IN ('on', 'true', 'yes', '1', 'remote_apply')`,
+		codes.PostgresSubscriptionAsync,
 		"rows of the subscription %s do not wait for the quorum, and a failover can lose them: " +
 			"run ALTER SUBSCRIPTION with SET (synchronous_commit = on)"},
 	{`SELECT current_setting('recovery_min_apply_delay') WHERE current_setting('recovery_min_apply_delay') <> '0'`,
-		delayWarning},
+		codes.PostgresReplayDelayed, "the replay of WAL is delayed by %s: the node ends that delay if a failover needs it"},
 	{`SELECT 'paused' WHERE CASE WHEN pg_is_in_recovery() THEN pg_is_wal_replay_paused() END`,
-		"the replay of WAL is %s, which makes a failover slow"},
+		codes.PostgresReplayPaused, "the replay of WAL is %s, which makes a failover slow"},
 	{`SELECT 'hot_standby_feedback' WHERE current_setting('sync_replication_slots', true) = 'on'
 		AND current_setting('hot_standby_feedback') = 'off'`,
+		codes.PostgresSlotUnprotected,
 		"PostgreSQL copies no logical slots to this server while it is a replica: turn on %s"},
 	{`SELECT last_failed_wal FROM pg_stat_archiver WHERE NOT pg_is_in_recovery()
 		AND last_failed_time > greatest(last_archived_time, pg_postmaster_start_time())`,
-		"archiving fails for the WAL file %s: see the log of PostgreSQL"},
+		codes.PostgresArchiveFailing, "archiving fails for the WAL file %s: see the log of PostgreSQL"},
 	{`SELECT left(name, -6) FROM pg_ls_archive_statusdir(), pg_stat_archiver WHERE NOT pg_is_in_recovery()
 		AND current_setting('archive_mode') <> 'off' AND name LIKE '%.ready'
 		AND greatest(modification, last_archived_time, last_failed_time) < now() - interval '70 s' ORDER BY 1 LIMIT 1`,
+		codes.PostgresArchiveStuck,
 		"the WAL file %s has waited for the archive for over a minute: see whether archive_command hangs"},
 	{`SELECT current_setting('max_connections') FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'
 		HAVING count(*) >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int`,
-		"PostgreSQL refuses new clients: they use all of max_connections = %s"},
+		codes.PostgresConnectionsFull, "PostgreSQL refuses new clients: they use all of max_connections = %s"},
 }
-
-const delayWarning = "the replay of WAL is delayed by %s: the node ends that delay if a failover needs it"
 
 // Reviewer does the chores of a running server, and finds what needs attention.
 type Reviewer struct {
@@ -74,9 +77,9 @@ type Reviewer struct {
 	RepairRelay   func() error
 	Peers         *session.Peers
 	Quick, Chores *session.Session
-	TendSlots     func(context.Context, role.Standing, process.Launch) (warnings []string, _ error)
+	TendSlots     func(context.Context, role.Standing, process.Launch) (warnings codes.List, _ error)
 
-	Warnings role.Shared[[]string]
+	Warnings role.Shared[codes.List]
 	Delayed  atomic.Bool // recovery_min_apply_delay is set
 
 	// Owned by Review:
@@ -90,12 +93,13 @@ type Reviewer struct {
 // Review looks after the log and the slots, and collects the warnings.
 func (r *Reviewer) Review(ctx context.Context) {
 	s, now, p := r.Server, r.Role.Look(), r.Server.Current()
-	var warnings []string
+	var warnings codes.List
 	if err := process.RotateLog(s.Path(process.LogFile), process.MaxLogBytes); err != nil {
-		warnings = append(warnings, "cannot rotate the log of PostgreSQL: "+err.Error())
+		warnings.Add(codes.PostgresFilesUnwritable, "cannot rotate the log of PostgreSQL: "+err.Error())
 	}
 	if err := r.RepairRelay(); err != nil {
-		warnings = append(warnings, "cannot write the files that lead the WAL receiver to its node: "+err.Error())
+		warnings.Add(codes.PostgresFilesUnwritable,
+			"cannot write the files that lead the WAL receiver to its node: "+err.Error())
 	}
 	r.endWaitingCommits(ctx, now)
 	if p.Ready() {
@@ -116,7 +120,7 @@ func (r *Reviewer) Review(ctx context.Context) {
 			return // a checkpoint takes its time
 		}
 		if (pgwire.Code(err) != "" || pgwire.Unauthorized(err)) && p.Ready() {
-			found = append(found, "PostgreSQL refuses a query of its node: "+err.Error())
+			found.Add(codes.PostgresQueryRefused, "PostgreSQL refuses a query of its node: "+err.Error())
 		}
 		warnings = slices.Concat(warnings, found, aboutSlots)
 	} else if p != nil { // it answers no query yet
@@ -127,23 +131,21 @@ func (r *Reviewer) Review(ctx context.Context) {
 	if !p.Ready() || r.reviews%compareEvery == 1 || r.ignored != "" {
 		r.ignored = conf.IgnoredTarget(s.Data())
 	}
-	if r.ignored != "" {
-		warnings = append(warnings, r.ignored)
-	}
+	warnings.Add(codes.PostgresRecoveryTargetIgnored, r.ignored)
 	r.Warnings.Set(warnings)
 }
 
-func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launch) (warnings []string, _ error) {
+func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launch) (warnings codes.List, _ error) {
 	for _, c := range checks {
 		rows, err := r.Chores.Query(ctx, pace.Patience, c.query)
 		if err != nil {
 			return warnings, err
 		}
-		if c.warning == delayWarning {
+		if c.code == codes.PostgresReplayDelayed {
 			r.Delayed.Store(len(rows) > 0)
 		}
 		if len(rows) > 0 {
-			warnings = append(warnings, fmt.Sprintf(c.warning, strings.Join(slices.Concat(rows...), ", ")))
+			warnings.Addf(c.code, c.warning, strings.Join(slices.Concat(rows...), ", "))
 		}
 	}
 	outgrown, err := r.outgrown(ctx, now.DataNodes(r.Server.Node))
@@ -151,15 +153,13 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 		return warnings, err
 	}
 	for _, name := range l.Raised() {
-		warnings = append(warnings, fmt.Sprintf("%s is %d instead of %s, because a primary had that much: when all "+
-			"nodes have the same value, restart them once more", name, l.Limits[name], l.Configured[name]))
+		warnings.Addf(codes.PostgresLimitRaised, "%s is %d instead of %s, because a primary had that much: when all "+
+			"nodes have the same value, restart them once more", name, l.Limits[name], l.Configured[name])
 	}
 	if r.reviews%compareEvery == 1 || r.rival != "" {
 		r.rival = conf.DebianRival("/", r.Server.Port, r.Server.Data())
 	}
-	if r.rival != "" {
-		warnings = append(warnings, r.rival)
-	}
+	warnings.Add(codes.PostgresDebianConflict, r.rival)
 	if !now.Target.Named() || !r.Peers.Trusted {
 		r.differences = nil
 	} else if r.reviews%compareEvery == 1+checkEvery || len(r.differences) > 0 {
@@ -167,25 +167,28 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 	}
 	settings := slices.DeleteFunc(slices.Clone(r.differences), func(name string) bool { return name == guardItem })
 	if len(settings) < len(r.differences) {
-		warnings = append(warnings, "only one of this server and the primary has aiondb_guard, so a failover changes "+
-			"what clients can rely on: install it on all machines, and restart the nodes that lack it")
+		warnings.Add(codes.PostgresGuardDiffers,
+			"only one of this server and the primary has aiondb_guard, so a failover changes "+
+				"what clients can rely on: install it on all machines, and restart the nodes that lack it")
 	}
 	if len(settings) > 0 {
-		warnings = append(warnings, "settings differ from those of the primary: "+strings.Join(settings, ", ")+
-			"; a failover would change them, so configure the same on all nodes, or use `aiondb-ha postgres set`")
+		warnings.Add(codes.PostgresSettingsDiffer,
+			"settings differ from those of the primary: "+strings.Join(settings, ", ")+
+				"; a failover would change them, so configure the same on all nodes, or use `aiondb-ha postgres set`")
 	}
 	return warnings, nil
 }
 
 // outgrown warns of the settings that are too low for a number of nodes with data, as after nodes were added.
-func (r *Reviewer) outgrown(ctx context.Context, nodes int) (warnings []string, _ error) {
+func (r *Reviewer) outgrown(ctx context.Context, nodes int) (warnings codes.List, _ error) {
 	least := conf.LeastFor(nodes)
 	rows, err := r.Chores.Query(ctx, pace.Patience, "SELECT name, current_setting(name) FROM unnest('{"+
 		strings.Join(slices.Sorted(maps.Keys(least)), ",")+"}'::text[]) name")
 	for _, row := range rows {
 		if name, has := row[0], process.Number(row[1]); has < least[name] {
-			warnings = append(warnings, fmt.Sprintf("%s is %d, which is too low for %d nodes with data, so a stream or a copy "+
-				"can fail: run `aiondb-ha postgres set %[1]s=%[4]d`, and restart the servers", name, has, nodes, least[name]))
+			warnings.Addf(codes.PostgresLimitTooLow,
+				"%s is %d, which is too low for %d nodes with data, so a stream or a copy "+
+					"can fail: run `aiondb-ha postgres set %[1]s=%[4]d`, and restart the servers", name, has, nodes, least[name])
 		}
 	}
 	return warnings, err

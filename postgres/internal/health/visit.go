@@ -88,6 +88,7 @@ type finding struct {
 	harm    int          // how many of its libraries and settings fail, or closed
 	cause   string       // of the harm
 	warning string       // about what only some of its users need
+	changed string       // the warning about a collation of another version
 	replay  protocol.LSN // how far a replica had got; 0 on a primary
 	beside  bool         // pg_hba.conf keeps the node out, so it has seen only the locale and the preloaded libraries
 }
@@ -122,7 +123,7 @@ func visit(ctx context.Context, open login, db *database) (f finding, _ error) {
 			continue
 		}
 		if kind == otherVersion {
-			f.warning = fmt.Sprintf("the collation %q of the database %q was built with version %s, so indexes on text may "+
+			f.changed = fmt.Sprintf("the collation %q of the database %q was built with version %s, so indexes on text may "+
 				"give wrong results here: see docs/postgresql/updates.md", name, db.name, plain(statement))
 			continue
 		}

@@ -3,12 +3,12 @@ package health
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"net"
 	"path/filepath"
 	"syscall"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -92,7 +92,7 @@ const maxMissedPorts = 2
 type PortWatch struct {
 	Role     *role.State
 	Monitor  *Monitor
-	Warnings role.Shared[[]string]
+	Warnings role.Shared[codes.List]
 
 	opened  map[string]bool // by address
 	address string          // of the last attempt
@@ -119,7 +119,7 @@ func (w *PortWatch) observe(address string, err error) (closed bool) {
 // Check connects to the primary's port while WAL arrives from that primary. It sends nothing, so PostgreSQL logs
 // no error. The result is only a warning, because a rule that keeps out nodes but not clients looks the same.
 func (w *PortWatch) Check(ctx context.Context) {
-	now, warnings := w.Role.Look(), []string(nil)
+	now, warnings := w.Role.Look(), codes.List(nil)
 	if t := now.Target; now.Primacy == nil && t.Named() && w.Monitor.Condition().Fault == "" {
 		patience := pace.PatienceBrief + w.Monitor.Server.Distances.To(t.Primary).Answer()
 		conn, err := (&net.Dialer{Timeout: patience}).DialContext(ctx, "tcp", t.Address)
@@ -127,8 +127,9 @@ func (w *PortWatch) Check(ctx context.Context) {
 			conn.Close()
 		}
 		if w.observe(t.Address, err) {
-			warnings = []string{fmt.Sprintf("the primary's port for clients, %s, no longer accepts connections from this node: "+
-				"if clients are locked out too, correct the firewall, or run `aiondb-ha switchover`", t.Address)}
+			warnings.Addf(codes.PostgresPrimaryPortClosed,
+				"the primary's port for clients, %s, no longer accepts connections from this node: "+
+					"if clients are locked out too, correct the firewall, or run `aiondb-ha switchover`", t.Address)
 		}
 	} else {
 		w.missed = 0

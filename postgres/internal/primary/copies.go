@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -52,7 +53,7 @@ type comparison struct {
 	due      time.Time // the next one
 	rests    bool      // there was nothing to copy, so the next one waits for Announce
 	answered bool
-	warnings []string
+	warnings codes.List
 	lacking  []string // logical slots
 }
 
@@ -94,7 +95,7 @@ type copyPlan struct {
 	names      []string // of all copies, old and new; they are recorded first
 	statements []string
 	placed     []slot // these get their positions afterwards, from place
-	warnings   []string
+	warnings   codes.List
 }
 
 // planCopies compares the physical slots of a replica with the originals, which are nil if the primary was not asked.
@@ -120,7 +121,8 @@ func planCopies(v slotView, originals map[string]slot, hasWAL func(protocol.LSN)
 		case exists && (s.logical || !slices.Contains(v.left, name)):
 			continue
 		case !exists && v.free <= 0:
-			p.warnings = append(p.warnings, "a failover would lose the physical slot "+name+": raise max_replication_slots")
+			p.warnings.Add(codes.PostgresLimitTooLow,
+				"a failover would lose the physical slot "+name+": raise max_replication_slots")
 			continue
 		case !exists:
 			v.free--
@@ -138,16 +140,18 @@ func (p *copyPlan) follow(v slotView, s, original slot, hasWAL func(protocol.LSN
 	name, to := original.name, min(original.restart, v.end)
 	if s.active {
 		if !original.active {
-			p.warnings = append(p.warnings, "the consumer of the slot "+name+" reads from this replica, so the primary's "+
-				"slot of that name keeps ever more WAL: connect it to the primary, or give it another slot")
+			p.warnings.Add(codes.PostgresSlotReadOnReplica,
+				"the consumer of the slot "+name+" reads from this replica, so the primary's "+
+					"slot of that name keeps ever more WAL: connect it to the primary, or give it another slot")
 		}
 		return
 	}
 	const lacks = "after a failover to this server, the consumer of the slot %s would miss WAL: let it catch up"
 	if to != 0 && to < v.floor() {
-		to, p.warnings = v.floor(), append(p.warnings, fmt.Sprintf(lacks+", or raise aiondb_ha.slot_limit", name))
+		to = v.floor()
+		p.warnings.Addf(codes.PostgresSlotCopyBehind, lacks+", or raise aiondb_ha.slot_limit", name)
 	} else if to != 0 && to < v.end && !hasWAL(to) {
-		p.warnings = append(p.warnings, fmt.Sprintf(lacks, name))
+		p.warnings.Addf(codes.PostgresSlotCopyBehind, lacks, name)
 	}
 	renew := s.name != "" && (s.invalid || to == 0 && (s.restart != 0 || s.holds))
 	if renew {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -58,7 +59,7 @@ func TestPlanCopies(t *testing.T) {
 		}
 		got := strings.NewReplacer("SELECT pg_", "", "_physical", "", "_replication_slot", "", "replication_slot_", "").
 			Replace(strings.Join(steps, " "))
-		warning := strings.Join(p.warnings, "")
+		warning := strings.Join(codes.Texts(p.warnings), "")
 		if got != c.steps || !strings.Contains(warning, c.warning) || c.warning == "" && warning != "" {
 			t.Errorf("%s: %q and the warning %q, want %q and %q", name, got, warning, c.steps, c.warning)
 		}
@@ -67,7 +68,8 @@ func TestPlanCopies(t *testing.T) {
 		}
 	}
 	p := planCopies(slotView{free: 1}, map[string]slot{"a": {name: "a"}, "b": {name: "b"}}, nil)
-	if !slices.Equal(p.names, []string{"a"}) || len(p.warnings) != 1 || !strings.Contains(p.warnings[0], "slot b: raise") {
+	if !slices.Equal(p.names, []string{"a"}) || len(p.warnings) != 1 || p.warnings[0].Code != codes.PostgresLimitTooLow ||
+		!strings.Contains(p.warnings[0].Text, "slot b: raise") {
 		t.Errorf("with room for one of two slots: %+v", p)
 	}
 }

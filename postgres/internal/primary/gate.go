@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
@@ -41,7 +42,7 @@ type Gate struct {
 	Server *process.Server
 	// Quick owns the slot. Any error in that session drops it, and the next rounds make it again.
 	Quick    *session.Session
-	Warnings role.Shared[[]string]
+	Warnings role.Shared[codes.List]
 
 	// Owned by Run:
 	plain   *process.Postmaster // its wal_level rules out logical slots
@@ -100,11 +101,12 @@ func (g *Gate) Run() {
 			}
 			g.refusal = "the node cannot keep its slot " + stream.GateSlot + ": " + err.Error()
 		}
-		var warnings []string
+		var warnings codes.List
 		if obstacle = cmp.Or(g.refusal, obstacle); obstacle == "" {
 			g.clear = time.Now()
 		} else if time.Since(g.clear) > pace.Patience {
-			warnings = []string{"the consumers of failover slots wait for " + conf.AwaitedSlots + ", because " + obstacle}
+			warnings.Add(codes.PostgresSlotConsumersWait,
+				"the consumers of failover slots wait for "+conf.AwaitedSlots+", because "+obstacle)
 		}
 		g.Warnings.Set(warnings)
 		_ = role.Sleep(ctx, pace.Next(g.Server.Node, pause))

@@ -19,15 +19,18 @@ func TestPlanSlots(t *testing.T) {
 		"beyond it":                         {slot{name: member, restart: 1}, "advance('aiondb_ha_node2', '0/900')", ""},
 		"and holding up VACUUM":             {slot{name: member, restart: 1, holds: true}, "drop", ""},
 		"a removed member":                  {slot{name: stream.MemberName(9), restart: 0x950}, "drop", ""},
-		"a slot of a user":                  {slot{name: "backup", restart: 1}, "", "nobody uses"},
-		"one that was left":                 {slot{name: "left", restart: 0x950}, "", "is left"},
+		"a slot of a user":                  {slot{name: "backup", restart: 1}, "", "slot_abandoned: nobody uses"},
+		"one that was left":                 {slot{name: "left", restart: 0x950}, "", "left_over: the slot left is left"},
 		"and exceeds the limit":             {slot{name: "left", restart: 1}, "drop", ""},
 		"but is in use":                     {slot{name: "left", restart: 1, active: true}, "", ""},
 	} {
 		statements, warnings := planSlots(slotView{slots: []slot{c.slot, {name: member, active: true}}, end: 0xA00,
 			limit: 0x100, left: []string{"left"}, members: map[string]protocol.LSN{member: 0}})
-		for _, pair := range [][2]string{{strings.Join(statements, ""), c.statement}, {strings.Join(warnings, ""),
-			c.warning}} {
+		var said string
+		for _, w := range warnings {
+			said += w.Code + ": " + w.Text
+		}
+		for _, pair := range [][2]string{{strings.Join(statements, ""), c.statement}, {said, c.warning}} {
 			if !strings.Contains(pair[0], pair[1]) || pair[1] == "" && pair[0] != "" {
 				t.Errorf("%s: %q, want %q", name, pair[0], pair[1])
 			}

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
@@ -95,7 +96,7 @@ func (v slotView) floor() protocol.LSN { return v.end - min(v.end, v.limit) }
 //
 // The node advances the slots of members itself. So a failover waits for no slot, and the bound applies to
 // these slots only, unlike max_slot_wal_keep_size.
-func planSlots(v slotView) (statements, warnings []string) {
+func planSlots(v slotView) (statements []string, warnings codes.List) {
 	floor := v.floor()
 	drop := func(s slot) { statements = append(statements, dropSlot(s.name)) }
 	advance := func(s slot, to protocol.LSN) {
@@ -108,8 +109,10 @@ func planSlots(v slotView) (statements, warnings []string) {
 		reached, wanted := v.members[s.name]
 		delete(missing, s.name)
 		member, left := strings.HasPrefix(s.name, stream.MemberPrefix+"node"), slices.Contains(v.left, s.name) && !s.synced
-		if risk := v.risk(s); risk != "" {
-			warnings = append(warnings, risk)
+		if risk := v.risk(s); s.invalid {
+			warnings.Add(codes.PostgresSlotInvalid, risk)
+		} else {
+			warnings.Add(codes.PostgresSlotUnprotected, risk)
 		}
 		switch {
 		case s.active || s.temporary || slices.Contains(v.copied, s.name):
@@ -120,16 +123,17 @@ func planSlots(v slotView) (statements, warnings []string) {
 		case left && (s.failover && v.syncs || s.restart != 0 && s.restart < floor):
 			drop(s) // the first kind would be in the way of its copy from the primary
 		case left:
-			warnings = append(warnings, fmt.Sprintf("the slot %s is left from when this node was primary: drop it, or "+
-				"the node does when it keeps %d MB of WAL", s.name, v.limit>>20))
+			warnings.Addf(codes.PostgresSlotLeftOver, "the slot %s is left from when this node was primary: drop it, or "+
+				"the node does when it keeps %d MB of WAL", s.name, v.limit>>20)
 		case s.restart != 0 && s.restart < floor:
-			warnings = append(warnings, fmt.Sprintf("nobody uses the slot %s, which keeps over %d MB of WAL: start its "+
-				"consumer, or drop it", s.name, v.limit>>20))
+			warnings.Addf(codes.PostgresSlotAbandoned, "nobody uses the slot %s, which keeps over %d MB of WAL: start its "+
+				"consumer, or drop it", s.name, v.limit>>20)
 		}
 	}
 	for i, name := range slices.Sorted(maps.Keys(missing)) {
 		if i >= v.free-spareSlots {
-			return statements, append(warnings, "there is no slot to keep WAL for each member: raise max_replication_slots")
+			warnings.Add(codes.PostgresLimitTooLow, "there is no slot to keep WAL for each member: raise max_replication_slots")
+			break
 		}
 		statements = append(statements, createSlot(name))
 	}
@@ -182,13 +186,13 @@ func askSlots(ctx context.Context, chores *session.Session, v *slotView) error {
 }
 
 // Tend observes the slots, and carries out planSlots and planCopies. It returns the warnings about them.
-func (sl *Slots) Tend(ctx context.Context, now role.Standing, l process.Launch) ([]string, error) {
+func (sl *Slots) Tend(ctx context.Context, now role.Standing, l process.Launch) (codes.List, error) {
 	sl.tending.Lock()
 	defer sl.tending.Unlock()
 	return sl.tend(ctx, now, l)
 }
 
-func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) ([]string, error) {
+func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) (codes.List, error) {
 	s, chores, t := sl.Server, sl.Chores, now.Target
 	v := slotView{primary: now.Primacy != nil, syncs: l.SyncsSlots(), gated: l.Gated(), trusted: sl.Peers.Trusted,
 		members: map[string]protocol.LSN{}}
@@ -244,7 +248,8 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 		sl.compared.rests = len(originals)+len(v.copied) == 0 && !v.syncs
 	}
 	if unsaved != nil {
-		warnings = append(warnings, "this replica copies no slots, because it cannot record their names: "+unsaved.Error())
+		warnings.Add(codes.PostgresFilesUnwritable,
+			"this replica copies no slots, because it cannot record their names: "+unsaved.Error())
 	}
 	return append(warnings, sl.compared.warnings...), err
 }
@@ -275,7 +280,7 @@ func (sl *Slots) carryOut(ctx context.Context, now role.Standing, statements []s
 }
 
 // noteComparison completes a look at the primary's slots with the logical ones.
-func (sl *Slots) noteComparison(t role.Target, l process.Launch, logical [][]string, warnings []string) (err error) {
+func (sl *Slots) noteComparison(t role.Target, l process.Launch, logical [][]string, warnings codes.List) (err error) {
 	var lacking []string
 	if l.SyncsSlots() {
 		if lacking, err = sl.tendLogical(t, logical); err != nil {
@@ -284,7 +289,8 @@ func (sl *Slots) noteComparison(t role.Target, l process.Launch, logical [][]str
 	}
 	due := time.Now().Add(compareAfter)
 	if len(lacking) > 0 {
-		due, warnings = time.Now(), append(warnings, describeLack(lacking))
+		due = time.Now()
+		warnings.Add(codes.PostgresSlotCopyBehind, describeLack(lacking))
 	}
 	sl.compared = comparison{target: t.Current, server: sl.Server.Current(), due: due, answered: true, warnings: warnings,
 		lacking: lacking}

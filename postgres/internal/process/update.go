@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // stamp tells a file from the one that replaces it. It is zero if there is no file.
@@ -93,14 +95,15 @@ type UpdateWatch struct {
 func (w *UpdateWatch) Check(context.Context) { w.last.Store(new(FindUpdate(w.Server))) }
 
 // Look returns why the running server would not start again or "", and the warning for operators if there is one.
-func (w *UpdateWatch) Look() (obstacle string, warnings []string) {
+func (w *UpdateWatch) Look() (obstacle string, warnings codes.List) {
 	switch u := w.last.Load(); {
 	case u == nil || u.server != w.Server.Current():
 	case u.Obstacle != nil:
-		return u.Obstacle.Error(), []string{u.Obstacle.Error()}
+		return u.Obstacle.Error(), codes.Of(codes.PostgresWouldNotStart, u.Obstacle.Error())
 	case u.News != "":
-		return "", []string{u.News + ": when all machines have it, run: aiondb-ha postgres restart " +
-			files.ShellWord(filepath.Dir(w.Server.Dir))}
+		return "", codes.Of(protocol.CodeDatabaseUpdated,
+			u.News+": when all machines have it, run: aiondb-ha postgres restart "+
+				files.ShellWord(filepath.Dir(w.Server.Dir)))
 	}
 	return "", nil
 }
