@@ -13,6 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
@@ -100,55 +101,65 @@ func (db *DB) inspect() {
 
 // Condition implements failover.ConditionReporter. A standby works if it could take over: it answers no queries.
 func (db *DB) Condition() failover.Condition {
+	c := db.condition()
+	c.Warnings = codes.Texts(c.Findings)
+	return c
+}
+
+func (db *DB) condition() failover.Condition {
 	c, t := db.log.Condition(), db.tenure.Load()
-	warn := func(prefix, text string) {
+	warn := func(code, prefix, text string) {
 		if text != "" {
-			c.Warnings = append(c.Warnings, prefix+text)
+			c.Findings = append(c.Findings, codes.Of(code, prefix+text)...)
 		}
 	}
 	if db.fullSince.Load() != nil {
 		c.Fault, c.Disconnected = "the disk of "+db.cfg.Dir+" is full: free space on it", false
+		c.FaultCode = codes.DatabaseDiskFull
 	}
 	if changed := db.changed.Load(); changed != "" {
-		c.Fault, c.Disconnected = changed, false
+		c.Fault, c.FaultCode, c.Disconnected = changed, "", false
 	}
 	if db.startFailure.Load() != "" {
-		warn("", salvageAdvice)
+		warn(codes.AionDBStartFailed, "", salvageAdvice)
 	}
-	warn("", db.lastFailure.Load())
-	warn("it cannot make a checkpoint: ", db.checkpointFailure.Load())
-	warn("", db.sizeWarning.Load())
-	warn("", db.catalogWarning.Load())
-	warn("", db.program.warning())
+	warn(codes.AionDBSteppedDown, "", db.lastFailure.Load())
+	warn(codes.AionDBCheckpointFailed, "it cannot make a checkpoint: ", db.checkpointFailure.Load())
+	warn(codes.AionDBLogLarge, "", db.sizeWarning.Load())
+	warn(codes.AionDBCatalogLarge, "", db.catalogWarning.Load())
+	warn(codes.AionDBUpdated, "", db.program.warning())
 	c.Version = db.program.first.Load()
-	warn("", db.adopted.Load())
+	warn(codes.AionDBAdoptionDiffers, "", db.adopted.Load())
 	if db.tls != nil {
-		warn("", db.tls.warning.Load())
+		warn(codes.AionDBCertificateUnusable, "", db.tls.unusable.Load())
+		warn(codes.AionDBCertificateExpired, "", db.tls.expired.Load())
 	}
 	if t == nil {
-		warn("a failover to it includes the whole start of a server, because its standby server has failed: ",
+		warn(codes.AionDBStandbyFailed,
+			"a failover to it includes the whole start of a server, because its standby server has failed: ",
 			db.standby.failure.Load())
 		if own := db.standbyFault(); own != "" && (c.Fault == "" || c.Disconnected) {
 			c.Fault, c.Disconnected = own, false
 		}
 		return c
 	}
-	warn(startFailed, db.startFailure.Load())
-	warn("", db.way.warning())
+	warn(codes.AionDBStartFailed, startFailed, db.startFailure.Load())
+	warn(codes.AionDBMirrorBroken, "", db.way.warning())
 	if c.Fault = cmp.Or(c.Fault, t.fault()); !t.serving.Load() {
 		return c
 	}
 	c.CannotCommit = c.CannotCommit || t.stuck.Load() && t.waited() > probeFault
-	warn("", t.server.warning)
+	warn(codes.AionDBRoleMissing, "", t.server.warning)
 	if t.busy.Load() && t.waited() > probeFault {
-		warn("", "all workers of its AionDB server are busy, so new statements wait")
+		warn(codes.AionDBWorkersBusy, "", "all workers of its AionDB server are busy, so new statements wait")
 	}
 	var forgotten []string
 	for what := range t.server.forgets.Range {
 		forgotten = append(forgotten, fmt.Sprint(what))
 	}
 	slices.Sort(forgotten)
-	warn("the next failover or restart loses what clients have created, and AionDB keeps only in memory: ",
+	warn(codes.AionDBObjectsVolatile,
+		"the next failover or restart loses what clients have created, and AionDB keeps only in memory: ",
 		strings.Join(forgotten, ", "))
 	return c
 }

@@ -43,21 +43,24 @@ type certificates struct {
 	cert, key, clientCA string
 	issued              func() *tls.Certificate // in place of cert and key, if those are ""
 
-	last    atomic.Pointer[tls.Config] // from the last files that were usable
-	warning note
+	last atomic.Pointer[tls.Config] // from the last files that were usable
+
+	unusable, expired note // the warnings
 }
 
 func (c *certificates) reload() error {
 	conf, err := c.load()
 	if err != nil {
-		c.warning.Store(fmt.Sprintf("SQL clients get the earlier certificate, and the node could not start again: %v", err))
+		c.unusable.Store(fmt.Sprintf("SQL clients get the earlier certificate, and the node could not start again: %v", err))
 		return err
 	}
 	c.last.Store(conf)
-	c.warning.Store("")
+	c.unusable.Store("")
+	var expired string
 	if leaf := conf.Certificates[0].Leaf; c.cert != "" && leaf != nil && time.Now().After(leaf.NotAfter) {
-		c.warning.Store("the certificate for SQL clients has expired: renew " + c.cert)
+		expired = "the certificate for SQL clients has expired: renew " + c.cert
 	}
+	c.expired.Store(expired)
 	return nil
 }
 

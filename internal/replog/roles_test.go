@@ -409,6 +409,9 @@ func TestFullDiskShows(t *testing.T) {
 		t.Fatal(err)
 	}
 	shows(true)
+	if c := db.Condition(); c.FaultCode != "database_disk_full" {
+		t.Errorf("the condition is %+v", c)
+	}
 	since := db.WriteInFlight()
 	if _, err := db.Put(g.ctx(), "k", []byte("w")); !errors.Is(err, syscall.ENOSPC) || !db.WriteInFlight().Equal(since) {
 		t.Errorf("%v; without room since %v, before since %v", err, db.WriteInFlight(), since)

@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"errors"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -95,7 +97,11 @@ func (db *DB) Condition() failover.Condition {
 	case err != nil:
 		c.Fault = err.Error()
 	case db.stuck.Load() != nil || db.noRoom.Load() != nil:
-		c.Fault = "cannot write to " + db.cfg.Dir + ": " + durable.Advice(*db.writeErr.Load())
+		cause := *db.writeErr.Load()
+		c.Fault = "cannot write to " + db.cfg.Dir + ": " + durable.Advice(cause)
+		if errors.Is(cause, syscall.ENOSPC) || errors.Is(cause, syscall.EDQUOT) {
+			c.FaultCode = codes.DatabaseDiskFull
+		}
 	case db.follower != nil && c.Copy == nil && db.follower.failing():
 		c.Fault = "cannot follow the primary: " + db.blocked.Error()
 		c.Disconnected = !errors.Is(db.blocked, errGiveUp)
@@ -109,7 +115,9 @@ func (db *DB) Condition() failover.Condition {
 		c.ReplayLag = uint64(last.LSN - db.applied)
 	}
 	if db.uncompacted != nil {
-		c.Warnings = []string{"the log of the database cannot be compacted, and grows: " + db.uncompacted.Error()}
+		c.Findings = codes.Of(codes.DatabaseLogUncompacted,
+			"the log of the database cannot be compacted, and grows: "+db.uncompacted.Error())
+		c.Warnings = codes.Texts(c.Findings)
 	}
 	return c
 }
