@@ -3,14 +3,18 @@ package ha
 import (
 	"context"
 	"iter"
+	"math"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/apiview"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -31,27 +35,18 @@ func (b backend) RemoveMember(ctx context.Context, m api.RemoveMember) error {
 }
 
 // Upgrade implements httpapi.Backend.
-func (b backend) Upgrade() api.Upgrade { return apiUpgrade(b.core.Upgrades.Last()) }
+func (b backend) Upgrade() api.Upgrade { return apiview.Upgrade(b.core.Upgrades.Last()) }
 
 // BeginUpgrade implements httpapi.Backend.
 func (b backend) BeginUpgrade(ctx context.Context, r api.BeginUpgrade) (api.Upgrade, error) {
 	o, err := b.core.Upgrades.Begin(ctx, upgrade.Request(r))
-	return apiUpgrade(o), err
+	return apiview.Upgrade(o), err
 }
 
 // CancelUpgrade implements httpapi.Backend.
 func (b backend) CancelUpgrade(ctx context.Context) (api.Upgrade, error) {
 	o, err := b.core.Upgrades.Cancel(ctx)
-	return apiUpgrade(o), err
-}
-
-func apiUpgrade(o upgrade.Order) api.Upgrade {
-	u := api.Upgrade{ID: o.ID, Version: o.Version, Phase: string(o.Phase), Failure: o.Failure, Source: o.Source,
-		Nodes: []api.UpgradeNode{}} // in JSON an empty list, not null
-	for _, n := range o.Nodes {
-		u.Nodes = append(u.Nodes, api.UpgradeNode{NodeID: n.ID, Stage: string(n.Stage), Problem: n.Problem, Notes: n.Notes})
-	}
-	return u
+	return apiview.Upgrade(o), err
 }
 
 // Leads implements httpapi.Backend.
@@ -125,4 +120,39 @@ func (b backend) readState(s core.ReadState) api.ReadState {
 		state.Fault = c.Fault
 	}
 	return state
+}
+
+// Recover implements httpapi.Backend.
+func (b backend) Recover(ctx context.Context, order api.Recover) (api.Recovery, error) {
+	if err := b.Err(); err != nil {
+		return api.Recovery{}, err
+	}
+	done, err := b.core.Recoverer.Recover(ctx,
+		core.RecoveryOrder{Confirm: order.Confirm, Lost: order.Lost, Alone: order.Alone, Mark: b.mark(ctx, order.Reason)})
+	if err != nil {
+		return api.Recovery{}, err
+	}
+	return apiview.Recovery(done, order.Confirm), nil
+}
+
+// Metrics implements httpapi.Backend.
+func (b backend) Metrics() []metrics.Sample {
+	return metrics.Observed{Status: b.Status(), Nodes: b.Nodes(), Port: b.mux.Stats(), Tally: b.core.Driver.Tally(),
+		Primary: b.Probe(api.ProbePrimary).OK, Witness: b.config.Witness, LeaseSeconds: b.leaseRemaining(),
+		DiskSlow: b.core.Disk.TooSlow(), DiskFull: b.core.Disk.Full() != "",
+		LeaderSilence: b.core.Consensus.LongestSilence()}.Samples()
+}
+
+// leaseRemaining returns for how long this node may still acknowledge writes without extending
+// its lease. It is infinite if no other node can become primary, and 0 on other nodes.
+func (n *Node) leaseRemaining() float64 {
+	epoch, _ := n.Guard().Epoch()
+	switch deadline, err := n.Guard().CheckUntil(epoch); {
+	case err != nil:
+		return 0
+	case deadline == fencing.NoDeadline:
+		return math.Inf(1)
+	default:
+		return max(0, (deadline - n.Guard().Now()).Seconds())
+	}
 }

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/lab/leak"
 )
 
@@ -93,7 +94,7 @@ func TestConfigFaults(t *testing.T) {
 // Printing a configuration or a node shows no secrets.
 func TestConfigShowsNoSecret(t *testing.T) {
 	const secret, old = "the-secret-of-this-cluster-0123456789", "the-one-that-went-before-0123456789ab"
-	c := Config{NodeID: 1, Nodes: []string{freeAddr(t)}, DataDir: t.TempDir(),
+	c := Config{NodeID: 1, Nodes: []string{freeport.Addr(t)}, DataDir: t.TempDir(),
 		Credentials: Credentials{Secret: NewSecret([]byte(secret)), OtherSecrets: []Secret{NewSecret([]byte(old))}}}
 	p, err := Prepare(t.Context(), c)
 	if err != nil {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
@@ -56,7 +55,7 @@ func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (
 	case id == protocol.NoNode:
 		return id, &fsm.RefusedError{Reason: "the node at " + address + " is starting: try again"}
 	}
-	n.addresses.learn(map[protocol.NodeID]string{id: address})
+	n.addresses.Learn(map[protocol.NodeID]string{id: address})
 	return id, n.core.Members.Add(ctx, id, n.memberOptions(ctx, o))
 }
 
@@ -108,7 +107,7 @@ func (b backend) Move(ctx context.Context, m api.Move) error {
 
 // others returns the IDs of all other nodes that this one can look up.
 func (n *Node) others() []protocol.NodeID {
-	ids := n.addresses.ids()
+	ids := n.addresses.Learned()
 	for i := range n.config.Nodes {
 		ids = append(ids, protocol.NodeID(i+1))
 	}
@@ -124,58 +123,6 @@ func (n *Node) locate(members map[protocol.NodeID]string) {
 	if core.Relocated(n.config.Nodes, members) { // clones must not find their originals
 		return
 	}
-	n.addresses.learn(members)
+	n.addresses.Learn(members)
 	n.gossip.SetMembers(slices.Collect(maps.Values(members)))
-}
-
-// addressBook finds the HA addresses of nodes.
-type addressBook struct {
-	configured []string // by ID, from 1
-
-	mu     sync.Mutex
-	all    map[protocol.NodeID]string           // learned from other sources
-	gossip func(protocol.NodeID) (string, bool) // what gossip has heard; nil before it runs
-}
-
-func newAddressBook(configured []string) *addressBook {
-	return &addressBook{configured: configured, all: map[protocol.NodeID]string{}}
-}
-
-func (b *addressBook) learn(more map[protocol.NodeID]string) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	maps.Copy(b.all, more)
-}
-
-// ask makes lookup prefer what gossip has heard.
-func (b *addressBook) ask(gossip func(protocol.NodeID) (string, bool)) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	b.gossip = gossip
-}
-
-// lookup returns the HA addresses of a node: the one that gossip knows, which is newer if the
-// node has moved, the configured one, and the last one that was learned otherwise.
-func (b *addressBook) lookup(id protocol.NodeID) (addrs []string) {
-	b.mu.Lock()
-	learned, gossip := b.all[id], b.gossip
-	b.mu.Unlock()
-	if gossip != nil {
-		if addr, ok := gossip(id); ok {
-			addrs = append(addrs, addr)
-		}
-	}
-	if id >= 1 && uint64(id) <= uint64(len(b.configured)) && !slices.Contains(addrs, b.configured[id-1]) {
-		addrs = append(addrs, b.configured[id-1])
-	}
-	if learned != "" && !slices.Contains(addrs, learned) {
-		addrs = append(addrs, learned)
-	}
-	return addrs
-}
-
-func (b *addressBook) ids() []protocol.NodeID {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return slices.Collect(maps.Keys(b.all))
 }

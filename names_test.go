@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/internal/hosts"
-	"github.com/aiondb/aiondb-ha/protocol"
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 )
 
 func TestLinkLocalAddressesAreRefused(t *testing.T) {
@@ -23,17 +23,14 @@ func TestLinkLocalAddressesAreRefused(t *testing.T) {
 
 // Machines swap their addresses, so the stale name of another node can lead to this one, or into another cluster.
 func TestStaleNamesOfOtherNodesAreWaitedOut(t *testing.T) {
-	c := &testCluster{t: t, dir: t.TempDir(), addrs: []string{freeAddr(t), freeAddr(t)},
-		nodes: map[protocol.NodeID]*Node{}, dbs: map[protocol.NodeID]*modelDatabase{}, disks: map[protocol.NodeID]*hungDisk{}}
-	other := c.config(2)
-	other.Secret = NewSecret([]byte(strings.Repeat("x", 32)))
+	addrs := []string{freeport.Addr(t), freeport.Addr(t)}
+	other := Config{NodeID: 2, Nodes: addrs, DataDir: t.TempDir(), Secret: repeatedSecret("x")}
 	stranger, err := Prepare(t.Context(), other)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer stranger.Close()
-	cfg := c.config(1)
-	cfg.Nodes = c.addrs[:1]
+	cfg := Config{NodeID: 1, Nodes: addrs[:1], DataDir: t.TempDir(), Secret: repeatedSecret("k")}
 	p, err := Prepare(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -53,14 +50,14 @@ func TestStaleNamesOfOtherNodesAreWaitedOut(t *testing.T) {
 		ranBefore, mayPass bool
 		want               string
 	}{
-		{named(c.addrs[0]), true, false, ""},
-		{named(c.addrs[0]), false, true, "list it once"},
-		{strings.Replace(named(c.addrs[0]), "pod", "localhost", 1), true, false, "list it once"},
-		{named(c.addrs[1]), true, true, "cluster secret"},
-		{named(c.addrs[1]), false, false, "cluster secret"},
-		{c.addrs[1], true, false, "cluster secret"},
+		{named(addrs[0]), true, false, ""},
+		{named(addrs[0]), false, true, "list it once"},
+		{strings.Replace(named(addrs[0]), "pod", "localhost", 1), true, false, "list it once"},
+		{named(addrs[1]), true, true, "cluster secret"},
+		{named(addrs[1]), false, false, "cluster secret"},
+		{addrs[1], true, false, "cluster secret"},
 	} {
-		p.config.Nodes, p.config.DataDir = []string{c.addrs[0], tc.peer}, dirs[tc.ranBefore]
+		p.config.Nodes, p.config.DataDir = []string{addrs[0], tc.peer}, dirs[tc.ranBefore]
 		mayPass, err := p.checkSecret(t.Context())
 		if mayPass != tc.mayPass || (err == nil) != (tc.want == "") || err != nil && !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%+v: %v, %v", tc, mayPass, err)

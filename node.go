@@ -45,7 +45,7 @@ type Prepared struct {
 	access   *httpapi.Access
 	mux      *transport.Mux
 	files    *statedir.Files
-	nodes    *addressBook
+	nodes    *transport.AddressBook
 	meter    *pace.Meter
 	timed    bool // the caller has chosen timeouts or a profile
 
@@ -66,7 +66,7 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 	cfg = cfg.folded()
 	p := &Prepared{config: cfg.withDefaults(),
 		timed: cfg.HealthCheckTimeout != 0 || cfg.ElectionTimeout != 0 || cfg.Profile != ""}
-	p.nodes, p.meter = newAddressBook(p.config.Nodes), new(pace.Meter)
+	p.nodes, p.meter = transport.NewAddressBook(p.config.Nodes), new(pace.Meter)
 	p.automatic = !p.timed && cfg.HealthCheckInterval == 0
 	p.settings = core.Settings{
 		CheckInterval:   p.config.HealthCheckInterval,
@@ -143,7 +143,7 @@ func (p *Prepared) checkSecret(ctx context.Context) (mayPass bool, _ error) {
 	}
 	for addr, id := range found.Nodes {
 		if id != protocol.NoNode && !slices.Contains(found.Self, addr) { // it may be starting
-			p.nodes.learn(map[protocol.NodeID]string{id: addr})
+			p.nodes.Learn(map[protocol.NodeID]string{id: addr})
 		}
 		if id != protocol.NoNode && id != p.config.NodeID {
 			p.meter.Guess(id, found.RoundTrips[addr])
@@ -205,7 +205,7 @@ func (p *Prepared) DataListener(l net.Listener) (net.Listener, error) {
 
 // DialNode connects to the DataListener of another node, at its HA port.
 func (p *Prepared) DialNode(ctx context.Context, id protocol.NodeID) (net.Conn, error) {
-	addrs := p.nodes.lookup(id)
+	addrs := p.nodes.Lookup(id)
 	if len(addrs) == 0 {
 		return nil, fmt.Errorf("the address of node %s is not known yet", id)
 	}
@@ -325,7 +325,7 @@ type Node struct {
 	warning   atomic.Pointer[[]Finding] // see SetFindings
 	update    atomic.Pointer[string]    // see SetUpdateWarning
 
-	addresses *addressBook
+	addresses *transport.AddressBook
 	recorder  *overview.Recorder
 	readers   *core.Readers
 
@@ -405,12 +405,12 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	n.addresses.ask(n.gossip.Lookup)
-	n.messenger = transport.NewMessenger(n.mux, n.config.NodeID, n.addresses.lookup, log.Named("messages"))
+	n.addresses.Ask(n.gossip.Lookup)
+	n.messenger = transport.NewMessenger(n.mux, n.config.NodeID, n.addresses.Lookup, log.Named("messages"))
 	raftLog := logonce.Logger(log.Named("raft"), time.Now)
 	wire := transport.NewRaftTransport(n.mux, transport.RaftConfig{
 		Advertise:   n.config.AdvertiseAddr,
-		Lookup:      n.addresses.lookup, // at every dial, because a node may restart with another address
+		Lookup:      n.addresses.Lookup, // at every dial, because a node may restart with another address
 		Logger:      raftLog,
 		MaxPool:     raftConnPool,
 		MaxInFlight: raftMaxInFlight,

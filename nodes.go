@@ -1,15 +1,12 @@
 package ha
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/gossip"
+	"github.com/aiondb/aiondb-ha/internal/apiview"
 	"github.com/aiondb/aiondb-ha/internal/core"
-	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -51,7 +48,7 @@ func (n *Node) Nodes() []NodeInfo {
 		i := info(m.NodeID)
 		i.Address, i.APIAddress, i.Version, i.Alive = m.Addr, m.APIAddr, m.Version, m.Alive
 		i.Role, i.Epoch, i.LSN = m.Heartbeat.Role, m.Heartbeat.Epoch, m.Heartbeat.WALLSN
-		i.RTTUS, i.Condition = m.RTT.Microseconds(), reportedCondition(m, time.Now())
+		i.RTTUS, i.Condition = m.RTT.Microseconds(), apiview.ReportedCondition(m, time.Now())
 		if !m.Seen.IsZero() {
 			i.LastSeenMS = time.Since(m.Seen).Milliseconds()
 		}
@@ -77,8 +74,8 @@ func (n *Node) Nodes() []NodeInfo {
 		}
 		all = append(all, *i)
 	}
-	setLags(all)
-	setRoundTrips(all, n.config.NodeID, n.core.Reports.Distances())
+	apiview.SetLags(all)
+	apiview.SetRoundTrips(all, n.config.NodeID, n.core.Reports.Distances())
 	return all
 }
 
@@ -86,60 +83,10 @@ func (n *Node) Nodes() []NodeInfo {
 func addReadiness(i *NodeInfo, m gossip.Member, r core.Readiness) {
 	i.NotReady = r.Obstacle
 	if r.At.After(m.Reported) {
-		i.Condition = apiCondition(r.Database)
+		i.Condition = apiview.Condition(r.Database)
 	}
 	if r.At.After(m.Seen) {
 		i.Role, i.Epoch, i.LSN = r.Heartbeat.Role, r.Heartbeat.Epoch, r.Heartbeat.WALLSN
 		i.LastSeenMS = time.Since(r.At).Milliseconds()
 	}
-}
-
-// setLags sets how far each node is behind the primary, and sorts the nodes by ID.
-func setLags(nodes []NodeInfo) {
-	slices.SortFunc(nodes, func(a, b NodeInfo) int { return cmp.Compare(a.NodeID, b.NodeID) })
-	i := slices.IndexFunc(nodes, func(n NodeInfo) bool { return n.Primary && n.LastSeenMS >= 0 })
-	if i < 0 {
-		return
-	}
-	end := nodes[i].LSN
-	for i := range nodes {
-		if nodes[i].LastSeenMS < 0 || nodes[i].Witness {
-			continue
-		}
-		var lag uint64
-		if nodes[i].LSN < end {
-			lag = uint64(end - nodes[i].LSN)
-		}
-		if c := nodes[i].Condition; c != nil && !nodes[i].Primary {
-			lag += c.ReplayLag
-		}
-		nodes[i].Lag = &lag
-	}
-}
-
-// setRoundTrips sets the round trips between all pairs of nodes. They replace that of gossip, which lacks long ones.
-func setRoundTrips(nodes []NodeInfo, local protocol.NodeID, distances plan.Distances) {
-	for i, from := range nodes {
-		trips := api.RoundTrips{}
-		for _, to := range nodes {
-			if trip, measured := distances.Between(from.NodeID, to.NodeID); measured && from.NodeID != to.NodeID {
-				trips[to.NodeID] = max(trip.Microseconds(), 1)
-			}
-		}
-		if len(trips) > 0 {
-			nodes[i].RoundTrips, nodes[i].RTTUS = &trips, cmp.Or(trips[local], from.RTTUS)
-		}
-	}
-}
-
-// versions returns the versions of the nodes that are alive.
-func versions(nodes []NodeInfo) []string {
-	all := []string{} // in JSON an empty list, not null
-	for _, n := range nodes {
-		if n.Alive && !slices.Contains(all, n.Version) {
-			all = append(all, n.Version)
-		}
-	}
-	slices.Sort(all)
-	return all
 }

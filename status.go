@@ -7,6 +7,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/apiview"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/raftversion"
@@ -89,12 +90,12 @@ func (n *Node) Status() Status {
 			s.Quorum.Reachable++
 		}
 	}
-	s.Replicas = replicas(n.core.Replicas.All())
+	s.Replicas = apiview.Replicas(n.core.Replicas.All())
 	if move, step, pending := n.core.Members.Moving(); pending {
 		s.Move = &api.PendingMove{To: move.Voters, Step: step, Mark: api.Mark(move.Mark)}
 	}
 	nodes := n.Nodes()
-	s.Versions, s.Streams = versions(nodes), streams(nodes)
+	s.Versions, s.Streams = apiview.Versions(nodes), apiview.Streams(nodes)
 	seen := findings.Snapshot{Status: s, Now: time.Now(), Nodes: nodes, Voters: voters, Lost: lost, Failed: failure != nil}
 	n.core.Observe(&seen)
 	n.addSurroundings(&seen)
@@ -162,39 +163,5 @@ func (n *Node) listWarning() string {
 	return findings.ListDiffers(len(n.config.Nodes), voters, changes)
 }
 
-func replicas(known []core.Replica) (all []api.Replica) {
-	for _, r := range known {
-		one := api.Replica{NodeID: r.Node, Connected: !r.Cut}
-		if r.Loss != nil {
-			one.LossMS = new(r.Loss.Milliseconds())
-		}
-		all = append(all, one)
-	}
-	return all
-}
-
 // Rules returns the rules for failover that this node knows.
-func (n *Node) Rules() Rules {
-	stored := n.rules()
-	rules := Rules{
-		Pause:       (*api.Mark)(stored.Pause),
-		Maintenance: nodeMarks(stored.Maintenance),
-		Witnesses:   nodeMarks(stored.Witnesses),
-	}
-	if p := stored.Permit; p != nil {
-		rules.Permit = &api.Permit{NodeID: p.NodeID, After: p.After, Mark: api.Mark(p.Mark),
-			Position: p.Position, Expires: p.Expires}
-	}
-	if set := stored.WriteSet; set != nil {
-		rules.WriteSet = &api.WriteSet{Nodes: set.Nodes, Complete: set.Complete, Mark: api.Mark(set.Mark)}
-	}
-	return rules
-}
-
-func nodeMarks(stored []fsm.NodeMark) []api.NodeMark {
-	marks := make([]api.NodeMark, len(stored)) // in JSON an empty list, not null
-	for i, m := range stored {
-		marks[i] = api.NodeMark{NodeID: m.NodeID, Mark: api.Mark(m.Mark)}
-	}
-	return marks
-}
+func (n *Node) Rules() Rules { return apiview.Rules(n.rules()) }

@@ -9,5 +9,4 @@ SYSTEM_PACKAGES := ./aiondb ./api ./cmd/... ./fencing/... \
 test-as-macos: PACKAGES = $(SYSTEM_PACKAGES)
 test-as-macos: ## on Linux, run the demo and the quick tests that depend on the system with the files that macOS gets
 	@GO="$(GO)" tools/as-macos $(GO) run ./cmd/aiondb-ha demo --once --profile calm
-	@GO="$(GO)" tools/as-macos $(GO) test -vet=off -run OpenAPI .
 	@GO="$(GO)" tools/as-macos $(MAKE) -s test RACE= PACKAGES="$(PACKAGES)"

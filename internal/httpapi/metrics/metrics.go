@@ -1,5 +1,5 @@
-// Package metrics writes samples in the text format of Prometheus, so that a program that embeds a node needs
-// no client library. Package exporter takes its place in the binary.
+// Package metrics defines the metrics of a node, and writes them in the text format of Prometheus, so that a program
+// that embeds a node needs no client library. Package exporter writes them in the binary.
 package metrics
 
 import (

@@ -122,7 +122,8 @@ func TestMetricsOnlyGrow(t *testing.T) {
 	c := newCluster(t, localcluster.Config{Binary: binary(t, checkout)})
 	client(t, start(t, c)).run(binary(t, checkout), "switchover")
 	declared := func(version string) []string {
-		return matches(`(?:\b(?:gauge|count|counter|flag)\(|Sample\{Name: )"([a-z0-9_]*[a-z0-9])"`, code(t, version, "."))
+		return matches(`(?:\b(?:gauge|count|counter|flag)\(|Sample\{Name: )"([a-z0-9_]*[a-z0-9])"`,
+			code(t, version, ".")+code(t, version, "internal/httpapi/metrics"))
 	}
 	// These nodes have no certificates, all have a vote, and their database reports no condition. The code stands in for
 	// those metrics.

@@ -91,6 +91,7 @@ var unpaced = []string{"api", "fencing/...", "jsonlstore/...", "logstore/..."}
 // belowRoot lists the internal packages that the root package may use, and that
 // must not import it. The other internal packages, cmd and examples may.
 var belowRoot = []string{
+	"internal/apiview",
 	"internal/clock",
 	"internal/core",
 	"internal/credentials",

@@ -1,4 +1,4 @@
-package ha
+package embedded
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -17,12 +18,12 @@ import (
 // another node. It sees every acknowledged write once and in order.
 func TestWatchWhileNodesRestart(t *testing.T) {
 	const topics, end = 6, "end"
-	c := newTestCluster(t)
-	first := c.primary(protocol.NoNode)
+	c := Start(t)
+	first := c.Primary(protocol.NoNode)
 	var mu sync.Mutex // protects running and acked
-	running := map[protocol.NodeID]*Node{1: c.nodes[1], 2: c.nodes[2], 3: c.nodes[3]}
+	running := map[protocol.NodeID]*ha.Node{1: c.Nodes[1], 2: c.Nodes[2], 3: c.Nodes[3]}
 	acked := make([][]uint64, topics)
-	node := func(i int) *Node {
+	node := func(i int) *ha.Node {
 		mu.Lock()
 		defer mu.Unlock()
 		for ; ; i++ {
@@ -31,7 +32,7 @@ func TestWatchWhileNodesRestart(t *testing.T) {
 			}
 		}
 	}
-	ctx := c.context()
+	ctx := c.Context()
 	seen := make([][]uint64, topics)
 	var watchers, writers sync.WaitGroup
 	for topic := range topics {
@@ -40,7 +41,7 @@ func TestWatchWhileNodesRestart(t *testing.T) {
 			for attempt := topic; ; attempt++ {
 				for update, err := range node(attempt).Watch(ctx, filter, cursor) {
 					if err != nil {
-						if !errors.Is(err, ErrClosed) {
+						if !errors.Is(err, ha.ErrClosed) {
 							t.Error(err)
 							return
 						}
@@ -80,11 +81,11 @@ func TestWatchWhileNodesRestart(t *testing.T) {
 		mu.Lock()
 		delete(running, first)
 		mu.Unlock()
-		c.stop(first)
-		next := c.primary(first)
+		c.Stop(first)
+		next := c.Primary(first)
 		c.start(first)
 		mu.Lock()
-		running[first] = c.nodes[first]
+		running[first] = c.Nodes[first]
 		mu.Unlock()
 		first = next
 	}

@@ -1,4 +1,4 @@
-package ha
+package embedded
 
 import (
 	"testing"
@@ -8,15 +8,15 @@ import (
 )
 
 func TestPrimaryWithoutLeaseIsNotReady(t *testing.T) {
-	c := newTestCluster(t)
-	primary := backend{c.nodes[c.primary(protocol.NoNode)]}
-	await(t, "the primary is ready", func() bool { return primary.Probe(api.ProbeReady).OK })
+	c := Start(t)
+	primary := c.Nodes[c.Primary(protocol.NoNode)]
+	Await(t, "the primary is ready", func() bool { return primary.Probe(api.ProbeReady).OK })
 	for id := protocol.NodeID(1); id <= 3; id++ {
 		if id != primary.ID() {
-			c.stop(id)
+			c.Stop(id)
 		}
 	}
-	await(t, "the lease lapses", func() bool { return !primary.Probe(api.ProbePrimary).OK })
+	Await(t, "the lease lapses", func() bool { return !primary.Probe(api.ProbePrimary).OK })
 	if probe := primary.Probe(api.ProbeReady); probe.OK {
 		t.Errorf("it is still ready: %s", probe.Reason)
 	}

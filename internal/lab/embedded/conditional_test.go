@@ -1,4 +1,4 @@
-package ha
+package embedded
 
 import (
 	"bytes"
@@ -13,6 +13,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/transport"
@@ -24,52 +25,52 @@ func kvPut(key, value string) command.KvWrite {
 }
 
 func TestProposeIfAtEveryNode(t *testing.T) {
-	c := newTestCluster(t)
-	c.primary(protocol.NoNode)
-	for id, n := range c.nodes {
+	c := Start(t)
+	c.Primary(protocol.NoNode)
+	for id, n := range c.Nodes {
 		key := "k" + id.String()
-		first, err := n.ProposeIf(c.context(), kvPut(key, "a"), 0)
+		first, err := n.ProposeIf(c.Context(), kvPut(key, "a"), 0)
 		if err != nil || !first.Changed {
 			t.Fatalf("node %d: %+v, %v", id, first, err)
 		}
 		for _, want := range []uint64{0, first.Index - 1, first.Index + 1} {
-			_, err = n.ProposeIf(c.context(), kvPut(key, "b"), want)
+			_, err = n.ProposeIf(c.Context(), kvPut(key, "b"), want)
 			var differs *fsm.RevisionError
 			if !errors.As(err, &differs) || differs.Have != first.Index || differs.Want != want || string(differs.Key) != key {
 				t.Errorf("node %d: with revision %d instead of %d: %v", id, want, first.Index, err)
 			}
 		}
-		if same, err := n.ProposeIf(c.context(), kvPut(key, "a"), first.Index); err != nil || same.Changed {
+		if same, err := n.ProposeIf(c.Context(), kvPut(key, "a"), first.Index); err != nil || same.Changed {
 			t.Errorf("node %d: writing the current value: %+v, %v", id, same, err)
 		}
-		second, err := n.ProposeIf(c.context(), kvPut(key, "b"), first.Index) // the previous write changed nothing
+		second, err := n.ProposeIf(c.Context(), kvPut(key, "b"), first.Index) // the previous write changed nothing
 		if err != nil || second.Index <= first.Index {
 			t.Errorf("node %d: %+v, %v", id, second, err)
 		}
-		if _, err := n.ProposeIf(c.context(), command.KvWrite{Key: []byte(key), Delete: true}, second.Index); err != nil {
+		if _, err := n.ProposeIf(c.Context(), command.KvWrite{Key: []byte(key), Delete: true}, second.Index); err != nil {
 			t.Errorf("node %d: deleting: %v", id, err)
 		}
-		_, err = n.ProposeIf(c.context(), kvPut(key, "c"), second.Index)
+		_, err = n.ProposeIf(c.Context(), kvPut(key, "c"), second.Index)
 		if differs := new(fsm.RevisionError); !errors.As(err, &differs) || differs.Have != 0 {
 			t.Errorf("node %d: a deleted key: %v", id, err)
 		}
-		if _, err := n.ProposeIf(c.context(), kvPut(fsm.ReservedPrefix+"x", "c"), 0); !errors.Is(err, fsm.ErrRefused) {
+		if _, err := n.ProposeIf(c.Context(), kvPut(fsm.ReservedPrefix+"x", "c"), 0); !errors.Is(err, fsm.ErrRefused) {
 			t.Errorf("node %d: a reserved key: %v", id, err)
 		}
 	}
 	// Requests that only a node of another version can send.
 	noop, _ := command.Encode(command.Noop{})
-	n := c.nodes[1]
+	n := c.Nodes[1]
 	for name, payload := range map[string][]byte{"nothing": nil, "half a revision": make([]byte, 7),
 		"no command": append(make([]byte, 8), "x"...), "another command": append(make([]byte, 8), noop...)} {
-		reply, err := n.core.HandleMessage(c.context(), 2, protocol.ForwardRequest{Kind: protocol.ForwardProposeIf,
+		reply, err := Core(n).HandleMessage(c.Context(), 2, protocol.ForwardRequest{Kind: protocol.ForwardProposeIf,
 			TimeoutUS: 1e6, Payload: payload})
 		if err != nil || reply.(protocol.ForwardReply).Status != protocol.ForwardRefused {
 			t.Errorf("%s was forwarded: %+v, %v", name, reply, err)
 		}
 	}
-	for id, n := range c.nodes {
-		if err := n.core.FSM.Halted(); err != nil {
+	for id, n := range c.Nodes {
+		if err := Core(n).FSM.Halted(); err != nil {
 			t.Errorf("node %d: %v", id, err)
 		}
 	}
@@ -77,12 +78,12 @@ func TestProposeIfAtEveryNode(t *testing.T) {
 
 // Writes that are submitted together succeed and fail each by itself, at every node.
 func TestSubmit(t *testing.T) {
-	c := newTestCluster(t)
-	c.primary(protocol.NoNode)
-	for id, n := range c.nodes {
+	c := Start(t)
+	c.Primary(protocol.NoNode)
+	for id, n := range c.Nodes {
 		var waits []func() (fsm.Result, error)
 		submit := func(key string, revision *uint64) {
-			waits = append(waits, n.core.Submit(c.context(), kvPut(key, "v"), revision))
+			waits = append(waits, Core(n).Submit(c.Context(), kvPut(key, "v"), revision))
 		}
 		for i := range 20 {
 			submit(fmt.Sprint("s", id, i), nil)
@@ -106,10 +107,10 @@ func TestSubmit(t *testing.T) {
 // A write that is committed, but that the leader could not apply, must not be committed again: it would replace
 // what others have written since.
 func TestSubmitOnlyOnce(t *testing.T) {
-	c := newTestCluster(t)
-	c.primary(protocol.NoNode)
-	for _, n := range c.nodes {
-		r := n.core.Consensus.Raft()
+	c := Start(t)
+	c.Primary(protocol.NoNode)
+	for _, n := range c.Nodes {
+		r := Core(n).Consensus.Raft()
 		if r.State() != raft.Leader {
 			continue
 		}
@@ -117,16 +118,16 @@ func TestSubmitOnlyOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		last := r.LastIndex()
-		ctx, cancel := context.WithTimeout(c.context(), time.Second)
+		ctx, cancel := context.WithTimeout(c.Context(), time.Second)
 		defer cancel()
-		if _, err := n.core.Submit(ctx, kvPut("k", "v"), nil)(); !errors.Is(err, fsm.ErrHalted) {
+		if _, err := Core(n).Submit(ctx, kvPut("k", "v"), nil)(); !errors.Is(err, fsm.ErrHalted) {
 			t.Errorf("the write: %v", err)
 		}
 		want, _ := command.Encode(kvPut("k", "v"))
 		entries := 0
 		for i := last + 1; i <= r.LastIndex(); i++ {
 			var entry raft.Log
-			if err := n.files.Log.GetLog(i, &entry); err != nil {
+			if err := files(n).Log.GetLog(i, &entry); err != nil {
 				t.Fatal(err)
 			}
 			if bytes.Equal(entry.Data, want) {
@@ -143,8 +144,8 @@ func TestSubmitOnlyOnce(t *testing.T) {
 
 // At every node, the cluster behaves like a map with revisions.
 func TestConditionalWritesAgainstAModel(t *testing.T) {
-	c := newTestCluster(t)
-	c.primary(protocol.NoNode)
+	c := Start(t)
+	c.Primary(protocol.NoNode)
 	type cell struct {
 		value string
 		rev   uint64
@@ -153,7 +154,7 @@ func TestConditionalWritesAgainstAModel(t *testing.T) {
 	random := rand.New(rand.NewPCG(3, 1))
 	last := uint64(0)
 	for step := range 300 {
-		n := c.nodes[protocol.NodeID(1+random.IntN(3))]
+		n := c.Nodes[protocol.NodeID(1+random.IntN(3))]
 		key := string(rune('a' + random.IntN(3)))
 		now := model[key]
 		write := command.KvWrite{Key: []byte(key), Delete: random.IntN(4) == 0}
@@ -165,8 +166,8 @@ func TestConditionalWritesAgainstAModel(t *testing.T) {
 		var result fsm.Result
 		var err error
 		if plain := random.IntN(4) == 0; plain {
-			result, err = n.Propose(c.context(), write)
-		} else if result, err = n.ProposeIf(c.context(), write, want); want != now.rev {
+			result, err = n.Propose(c.Context(), write)
+		} else if result, err = n.ProposeIf(c.Context(), write, want); want != now.rev {
 			var differs *fsm.RevisionError
 			if !errors.As(err, &differs) || differs.Have != now.rev || differs.Want != want {
 				t.Fatalf("step %d: %+v if the revision is %d, current entry %+v: %+v, %v", step, write, want, now, result, err)
@@ -184,8 +185,8 @@ func TestConditionalWritesAgainstAModel(t *testing.T) {
 			model[key] = cell{string(write.Value), result.Index}
 		}
 	}
-	for id, n := range c.nodes {
-		if _, err := n.Read(c.context(), fsm.Linearizable, func(s *fsm.State) {
+	for id, n := range c.Nodes {
+		if _, err := n.Read(c.Context(), fsm.Linearizable, func(s *fsm.State) {
 			for _, key := range []string{"a", "b", "c"} {
 				e, _ := s.KVGet([]byte(key))
 				if want := model[key]; string(e.Value) != want.value || e.Revision != want.rev ||
@@ -204,14 +205,14 @@ func TestConditionalWritesAgainstAModel(t *testing.T) {
 type counter struct {
 	t     *testing.T
 	mu    sync.Mutex
-	nodes map[protocol.NodeID]*Node
+	nodes map[protocol.NodeID]*ha.Node
 	done  map[int]string   // by number: the client whose write succeeded
 	maybe map[int][]string // by number: the clients whose write may have taken effect
 	seen  map[int]string   // by number: the client that a read returned as its writer
 	lost  int              // comparisons that failed
 }
 
-func (c *counter) node(random *rand.Rand) *Node {
+func (c *counter) node(random *rand.Rand) *ha.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for {
@@ -221,7 +222,7 @@ func (c *counter) node(random *rand.Rand) *Node {
 	}
 }
 
-func (c *counter) read(ctx context.Context, n *Node) (number int, who string, rev uint64, err error) {
+func (c *counter) read(ctx context.Context, n *ha.Node) (number int, who string, rev uint64, err error) {
 	var e fsm.Entry
 	_, err = n.Read(ctx, fsm.Linearizable, func(s *fsm.State) { e, _ = s.KVGet([]byte("counter")) })
 	if err != nil || e.Revision == 0 {
@@ -249,7 +250,7 @@ func (c *counter) increment(ctx context.Context, me string, random *rand.Rand) {
 		}
 		limited, cancel := context.WithTimeout(ctx, timeout)
 		number, _, rev, err := c.read(limited, c.node(random))
-		if errors.Is(err, ErrOutcomeUnknown) {
+		if errors.Is(err, ha.ErrOutcomeUnknown) {
 			c.t.Errorf("%s: a read changes nothing, but its outcome is unknown: %v", me, err)
 			err = context.DeadlineExceeded
 		}
@@ -259,10 +260,10 @@ func (c *counter) increment(ctx context.Context, me string, random *rand.Rand) {
 		}
 		cancel()
 		switch {
-		case err == nil, errors.Is(err, ErrOutcomeUnknown):
+		case err == nil, errors.Is(err, ha.ErrOutcomeUnknown):
 			return
-		case errors.As(err, new(*fsm.RevisionError)), errors.Is(err, ErrNoQuorum), errors.Is(err, ErrNotLeader),
-			errors.Is(err, ErrClosed),
+		case errors.As(err, new(*fsm.RevisionError)), errors.Is(err, ha.ErrNoQuorum), errors.Is(err, ha.ErrNotLeader),
+			errors.Is(err, ha.ErrClosed),
 			errors.Is(err, context.DeadlineExceeded), errors.Is(err, transport.ErrNotSent):
 		default:
 			c.t.Errorf("%s: %v", me, err)
@@ -281,7 +282,7 @@ func (c *counter) note(number int, me string, err error) {
 			c.t.Errorf("both %s and %s made %d", other, me, number)
 		}
 		c.done[number] = me
-	case errors.Is(err, ErrOutcomeUnknown):
+	case errors.Is(err, ha.ErrOutcomeUnknown):
 		c.maybe[number] = append(c.maybe[number], me)
 	case errors.As(err, new(*fsm.RevisionError)):
 		c.lost++
@@ -291,15 +292,15 @@ func (c *counter) note(number int, me string, err error) {
 // Many clients increment one counter with conditional writes at all nodes, while leadership
 // moves and a leader stops. No increment is lost or counted twice.
 func TestConcurrentIncrements(t *testing.T) {
-	cluster := newTestCluster(t)
-	cluster.primary(protocol.NoNode)
-	c := &counter{t: t, nodes: map[protocol.NodeID]*Node{}, done: map[int]string{}, maybe: map[int][]string{},
+	cluster := Start(t)
+	cluster.Primary(protocol.NoNode)
+	c := &counter{t: t, nodes: map[protocol.NodeID]*ha.Node{}, done: map[int]string{}, maybe: map[int][]string{},
 		seen: map[int]string{}}
-	for id, n := range cluster.nodes {
+	for id, n := range cluster.Nodes {
 		c.nodes[id] = n
 	}
 	const clients, each = 6, 15
-	ctx := cluster.context()
+	ctx := cluster.Context()
 	var all sync.WaitGroup
 	for n := range clients {
 		all.Go(func() {
@@ -310,16 +311,16 @@ func TestConcurrentIncrements(t *testing.T) {
 		})
 	}
 	reached := func(n int) {
-		await(t, fmt.Sprintf("the counter reaches %d", n), func() bool {
+		Await(t, fmt.Sprintf("the counter reaches %d", n), func() bool {
 			c.mu.Lock()
 			defer c.mu.Unlock()
 			return len(c.done) >= n
 		})
 	}
 	leader := func() (id protocol.NodeID) {
-		await(t, "there is a leader", func() bool {
+		Await(t, "there is a leader", func() bool {
 			for own, n := range c.nodes {
-				if id, _ = n.core.Consensus.Leader(); id == own {
+				if id, _ = Core(n).Consensus.Leader(); id == own {
 					return true
 				}
 			}
@@ -330,7 +331,7 @@ func TestConcurrentIncrements(t *testing.T) {
 	const total = clients * each
 	reached(total / 5)
 	first := leader()
-	if err := cluster.nodes[first].core.Consensus.Transfer(ctx, first%3+1); err != nil {
+	if err := Core(cluster.Nodes[first]).Consensus.Transfer(ctx, first%3+1); err != nil {
 		t.Logf("leadership stays: %v", err) // possible on a slow machine; a leader stops below
 	}
 	reached(2 * total / 5)
@@ -338,15 +339,15 @@ func TestConcurrentIncrements(t *testing.T) {
 	c.mu.Lock()
 	delete(c.nodes, down)
 	c.mu.Unlock()
-	cluster.stop(down)
+	cluster.Stop(down)
 	reached(3 * total / 5)
 	cluster.start(down)
 	c.mu.Lock()
-	c.nodes[down] = cluster.nodes[down]
+	c.nodes[down] = cluster.Nodes[down]
 	c.mu.Unlock()
 	all.Wait()
 
-	final, _, _, err := c.read(ctx, cluster.nodes[1])
+	final, _, _, err := c.read(ctx, cluster.Nodes[1])
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -380,9 +381,9 @@ func TestConcurrentIncrements(t *testing.T) {
 // No other write, conditional or plain, comes between a conditional write and the revision
 // that it depends on.
 func TestPlainWritesBetween(t *testing.T) {
-	c := newTestCluster(t)
-	c.primary(protocol.NoNode)
-	ctx := c.context()
+	c := Start(t)
+	c.Primary(protocol.NoNode)
+	ctx := c.Context()
 	type change struct{ index, over uint64 } // over is the revision on which the write depended
 	var mu sync.Mutex
 	var plain []uint64
@@ -395,7 +396,7 @@ func TestPlainWritesBetween(t *testing.T) {
 	}
 	var all sync.WaitGroup
 	for w := range writers {
-		n := c.nodes[protocol.NodeID(w+1)]
+		n := c.Nodes[protocol.NodeID(w+1)]
 		all.Go(func() { // plain writes, with pauses for the conditional ones
 			for i := 0; ctx.Err() == nil && successes() < writers*each; i++ {
 				result, err := n.Propose(ctx, kvPut("k", fmt.Sprintf("plain %d.%d", w, i)))

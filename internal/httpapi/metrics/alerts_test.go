@@ -1,4 +1,4 @@
-package ha
+package metrics_test
 
 import (
 	"bytes"
@@ -12,17 +12,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	gometrics "github.com/hashicorp/go-metrics"
 
+	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/credentials/pki"
 	"github.com/aiondb/aiondb-ha/internal/exporter"
+	"github.com/aiondb/aiondb-ha/internal/lab/embedded"
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 const (
-	rulesFile     = "deploy/prometheus/aiondb-ha.rules.yml"
-	dashboardFile = "deploy/grafana/aiondb-ha.json"
+	top           = "../../../" // of the repository
+	rulesFile     = top + "deploy/prometheus/aiondb-ha.rules.yml"
+	dashboardFile = top + "deploy/grafana/aiondb-ha.json"
 )
 
 // The metrics that the alerts and the dashboard use exist, and Prometheus accepts them.
@@ -33,23 +38,24 @@ func TestMetricsOfDashboardAndAlerts(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(gometrics.Shutdown)
-	c := newTestCluster(t)
+	c := embedded.Start(t)
 	exporters := map[protocol.NodeID]http.Handler{}
-	for id, n := range c.nodes {
-		exporters[id] = exporter.New(n, n.config.Logger)
+	for id, n := range c.Nodes {
+		exporters[id] = exporter.New(n, hclog.NewNullLogger())
 	}
-	old := c.primary(protocol.NoNode)
-	if err := c.nodes[old].Switchover(c.context(), protocol.NoNode); err != nil {
+	old := c.Primary(protocol.NoNode)
+	if err := c.Nodes[old].Switchover(c.Context(), protocol.NoNode); err != nil {
 		t.Fatal(err)
 	}
-	next := c.primary(old)
+	next := c.Primary(old)
 	for _, name := range []string{"commit", "log_sync", "failover"} {
 		counted := regexp.MustCompile("aiondb_ha_" + name + `_duration_seconds_count\S* [1-9]`)
-		await(t, counted.String(), func() bool { return counted.MatchString(scrapeFrom(t, exporters[next])) })
+		embedded.Await(t, counted.String(), func() bool { return counted.MatchString(scrapeFrom(t, exporters[next])) })
 	}
-	await(t, "the round trips are measured", func() bool { return strings.Contains(scrape(t, c.nodes[1]), "round_trip") })
-	texts := []string{scrape(t, withCertificates(t, c.config(1)))}
-	for _, n := range c.nodes {
+	embedded.Await(t, "the round trips are measured",
+		func() bool { return strings.Contains(scrape(t, c.Nodes[1]), "round_trip") })
+	texts := []string{scrape(t, withCertificates(t, c.Config(1)))}
+	for _, n := range c.Nodes {
 		texts = append(texts, scrapeFrom(t, exporters[n.ID()]))
 	}
 	if all := strings.Join(texts, ""); !regexp.MustCompile(`failovers_total{cause="handover"} [1-9]`).MatchString(all) {
@@ -77,12 +83,12 @@ func TestMetricsOfDashboardAndAlerts(t *testing.T) {
 		}
 	}
 	promtool(t, "", "check", "rules", rulesFile)
-	promtool(t, "", "test", "rules", "deploy/prometheus/testdata/alerts.yml")
+	promtool(t, "", "test", "rules", top+"deploy/prometheus/testdata/alerts.yml")
 }
 
 // Each alert has a paragraph in the guide, and each paragraph an alert.
 func TestAlertsAreExplained(t *testing.T) {
-	guide := readFile(t, "docs/operate/monitoring.md")
+	guide := readFile(t, top+"docs/operate/monitoring.md")
 	alerts := regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(readFile(t, rulesFile), -1)
 	for _, alert := range alerts {
 		if !strings.Contains(guide, "\n**"+alert[1]+"**: ") {
@@ -103,7 +109,7 @@ func readFile(t *testing.T, name string) string {
 	return string(raw)
 }
 
-func scrape(t *testing.T, n *Node) string {
+func scrape(t *testing.T, n *ha.Node) string {
 	t.Helper()
 	return scrapeFrom(t, n.Handler())
 }
@@ -129,7 +135,7 @@ func scrapeFrom(t *testing.T, h http.Handler) string {
 }
 
 // withCertificates starts a cluster of one node that has certificates for its HA port and its API.
-func withCertificates(t *testing.T, cfg Config) *Node {
+func withCertificates(t *testing.T, cfg ha.Config) *ha.Node {
 	t.Helper()
 	ca, err := pki.NewCA("test", time.Hour)
 	if err != nil {
@@ -139,16 +145,16 @@ func withCertificates(t *testing.T, cfg Config) *Node {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Nodes, cfg.DataDir = []string{freeAddr(t)}, t.TempDir()
-	cfg.Credentials.CA, cfg.Credentials.Certificate, cfg.Credentials.Key = ca.Cert, pair.Cert, NewSecret(pair.Key)
-	p, err := Prepare(t.Context(), cfg)
+	cfg.Nodes, cfg.DataDir = []string{freeport.Addr(t)}, t.TempDir()
+	cfg.Credentials.CA, cfg.Credentials.Certificate, cfg.Credentials.Key = ca.Cert, pair.Cert, ha.NewSecret(pair.Key)
+	p, err := ha.Prepare(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := p.keeper.ServeAPI("", "", nil); err != nil {
+	if _, err := embedded.Keeper(p).ServeAPI("", "", nil); err != nil {
 		t.Fatal(errors.Join(err, p.Close()))
 	}
-	n, err := p.Open(t.Context(), &modelDatabase{})
+	n, err := p.Open(t.Context(), &embedded.Database{})
 	if err != nil {
 		t.Fatal(err)
 	}

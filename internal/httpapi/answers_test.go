@@ -1,4 +1,4 @@
-package ha
+package httpapi_test
 
 import (
 	"bufio"
@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,6 +17,7 @@ import (
 	"github.com/santhosh-tekuri/jsonschema/v6"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/lab/embedded"
 	"github.com/aiondb/aiondb-ha/internal/lab/fakenode"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -87,7 +89,11 @@ func (c apiChecker) call(method, path, body string, o describedOperation) int {
 
 // A cluster gets the example of every operation. No answer has a field that the description lacks.
 func TestAnswersMatchOpenAPI(t *testing.T) {
-	text := readFile(t, "docs/openapi.json")
+	raw, err := os.ReadFile("../../docs/openapi.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	text := string(raw)
 	var spec struct {
 		Paths map[string]map[string]describedOperation
 	}
@@ -97,17 +103,17 @@ func TestAnswersMatchOpenAPI(t *testing.T) {
 	if err != nil || json.Unmarshal([]byte(text), &spec) != nil || schemas.AddResource("openapi.json", strict) != nil {
 		t.Fatal("docs/openapi.json is unreadable", err)
 	}
-	cluster := newTestCluster(t)
-	n := cluster.nodes[cluster.primary(protocol.NoNode)]
+	cluster := embedded.Start(t)
+	n := cluster.Nodes[cluster.Primary(protocol.NoNode)]
 	server := httptest.NewServer(fakenode.AsOwner(n.Handler()))
 	defer server.Close()
 	var backup strings.Builder
-	await(t, "a backup with the timing", func() bool {
+	embedded.Await(t, "a backup with the timing", func() bool {
 		return n.Timing().Adopted && n.SaveSnapshot(t.Context(), fsm.Linearizable, &backup) == nil
 	})
 	c := apiChecker{t, server.URL, schemas}
 	fill := strings.NewReplacer("{key}", "k", "{name}", "n", "{id}", "4", "/events", "/events?follow=false",
-		"10.0.0.4:7600", cluster.addrs[0])
+		"10.0.0.4:7600", cluster.Addrs[0])
 	c.call("put", "/v1/snapshot", backup.String(), spec.Paths["/v1/snapshot"]["put"])
 	c.call("get", "/v1/watch?from=1", "", spec.Paths["/v1/watch"]["get"])
 	delete(spec.Paths["/v1/snapshot"], "put")
@@ -121,7 +127,7 @@ func TestAnswersMatchOpenAPI(t *testing.T) {
 				}
 			}
 			// A healthy cluster refuses some commands. Everything else must succeed, if need be after an election.
-			await(t, method+" "+path+" succeeds", func() bool {
+			embedded.Await(t, method+" "+path+" succeeds", func() bool {
 				return !there || o.Responses[strconv.Itoa(c.call(method, fill.Replace(path), body, o))].Content != nil ||
 					method == "post" || method == "delete"
 			})

@@ -1,4 +1,4 @@
-package ha
+package embedded
 
 import (
 	"testing"
@@ -8,10 +8,10 @@ import (
 
 // The list of failovers and the dashboard send the same kind of request, and expect different answers.
 func TestPeersReturnTheirFailovers(t *testing.T) {
-	c := newTestCluster(t)
-	n := c.nodes[c.primary(protocol.NoNode)]
-	await(t, "the journals of all nodes", func() bool {
-		all, silent := n.core.Failovers(t.Context())
+	c := Start(t)
+	n := c.Nodes[c.Primary(protocol.NoNode)]
+	Await(t, "the journals of all nodes", func() bool {
+		all, silent := Core(n).Failovers(t.Context())
 		return len(all) > 0 && len(silent) == 0
 	})
 }

@@ -1,4 +1,4 @@
-package ha
+package embedded
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/internal/clock"
+	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -16,9 +17,9 @@ import (
 // another node opens. Here the driver and the heartbeats wait for a lock of the database,
 // and no messages arrive.
 func TestOurPartStalls(t *testing.T) {
-	c := newTestCluster(t)
-	old := c.primary(protocol.NoNode)
-	guard := c.nodes[old].Guard()
+	c := Start(t)
+	old := c.Primary(protocol.NoNode)
+	guard := c.Nodes[old].Guard()
 	epoch, _ := guard.Epoch()
 
 	stop, database := make(chan struct{}), sync.WaitGroup{}
@@ -44,12 +45,12 @@ func TestOurPartStalls(t *testing.T) {
 	c.dbs[old].mu.Lock()
 	goOn := sync.OnceFunc(c.dbs[old].mu.Unlock)
 	defer goOn()
-	if err := c.nodes[old].mux.Close(); err != nil {
+	if err := part[*transport.Mux](c.Nodes[old], "mux").Close(); err != nil {
 		t.Fatal(err)
 	}
 	var firstYes time.Duration // when a Check of another node had succeeded
-	await(t, "another node speaks", func() bool {
-		for id, n := range c.nodes {
+	Await(t, "another node speaks", func() bool {
+		for id, n := range c.Nodes {
 			if e, open := n.Guard().Epoch(); id != old && open && e > epoch && n.Guard().Check(e) == nil {
 				firstYes = clock.Boot()
 				return true

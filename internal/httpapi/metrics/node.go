@@ -1,4 +1,4 @@
-package ha
+package metrics
 
 import (
 	"maps"
@@ -8,16 +8,29 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/fencing"
-	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/transport"
 )
 
-// Metrics implements httpapi.Backend.
-func (b backend) Metrics() []metrics.Sample {
-	s, port := b.Status(), b.mux.Stats()
-	var samples []metrics.Sample
+// Observed is what a node knows at the time of a scrape.
+type Observed struct {
+	Status api.Status
+	Nodes  []api.NodeInfo
+	Port   transport.Stats
+	Tally  failover.Tally
+
+	Primary            bool // it may acknowledge writes
+	Witness            bool
+	DiskSlow, DiskFull bool // the disk of the state directory
+	LeaseSeconds       float64
+	LeaderSilence      time.Duration
+}
+
+// Samples returns the metrics of the node.
+func (o Observed) Samples() []Sample {
+	s, port := o.Status, o.Port
+	var samples []Sample
 	add := func(kind, name, help string, value float64) {
-		samples = append(samples, metrics.Sample{Name: "aiondb_ha_" + name, Help: help, Type: kind, Value: value})
+		samples = append(samples, Sample{Name: "aiondb_ha_" + name, Help: help, Type: kind, Value: value})
 	}
 	gauge := func(name, help string, value float64) { add("gauge", name, help, value) }
 	count := func(name, help string, value uint64) { add("counter", name, help, float64(value)) }
@@ -29,9 +42,9 @@ func (b backend) Metrics() []metrics.Sample {
 		gauge(name, help+" (1 or 0).", value)
 	}
 
-	flag("primary", "This node is primary and may acknowledge writes", b.Probe(api.ProbePrimary).OK)
+	flag("primary", "This node is primary and may acknowledge writes", o.Primary)
 	gauge("lease_remaining_seconds", "Time for which this node may still acknowledge writes if nothing extends its lease.",
-		b.leaseRemaining())
+		o.LeaseSeconds)
 	flag("leader", "This node is the Raft leader", s.Leader == s.NodeID)
 	gauge("epoch", "Epoch of the current primary.", float64(s.Epoch))
 	gauge("floor", "Highest epoch that this node has promised to respect.", float64(s.Floor))
@@ -54,19 +67,19 @@ func (b backend) Metrics() []metrics.Sample {
 	flag("moving", "A move of the cluster is ordered, and not done", s.Move != nil)
 	flag("maintenance", "An operator keeps this node from becoming primary",
 		slices.ContainsFunc(s.Rules.Maintenance, func(m api.NodeMark) bool { return m.NodeID == s.NodeID }))
-	flag("witness", "This node is a voter without data", b.config.Witness)
+	flag("witness", "This node is a voter without data", o.Witness)
 	gauge("cool_down_seconds", "Seconds for which other nodes are preferred as primary.",
 		max(0, time.Until(s.CoolDownUntil).Seconds()))
 
 	gauge("fsync_p99_seconds", "99th percentile of recent log writes, including fsync.", float64(s.FsyncUS)/1e6)
-	flag("disk_too_slow", "That takes more than a fifth of the health check timeout", b.core.Disk.TooSlow())
+	flag("disk_too_slow", "That takes more than a fifth of the health check timeout", o.DiskSlow)
 	gauge("health_check_timeout_seconds", "Silence of the leader after which the cluster replaces it.",
 		float64(s.Timing.HealthCheckTimeoutMS)/1e3)
 	gauge("leader_silence_seconds", "Longest recent silence of a leader that was not replaced.",
-		b.core.Consensus.LongestSilence().Seconds())
+		o.LeaderSilence.Seconds())
 	gauge("state_dir_bytes", "Size of the state directory.", float64(s.Disk.UsedBytes))
 	gauge("state_dir_limit_bytes", "Size that the state directory should stay below.", float64(s.Disk.LimitBytes))
-	flag("disk_full", "Nothing more can be written to the disk of the state directory", b.core.Disk.Full() != "")
+	flag("disk_full", "Nothing more can be written to the disk of the state directory", o.DiskFull)
 	count("connections_accepted_total", "Authenticated connections to the HA port.", port.Accepted)
 	count("connections_rejected_total", "Connections to the HA port that were closed before they were authenticated.",
 		port.Rejected)
@@ -88,12 +101,12 @@ func (b backend) Metrics() []metrics.Sample {
 			float64(cert.ExpiresS))
 		flag("api_certificate_fault", "A newer certificate of the API cannot be used", cert.Fault != "")
 	}
-	return slices.Concat(samples, conditionMetrics(s.Condition), replicaMetrics(s.Replicas), b.failoverMetrics())
+	return slices.Concat(samples, conditionMetrics(s.Condition), replicaMetrics(s.Replicas), o.failoverMetrics())
 }
 
 // replicaMetrics returns the metrics of the members without a vote. An unknown loss is infinite, so that it raises the
 // same alert as a large one.
-func replicaMetrics(all []api.Replica) (samples []metrics.Sample) {
+func replicaMetrics(all []api.Replica) (samples []Sample) {
 	for _, r := range all {
 		connected, loss := 0.0, math.Inf(1)
 		if r.Connected {
@@ -104,62 +117,70 @@ func replicaMetrics(all []api.Replica) (samples []metrics.Sample) {
 		}
 		node := map[string]string{"node": r.NodeID.String()}
 		samples = append(samples,
-			metrics.Sample{Name: "aiondb_ha_replica_connected", Type: "gauge", Labels: node, Value: connected,
+			Sample{Name: "aiondb_ha_replica_connected", Type: "gauge", Labels: node, Value: connected,
 				Help: "The replica without a vote is not cut off (1 or 0)."},
-			metrics.Sample{Name: "aiondb_ha_replica_loss_seconds", Type: "gauge", Labels: node, Value: loss,
+			Sample{Name: "aiondb_ha_replica_loss_seconds", Type: "gauge", Labels: node, Value: loss,
 				Help: "Seconds of commits that the replica without a vote lacks at most, +Inf if unknown."})
 	}
 	return samples
 }
 
 // failoverMetrics returns the metrics with labels: those by node, by cause and by step.
-func (b backend) failoverMetrics() (samples []metrics.Sample) {
-	add := func(s metrics.Sample, label, value string) {
+func (o Observed) failoverMetrics() (samples []Sample) {
+	add := func(s Sample, label, value string) {
 		s.Name, s.Labels = "aiondb_ha_"+s.Name, map[string]string{label: value}
 		samples = append(samples, s)
 	}
-	add(metrics.Sample{Name: "build_info", Type: "gauge", Help: "The version of this node, with the value 1.", Value: 1},
-		"version", b.config.Version)
-	for _, n := range b.Nodes() {
+	add(Sample{Name: "build_info", Type: "gauge", Help: "The version of this node, with the value 1.", Value: 1},
+		"version", o.Status.Version)
+	for _, n := range o.Nodes {
 		node := n.NodeID.String()
 		up := 0.0
 		if n.Alive {
 			up = 1
 		}
-		add(metrics.Sample{Name: "node_alive", Type: "gauge", Help: "Gossip finds the node alive (1 or 0).", Value: up},
+		add(Sample{Name: "node_alive", Type: "gauge", Help: "Gossip finds the node alive (1 or 0).", Value: up},
 			"node", node)
 		if n.Lag != nil {
-			add(metrics.Sample{Name: "node_lag_lsns", Type: "gauge", Value: float64(*n.Lag),
+			add(Sample{Name: "node_lag_lsns", Type: "gauge", Value: float64(*n.Lag),
 				Help: "LSNs that the node is behind the primary."}, "node", node)
 		}
 		if n.RTTUS > 0 {
-			add(metrics.Sample{Name: "node_round_trip_seconds", Type: "gauge", Value: float64(n.RTTUS) / 1e6,
+			add(Sample{Name: "node_round_trip_seconds", Type: "gauge", Value: float64(n.RTTUS) / 1e6,
 				Help: "Round trip to the node."}, "node", node)
 		}
 	}
-	tally := b.core.Driver.Tally()
 	for _, cause := range []string{failover.CauseSilence, failover.CauseHandover, failover.CauseElection} {
-		add(metrics.Sample{Name: "failovers_total", Type: "counter", Value: float64(tally.Failovers[cause]),
+		add(Sample{Name: "failovers_total", Type: "counter", Value: float64(o.Tally.Failovers[cause]),
 			Help: "Failovers in which this node became primary."}, "cause", cause)
 	}
-	for _, step := range slices.Sorted(maps.Keys(tally.Steps)) {
-		sum := tally.Steps[step]
-		add(metrics.Sample{Name: "failover_step_seconds", Type: "summary", Value: sum.SumMS / 1000, Count: sum.Count,
+	for _, step := range slices.Sorted(maps.Keys(o.Tally.Steps)) {
+		sum := o.Tally.Steps[step]
+		add(Sample{Name: "failover_step_seconds", Type: "summary", Value: sum.SumMS / 1000, Count: sum.Count,
 			Help: "Duration of the steps of these failovers, by the event that ends the step."}, "step", step)
 	}
 	return samples
 }
 
-// leaseRemaining returns for how long this node may still acknowledge writes without extending
-// its lease. It is infinite if no other node can become primary, and 0 on other nodes.
-func (n *Node) leaseRemaining() float64 {
-	epoch, _ := n.Guard().Epoch()
-	switch deadline, err := n.Guard().CheckUntil(epoch); {
-	case err != nil:
-		return 0
-	case deadline == fencing.NoDeadline:
-		return math.Inf(1)
-	default:
-		return max(0, (deadline - n.Guard().Now()).Seconds())
+// conditionMetrics returns the metrics of this node's database. A witness has none.
+func conditionMetrics(c *api.Condition) []Sample {
+	if c == nil {
+		return nil
+	}
+	gauge := func(name, help string, value float64) Sample {
+		return Sample{Name: "aiondb_ha_database_" + name, Type: "gauge", Help: help, Value: value}
+	}
+	serving, progress := 0.0, api.CopyProgress{}
+	if c.Serving {
+		serving = 1
+	}
+	if c.Copy != nil {
+		progress = *c.Copy
+	}
+	return []Sample{
+		gauge("serving", "Clients can use this node's database in its role (1 or 0).", serving),
+		gauge("replay_lag_lsns", "LSNs that the database has stored and queries cannot see yet.", float64(c.ReplayLag)),
+		gauge("copy_done_bytes", "Bytes that the running copy of the database has received.", float64(progress.DoneBytes)),
+		gauge("copy_total_bytes", "Estimated size of the running copy, 0 without one.", float64(progress.TotalBytes)),
 	}
 }

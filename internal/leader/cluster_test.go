@@ -1,4 +1,4 @@
-package ha
+package leader_test
 
 import (
 	"context"
@@ -9,14 +9,18 @@ import (
 	"testing"
 	"time"
 
+	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/lab/embedded"
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // jobCluster is a cluster whose nodes run a job. It fails the test if a call begins with a token that is not the
 // highest, or before the context of the previous call has ended.
 type jobCluster struct {
-	*testCluster
+	*embedded.Cluster
+	t   *testing.T
 	job func(context.Context) error
 
 	mu    sync.Mutex
@@ -32,19 +36,10 @@ type jobCall struct {
 	overlaps bool // the previous call had not returned at its start
 }
 
-func newJobCluster(t *testing.T, nodes int, change func(*Config), job func(context.Context) error) *jobCluster {
-	c := &jobCluster{job: job,
-		testCluster: &testCluster{t: t, timeout: time.Second, dir: t.TempDir(), nodes: map[protocol.NodeID]*Node{}}}
-	for range nodes {
-		c.addrs = append(c.addrs, freeAddr(t))
-	}
-	t.Cleanup(func() {
-		for id := range c.nodes {
-			c.stop(id)
-		}
-	})
+func newJobCluster(t *testing.T, nodes int, change func(*ha.Config), job func(context.Context) error) *jobCluster {
+	c := &jobCluster{job: job, t: t, Cluster: embedded.Plan(t, nodes)}
 	for id := range protocol.NodeID(nodes) {
-		cfg := c.config(id + 1)
+		cfg := c.Config(id + 1)
 		if change != nil {
 			change(&cfg)
 		}
@@ -53,8 +48,8 @@ func newJobCluster(t *testing.T, nodes int, change func(*Config), job func(conte
 	return c
 }
 
-func (c *jobCluster) open(cfg Config) {
-	node, err := Open(c.t.Context(), cfg, WhileLeading(func(ctx context.Context, token uint64) error {
+func (c *jobCluster) open(cfg ha.Config) {
+	node, err := ha.Open(c.t.Context(), cfg, ha.WhileLeading(func(ctx context.Context, token uint64) error {
 		c.mu.Lock()
 		i, call := len(c.calls), jobCall{node: cfg.NodeID, token: token, ctx: ctx, began: time.Now()}
 		if i > 0 {
@@ -74,7 +69,7 @@ func (c *jobCluster) open(cfg Config) {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.nodes[cfg.NodeID] = node
+	c.Nodes[cfg.NodeID] = node
 }
 
 func (c *jobCluster) history() []jobCall {
@@ -86,11 +81,11 @@ func (c *jobCluster) history() []jobCall {
 // running waits until the job runs with a token above after, on a node that has completed its promotion.
 func (c *jobCluster) running(after uint64) (last jobCall) {
 	c.t.Helper()
-	await(c.t, "the next call of the job", func() bool {
+	embedded.Await(c.t, "the next call of the job", func() bool {
 		if calls := c.history(); len(calls) > 0 {
 			last = calls[len(calls)-1]
 		}
-		return last.token > after && last.ctx.Err() == nil && c.nodes[last.node].Status().Role == protocol.RolePrimary
+		return last.token > after && last.ctx.Err() == nil && c.Nodes[last.node].Status().Role == protocol.RolePrimary
 	})
 	return last
 }
@@ -98,19 +93,19 @@ func (c *jobCluster) running(after uint64) (last jobCall) {
 func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
 	finish := make(chan struct{})
 	defer close(finish)
-	c := newJobCluster(t, 3, func(cfg *Config) { cfg.DrainTimeout = MaxDrainTimeout },
+	c := newJobCluster(t, 3, func(cfg *ha.Config) { cfg.DrainTimeout = ha.MaxDrainTimeout },
 		func(ctx context.Context) error { <-ctx.Done(); <-finish; return ctx.Err() })
 	// end lets a job work on after its context has ended, for more commits than a handover takes.
-	end := func(call jobCall, how func(*Node) error) jobCall {
+	end := func(call jobCall, how func(*ha.Node) error) jobCall {
 		t.Helper()
-		node, ended := c.nodes[call.node], make(chan error, 1)
+		node, ended := c.Nodes[call.node], make(chan error, 1)
 		go func() { ended <- how(node) }()
-		await(t, "the end of the job's context", func() bool { return call.ctx.Err() != nil })
+		embedded.Await(t, "the end of the job's context", func() bool { return call.ctx.Err() != nil })
 		for range 10 {
-			if _, err := c.nodes[call.node%3+1].Propose(c.context(), command.Noop{}); err != nil {
+			if _, err := c.Nodes[call.node%3+1].Propose(c.Context(), command.Noop{}); err != nil {
 				t.Fatal(err)
 			}
-			if step := node.core.Driver.Status().Handover; !strings.Contains(step, "draining") {
+			if step := embedded.Core(node).Driver.Status().Handover; !strings.Contains(step, "draining") {
 				t.Fatalf("the handover does not wait for the job: %q", step)
 			}
 		}
@@ -121,32 +116,33 @@ func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
 		return c.running(call.token)
 	}
 	first := c.running(0)
-	to, ctx := first.node%3+1, c.context()
-	second := end(first, func(n *Node) error { return n.Switchover(ctx, to) })
+	to, ctx := first.node%3+1, c.Context()
+	second := end(first, func(n *ha.Node) error { return n.Switchover(ctx, to) })
 	if second.node != to || second.overlaps {
 		t.Errorf("after the switchover to node %d: %+v", to, second)
 	}
-	if third := end(second, (*Node).Close); third.overlaps {
+	if third := end(second, (*ha.Node).Close); third.overlaps {
 		t.Errorf("after Close: %+v", third)
 	}
 }
 
 func TestJobHandsOverAndClosesItsOwnNode(t *testing.T) {
 	orders, results := make(chan func(context.Context) error), make(chan error, 1)
-	c := newJobCluster(t, 3, func(cfg *Config) { cfg.DrainTimeout = MaxDrainTimeout }, func(ctx context.Context) error {
-		select {
-		case order := <-orders:
-			results <- order(ctx)
-		case <-ctx.Done():
-		}
-		return nil
-	})
+	c := newJobCluster(t, 3, func(cfg *ha.Config) { cfg.DrainTimeout = ha.MaxDrainTimeout },
+		func(ctx context.Context) error {
+			select {
+			case order := <-orders:
+				results <- order(ctx)
+			case <-ctx.Done():
+			}
+			return nil
+		})
 	last := c.running(0)
-	for i, order := range []func(context.Context, *Node) error{
-		func(ctx context.Context, n *Node) error { return n.Switchover(ctx, protocol.NoNode) },
-		func(_ context.Context, n *Node) error { return n.Close() },
+	for i, order := range []func(context.Context, *ha.Node) error{
+		func(ctx context.Context, n *ha.Node) error { return n.Switchover(ctx, protocol.NoNode) },
+		func(_ context.Context, n *ha.Node) error { return n.Close() },
 	} {
-		node := c.nodes[last.node]
+		node := c.Nodes[last.node]
 		orders <- func(ctx context.Context) error { return order(ctx, node) }
 		if err := <-results; err != nil {
 			t.Fatal(i, err)
@@ -160,20 +156,20 @@ func TestJobHandsOverAndClosesItsOwnNode(t *testing.T) {
 func TestStuckJobMakesWay(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
-	c := newJobCluster(t, 3, func(cfg *Config) { cfg.DrainTimeout = 100 * time.Millisecond },
+	c := newJobCluster(t, 3, func(cfg *ha.Config) { cfg.DrainTimeout = 100 * time.Millisecond },
 		func(context.Context) error { <-release; return nil })
 	first := c.running(0)
-	if err := c.nodes[first.node].Switchover(c.context(), protocol.NoNode); err != nil {
+	if err := c.Nodes[first.node].Switchover(c.Context(), protocol.NoNode); err != nil {
 		t.Fatal(err)
 	}
 	second := c.running(first.token)
-	await(t, "a warning of the stuck job", func() bool {
-		return strings.Contains(strings.Join(c.nodes[second.node].Status().Warnings, "\n"), "the job has not returned")
+	embedded.Await(t, "a warning of the stuck job", func() bool {
+		return strings.Contains(strings.Join(c.Nodes[second.node].Status().Warnings, "\n"), "the job has not returned")
 	})
 
 	// A handover that fails after its drain leaves the primary with a job that cannot be called again.
 	failed := errors.New("failed")
-	if err := c.nodes[second.node].core.Driver.Interrupt(c.context(), "a test",
+	if err := embedded.Core(c.Nodes[second.node]).Driver.Interrupt(c.Context(), "a test",
 		func(context.Context) error { return failed }); !errors.Is(err, failed) {
 		t.Fatal(err)
 	}
@@ -185,7 +181,7 @@ func TestStuckJobMakesWay(t *testing.T) {
 //test:long
 func TestFailingJobMovesOnAndBacksOff(t *testing.T) {
 	c := newJobCluster(t, 3, nil, func(context.Context) error { return errors.New("no luck") })
-	await(t, "a third call on some node", func() bool { return len(c.history()) > 2*len(c.nodes) })
+	embedded.Await(t, "a third call on some node", func() bool { return len(c.history()) > 2*len(c.Nodes) })
 	calls, began := c.history(), map[protocol.NodeID][]time.Time{}
 	for _, call := range calls {
 		if before := began[call.node]; len(before) >= 2 && call.began.Sub(before[len(before)-1]) < 2*time.Second {
@@ -197,7 +193,7 @@ func TestFailingJobMovesOnAndBacksOff(t *testing.T) {
 		t.Errorf("only node %d has called the job", calls[0].node)
 	}
 	var journal string
-	for _, r := range c.nodes[calls[0].node].Journal(0) {
+	for _, r := range c.Nodes[calls[0].node].Journal(0) {
 		journal += r.Detail + "\n"
 	}
 	if !strings.Contains(journal, "the job has failed: no luck") {
@@ -208,21 +204,21 @@ func TestFailingJobMovesOnAndBacksOff(t *testing.T) {
 func TestJobMovesToANewMember(t *testing.T) {
 	c := newJobCluster(t, 1, nil, func(ctx context.Context) error { <-ctx.Done(); return nil })
 	c.running(0)
-	cfg := c.config(2)
-	cfg.Nodes, cfg.Join, cfg.AdvertiseAddr = nil, c.addrs, freeAddr(t)
+	cfg := c.Config(2)
+	cfg.Nodes, cfg.Join, cfg.AdvertiseAddr = nil, c.Addrs, freeport.Addr(t)
 	c.open(cfg)
-	if _, err := c.nodes[1].AddMember(c.context(), cfg.AdvertiseAddr, MemberOptions{AcceptRisk: true}); err != nil {
+	if _, err := c.Nodes[1].AddMember(c.Context(), cfg.AdvertiseAddr, ha.MemberOptions{AcceptRisk: true}); err != nil {
 		t.Fatal(err)
 	}
-	await(t, "a call on node 2", func() bool {
-		_ = c.nodes[1].Switchover(c.context(), 2) // it fails until node 2 has its vote and the next epoch has begun
+	embedded.Await(t, "a call on node 2", func() bool {
+		_ = c.Nodes[1].Switchover(c.Context(), 2) // it fails until node 2 has its vote and the next epoch has begun
 		return slices.ContainsFunc(c.history(), func(call jobCall) bool { return call.node == 2 })
 	})
 }
 
 func TestNilJobIsRefused(t *testing.T) {
-	c := &testCluster{timeout: time.Second, dir: t.TempDir(), addrs: []string{freeAddr(t)}}
-	if node, err := Open(t.Context(), c.config(1), WhileLeading(nil)); err == nil {
+	c := embedded.Plan(t, 1)
+	if node, err := ha.Open(t.Context(), c.Config(1), ha.WhileLeading(nil)); err == nil {
 		t.Error("the node runs", node.Close())
 	}
 }

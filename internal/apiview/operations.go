@@ -1,0 +1,41 @@
+package apiview
+
+import (
+	"slices"
+
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Upgrade describes a major upgrade.
+func Upgrade(o upgrade.Order) api.Upgrade {
+	u := api.Upgrade{ID: o.ID, Version: o.Version, Phase: string(o.Phase), Failure: o.Failure, Source: o.Source,
+		Nodes: []api.UpgradeNode{}} // in JSON an empty list, not null
+	for _, n := range o.Nodes {
+		u.Nodes = append(u.Nodes, api.UpgradeNode{NodeID: n.ID, Stage: string(n.Stage), Problem: n.Problem, Notes: n.Notes})
+	}
+	return u
+}
+
+// Recovery describes a recovery, which is only a plan unless it was confirmed.
+func Recovery(done core.Recovered, confirmed bool) api.Recovery {
+	log := done.Nodes[done.Author]
+	r := api.Recovery{Done: confirmed, Position: done.Position, Best: done.Best, RaftTerm: log.LogTerm,
+		RaftIndex: log.Index, Seen: done.Seen, Lost: append([]protocol.NodeID{}, done.Lost...), Shards: len(done.Shards),
+		UndoneUpgrade: done.Undone}
+	for _, id := range done.Remaining() {
+		has := done.Nodes[id]
+		node := api.RemainingNode{NodeID: id, Voter: slices.Contains(done.Voters, id), Witness: has.Witness,
+			Foreign: slices.Contains(done.Foreign, id)}
+		if has.Copy != nil {
+			node.Position = has.Copy.Position
+		}
+		if has.Heard.After(r.LastContact) {
+			r.LastContact = has.Heard.UTC()
+		}
+		r.Remaining = append(r.Remaining, node)
+	}
+	return r
+}
