@@ -72,6 +72,9 @@ func NewDriver(cfg DriverConfig) (*Driver, error) {
 	d.times.Store(&times{d.cfg.Timing, d.cfg.Timeouts.Stall, d.cfg.PollInterval})
 	d.board = newBoard(&d.cfg)
 	d.surveyor = &surveyor{cfg: &d.cfg, times: &d.times, board: d.board}
+	if reports, knows := cfg.Readiness.(describer); knows {
+		reports.UseTable(d.surveyor.table)
+	}
 	d.handovers = &handovers{cfg: &d.cfg, times: &d.times, board: d.board, surveyor: d.surveyor, life: d.ctx,
 		post: d.post, record: d.record, turn: make(chan struct{}, 1)}
 	d.handovers.leaving, d.handovers.leave = context.WithCancel(context.Background())

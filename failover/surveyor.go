@@ -26,7 +26,11 @@ type surveyor struct {
 }
 
 // describer is a Readiness that knows more of the nodes, such as which of them hear each other.
-type describer interface{ Describe(*succession.Table) }
+type describer interface {
+	Describe(*succession.Table)
+	// UseTable receives the function that builds the whole table. It may be called once Raft runs.
+	UseTable(func() succession.Table)
+}
 
 // alwaysReady is the Readiness of a driver that was given none.
 type alwaysReady struct{}

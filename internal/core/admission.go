@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -15,7 +17,7 @@ import (
 // A new cluster needs all configured nodes, all of them without state. A majority is not
 // enough: with the disks of two of three nodes lost and the third node down, they would
 // replace what the third one has.
-func admission(local protocol.NodeID, own introduction, others map[protocol.NodeID]introduction) (
+func admission(local protocol.NodeID, own peers.Introduction, others map[protocol.NodeID]peers.Introduction) (
 	founders map[protocol.NodeID]string, why string) {
 	for _, other := range others {
 		if other.Seats[local].Lost.Epoch != 0 {
@@ -42,7 +44,7 @@ func admission(local protocol.NodeID, own introduction, others map[protocol.Node
 			return maps.Clone(other.Founders), "" // that node has begun the cluster with this one
 		case other.Seats[local].Revision > 0 && other.Seats[local].Identity == "":
 			return nil, whyRemoved(own)
-		case other.used():
+		case other.Used():
 			return nil, fmt.Sprintf("node %s belongs to a cluster, and the state directory of this node is empty. "+
 				"If the directory is lost, run `aiondb-ha node replace %s` on another node. If this node is new, give it an ID "+
 				"that no other node has had, and run `aiondb-ha node add %s` on another node", id, local, own.Address)
@@ -61,8 +63,8 @@ func admission(local protocol.NodeID, own introduction, others map[protocol.Node
 
 // whyNotAdded returns what a node waits for that is set to join a running cluster. `node add` takes only an ID that the
 // cluster has never had.
-func whyNotAdded(local protocol.NodeID, own introduction, others map[protocol.NodeID]introduction) string {
-	seats, member := map[protocol.NodeID]seat{}, false
+func whyNotAdded(local protocol.NodeID, own peers.Introduction, others map[protocol.NodeID]peers.Introduction) string {
+	seats, member := map[protocol.NodeID]directory.Seat{}, false
 	for _, other := range others {
 		latest(seats, other.Seats)
 		member = member || slices.Contains(other.Listed, local) || other.Founders[local] != ""
@@ -83,7 +85,7 @@ func whyCountedOn(local protocol.NodeID) string {
 		"If the directory is lost, run `aiondb-ha node replace %s` on another node", local, local)
 }
 
-func whyRemoved(own introduction) string {
+func whyRemoved(own peers.Introduction) string {
 	return fmt.Sprintf("%v: give it an ID that no other node has had, and run `aiondb-ha node add %s` on another node",
 		ErrRemoved, own.Address)
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -28,7 +29,7 @@ func (n *Node) Restore(ctx context.Context, from *fsm.State) (changed int, err e
 // RestoreWith carries out fsm.State.PlanRestore, and returns how many changes that took. It may be called on
 // any node, and again after an error. ha.Node.RestoreWith has the whole contract.
 func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (changed int, err error) {
-	r := restoration{node: n, patience: cmp.Or(o.Patience, n.env.distance().Work())}
+	r := restoration{node: n, patience: cmp.Or(o.Patience, n.calls.Distance().Work())}
 	plan, err := r.prepare(ctx, from, o)
 	if err != nil {
 		return 0, err
@@ -42,7 +43,7 @@ func (n *Node) RestoreWith(ctx context.Context, from *fsm.State, o fsm.RestoreOp
 	if plan.NewRevisions != nil {
 		limited, cancel := context.WithTimeout(ctx, r.patience)
 		defer cancel()
-		if _, err := n.proposer.propose(limited, plan.NewRevisions, nil); err != nil {
+		if _, err := n.proposer.Propose(limited, plan.NewRevisions, nil); err != nil {
 			return 0, fmt.Errorf("begin new revisions: %w", err)
 		}
 		r.report()
@@ -69,11 +70,12 @@ type restoration struct {
 func (r *restoration) prepare(ctx context.Context, from *fsm.State, o fsm.RestoreOptions) (fsm.RestorePlan, error) {
 	ctx, cancel := context.WithTimeout(ctx, r.patience)
 	defer cancel()
-	now, err := r.node.env.leader.latest(ctx)
+	now, err := r.node.leader.Latest(ctx)
 	if err != nil {
 		return fsm.RestorePlan{}, err
 	}
-	return now.PlanRestore(from, o, r.node.Roster.lacksCommand(command.RevisionOffsetKey), time.Now())
+	older := r.node.peers.Snapshot().Lacks(command.RevisionOffsetKey, r.node.cluster.Listed())
+	return now.PlanRestore(from, o, older, time.Now())
 }
 
 // inSteps groups commands by stepCommands and stepBytes.
@@ -132,16 +134,17 @@ func (r *restoration) try(ctx context.Context, step []command.Command) ([]comman
 		}
 	}
 	data, err := command.Encode(batch)
-	if err != nil || len(batch.Writes) < len(step) || n.Roster.lacksCommand(command.RevisionOffsetKey) != protocol.NoNode {
+	if err != nil || len(batch.Writes) < len(step) ||
+		n.peers.Snapshot().Lacks(command.RevisionOffsetKey, n.cluster.Listed()) != protocol.NoNode {
 		return proposeAll(ctx, n, step) // the version that introduced that key also introduced the request
 	}
-	err = n.env.leader.do(ctx, request{
-		what: "write keys",
-		here: func(ctx context.Context) (err error) {
+	err = n.leader.Do(ctx, route.Request{
+		What: "write keys",
+		Here: func(ctx context.Context) (err error) {
 			step, err = proposeAll(ctx, n, step)
 			return err
 		},
-		forward: protocol.ForwardRequest{Kind: protocol.ForwardWrites, Payload: data},
+		Forward: protocol.ForwardRequest{Kind: protocol.ForwardWrites, Payload: data},
 	})
 	if err != nil {
 		return step, err

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -15,9 +17,9 @@ import (
 
 // chosen returns the timing for a timeout that the cluster has chosen. The database is checked as often as ever,
 // because that takes no other node.
-func (e *env) chosen(timeout time.Duration, why string) fsm.Timing {
+func (k *Timekeeper) chosen(timeout time.Duration, why string) fsm.Timing {
 	return fsm.Timing{CheckInterval: pace.Tick, CheckTimeout: timeout, ElectionTimeout: timeout * 12 / 5,
-		Automatic: true, Gentle: true, Mark: e.mark(why)}
+		Automatic: true, Gentle: true, Mark: k.cluster.Mark(why)}
 }
 
 // Latest returns the latest timing that this node knows: the committed one, or its own if that is newer. After a
@@ -29,7 +31,7 @@ func (k *Timekeeper) Latest() fsm.Timing {
 
 // latest is Latest for a timing of this node. It also returns the revision if the result is the committed timing.
 func (k *Timekeeper) latest(own *times) (_ fsm.Timing, revision uint64) {
-	committed, revision := k.state().Timing()
+	committed, revision := k.cluster.State().Timing()
 	if revision == 0 || revision < own.revision || own.basisAt(committed, revision).Commits(revision) {
 		return own.timing(), 0
 	}
@@ -38,16 +40,17 @@ func (k *Timekeeper) latest(own *times) (_ fsm.Timing, revision uint64) {
 
 // measurements returns what the voters have reported, and the nodes that are about to get a vote.
 func (k *Timekeeper) measurements() plan.Measurements {
-	m := plan.Measurements{Local: k.cfg.Local, Voters: slices.Clone(k.raft.Voters()), Witnesses: k.rules().Witnesses,
-		Strains: map[protocol.NodeID]plan.Strain{k.cfg.Local: k.strain.load()}, Distances: k.reports.Distances()}
-	for _, id := range k.listed() {
-		if r, reports := k.reportOf(id); reports {
+	m := plan.Measurements{Local: k.local, Voters: slices.Clone(k.raft.Voters()), Witnesses: k.cluster.Rules().Witnesses,
+		Strains: map[protocol.NodeID]plan.Strain{k.local: k.strain.Load()}, Distances: k.peers.Distances()}
+	others := k.peers.Snapshot()
+	for _, id := range k.cluster.Listed() {
+		if r, reports := others.Report(id); reports {
 			m.Strains[id] = r.Strain
 		}
 	}
-	s := k.state()
+	s := k.cluster.State()
 	orders := plan.Members{Changes: s.MemberChanges(), Move: s.Move(),
-		View: plan.View{Voters: m.Voters, Listed: k.listed()}}
+		View: plan.View{Voters: m.Voters, Listed: k.cluster.Listed()}}
 	for _, id := range orders.Goal() {
 		if _, runs := m.Strains[id]; runs && !slices.Contains(m.Voters, id) {
 			m.Voters = append(m.Voters, id)
@@ -56,39 +59,12 @@ func (k *Timekeeper) measurements() plan.Measurements {
 	return m
 }
 
-// reportOf returns the last report of another node, and false if there was none lately.
-func (k *Timekeeper) reportOf(id protocol.NodeID) (Readiness, bool) {
-	if id == k.cfg.Local {
-		return Readiness{}, false
-	}
-	return k.reports.Of(id)
-}
-
-// trailing returns the nodes whose databases advance, well behind that of this node.
-func (r *Reports) trailing() (nodes []protocol.NodeID) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	for id, other := range r.others {
-		if other.trails {
-			nodes = append(nodes, id)
-		}
-	}
-	return nodes
-}
-
-// lastHeirs returns the succession.Table.Heirs of the driver's last table.
-func (r *Reports) lastHeirs() []protocol.NodeID {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.heirs
-}
-
 // arriving returns those of some nodes that have no vote, or whose databases are being copied.
 func (k *Timekeeper) arriving(nodes []protocol.NodeID) []protocol.NodeID {
-	voters := k.raft.Voters()
+	voters, others := k.raft.Voters(), k.peers.Snapshot()
 	return slices.DeleteFunc(nodes, func(id protocol.NodeID) bool {
-		r, _ := k.reportOf(id)
-		if id == k.cfg.Local {
+		r, _ := others.Report(id)
+		if id == k.local {
 			r.Database = k.reports.Condition()
 		}
 		return slices.Contains(voters, id) && (r.Database == nil || r.Database.Copy == nil)
@@ -98,32 +74,32 @@ func (k *Timekeeper) arriving(nodes []protocol.NodeID) []protocol.NodeID {
 // PrimaryTimeout returns the health check timeout that the primary uses, 0 if that is unknown.
 func (k *Timekeeper) PrimaryTimeout() time.Duration {
 	primary := k.driver.Status().Primary
-	if primary == k.cfg.Local {
+	if primary == k.local {
 		return k.Settings().CheckTimeout
 	}
-	r, _ := k.reportOf(primary)
+	r, _ := k.peers.Snapshot().Report(primary)
 	return r.CheckTimeout
 }
 
 // choose observes the cluster for plan.Chooser, and carries out its choice unless the timeout is pinned.
 func (k *Timekeeper) choose() error {
-	if k.dir.waits() != "" {
+	if k.dir.Waits() != "" {
 		return nil
 	}
 	own, status := k.times.Load(), k.driver.Status()
 	latest, revision := k.latest(own)
 	s := plan.Situation{Measurements: k.measurements(), Now: time.Now(), Epoch: status.Epoch,
-		Timeout: latest.CheckTimeout, Own: own.settings.CheckTimeout, Trailing: k.reports.trailing(),
-		Arriving: k.arriving(append(k.listed(), k.cfg.Local)), Heirs: k.reports.lastHeirs()}
+		Timeout: latest.CheckTimeout, Own: own.settings.CheckTimeout, Trailing: k.peers.Snapshot().Trailing(),
+		Arriving: k.arriving(append(k.cluster.Listed(), k.local)), Heirs: k.reports.table().Heirs()}
 	leader, _ := k.raft.Leader()
-	if leader == status.Primary && (leader != k.cfg.Local || status.Role == protocol.RolePrimary) {
+	if leader == status.Primary && (leader != k.local || status.Role == protocol.RolePrimary) {
 		s.Primary = leader
 	}
 	k.gauge(s, leader)
-	choice, before := k.chooser.Next(s), k.choice.load()
-	k.choice.store(choice)
+	choice, before := k.chooser.Next(s), k.choice.Load()
+	k.choice.Store(choice)
 	if warning := k.Warning(); warning != "" && before.Short.Cause == "" && before.SlowDisk == protocol.NoNode {
-		k.cfg.Logger.Warn(warning)
+		k.log.Warn(warning)
 	}
 	if choice.Do == "" || !latest.Automatic {
 		return nil
@@ -134,7 +110,7 @@ func (k *Timekeeper) choose() error {
 			if k.times.Load() != own { // such as by an operator's reset
 				return nil
 			}
-			_, err := k.useTiming(&AdoptedTiming{Timing: wanted, Revision: max(revision, own.revision), Reset: true})
+			_, err := k.useTiming(&directory.AdoptedTiming{Timing: wanted, Revision: max(revision, own.revision), Reset: true})
 			return err
 		})
 	}
@@ -155,21 +131,21 @@ func (k *Timekeeper) gauge(s plan.Situation, leader protocol.NodeID) {
 		k.chooser.Beat(s, id, late)
 	}
 	// The first primary creates its database, which says nothing about the disk at work.
-	if took := k.disk.takeSlowest(); k.state().Established() != 0 || leader == protocol.NoNode {
+	if took := k.disk.TakeSlowest(); k.cluster.State().Established() != 0 || leader == protocol.NoNode {
 		k.chooser.Wrote(s, took)
 	}
 	strain := k.chooser.Strain(s.Now, s.Measurements)
 	if strain.Disk > plan.Shortest/(2*plan.WritesPerTimeout) { // among many writes, a rare slow one does not count
 		strain.Disk = min(strain.Disk, k.disk.P99())
 	}
-	strain.Stall = s.Stall(k.reports.roster.waits())
-	k.strain.store(strain)
-	s.Strains[k.cfg.Local] = strain
+	strain.Stall = s.Stall(k.peers.Snapshot().Waits())
+	k.strain.Store(strain)
+	s.Strains[k.local] = strain
 }
 
 // Warning returns a warning if the timeout is too short, and the cluster cannot raise it. Otherwise it returns "".
 func (k *Timekeeper) Warning() string {
-	choice, latest := k.choice.load(), k.Latest()
+	choice, latest := k.choice.Load(), k.Latest()
 	need := choice.Short
 	begin := fmt.Sprintf("the health check timeout of %v is too short, because %v: ", latest.CheckTimeout, need)
 	switch raised := need.From(latest.CheckTimeout); {
@@ -204,7 +180,7 @@ func (k *Timekeeper) admits(id protocol.NodeID) error {
 		return nil
 	}
 	m, own := k.measurements(), k.Settings().CheckTimeout
-	if _, measured := m.Distances.Between(k.cfg.Local, id); !measured {
+	if _, measured := m.Distances.Between(k.local, id); !measured {
 		return fmt.Errorf("the round trip to node %s is not measured yet", id)
 	}
 	need, timeout := m.Trips(), latest.CheckTimeout
@@ -216,21 +192,22 @@ func (k *Timekeeper) admits(id protocol.NodeID) error {
 
 // founding returns the first timing of a new cluster, and whether that is known yet. It is nil if the settings of this
 // node pin it. rounds is how often all founders have answered.
-func (k *Timekeeper) founding(others map[protocol.NodeID]introduction, rounds int) (_ *AdoptedTiming, known bool) {
+func (k *Timekeeper) founding(others map[protocol.NodeID]peers.Introduction, rounds int) (
+	_ *directory.AdoptedTiming, known bool) {
 	if !k.cfg.Automatic {
 		return nil, true
 	}
-	m := plan.Measurements{Local: k.cfg.Local, Strains: map[protocol.NodeID]plan.Strain{},
-		Distances: k.reports.Distances()}
-	var begun *AdoptedTiming // of a founder that has begun
+	m := plan.Measurements{Local: k.local, Strains: map[protocol.NodeID]plan.Strain{},
+		Distances: k.peers.Distances()}
+	var begun *directory.AdoptedTiming // of a founder that has begun
 	for i := range k.cfg.Nodes {
 		id := protocol.NodeID(i + 1)
 		m.Voters, m.Strains[id] = append(m.Voters, id), plan.Strain{}
 		if t := others[id].Timing; t != nil && t.Automatic {
-			begun = &AdoptedTiming{Timing: k.chosen(plan.Need{Timeout: t.CheckTimeout}.Step(), t.Reason)}
+			begun = &directory.AdoptedTiming{Timing: k.chosen(plan.Need{Timeout: t.CheckTimeout}.Step(), t.Reason)}
 		}
 	}
 	need, known := m.Founding(rounds)
 	timeout := need.From(plan.Shortest)
-	return cmp.Or(begun, &AdoptedTiming{Timing: k.chosen(timeout, need.Reason(timeout))}), known || begun != nil
+	return cmp.Or(begun, &directory.AdoptedTiming{Timing: k.chosen(timeout, need.Reason(timeout))}), known || begun != nil
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
@@ -13,9 +14,9 @@ import (
 // The first node of a cluster that has grown may lose its disk, and start with its first settings while the others
 // are down. It then founds a second cluster, and acknowledges writes that its real cluster never gets.
 func (t *membership) watchClaims() {
-	for len(t.dir.own().Founders) == 1 && pause(t.life, pace.Retry.First) {
-		if err := t.checkClaim(); err != nil && t.dir.waits() == "" {
-			t.leave(err)
+	for len(t.dir.Own().Founders) == 1 && upkeep.Pause(t.life, pace.Retry.First) {
+		if err := t.checkClaim(); err != nil && t.dir.Waits() == "" {
+			t.exit.leave(err)
 			return
 		}
 	}
@@ -25,13 +26,13 @@ func (t *membership) watchClaims() {
 // one. A cluster that an operator has added nodes to is no mistake.
 func (t *membership) checkClaim() error {
 	other := t.cfg.Port.Claimant()
-	if other == "" || len(t.raft.Addresses()) > 1 || len(t.state().MemberChanges()) > 0 {
+	if other == "" || len(t.raft.Addresses()) > 1 || len(t.cluster.State().MemberChanges()) > 0 {
 		return nil
 	}
 	return fmt.Errorf("node %s has founded a cluster alone, but cluster %s counts it as a member. If the node has lost "+
 		"its disk, save the writes that it has acknowledged since, start it with empty directories, and run `aiondb-ha "+
 		"node replace %s` on another node. If the other cluster is obsolete, stop its nodes and restart this one",
-		t.cfg.Local, other, t.cfg.Local)
+		t.local, other, t.local)
 }
 
 // alone reports whether no cluster calls this node, which has no state and lists no other. It may be the first
@@ -41,7 +42,7 @@ func (t *membership) alone(ctx context.Context) (bool, error) {
 		if time.Now().After(end) {
 			return true, nil
 		}
-		if !pause(ctx, pace.Retry.First) {
+		if !upkeep.Pause(ctx, pace.Retry.First) {
 			return false, context.Cause(ctx)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
 )
 
 // Propose commits a command to the replicated state and returns what it changed. It may
@@ -20,7 +21,7 @@ func (n *Node) Propose(ctx context.Context, c command.Command) (fsm.Result, erro
 			return fsm.Result{}, err
 		}
 	}
-	return n.proposer.propose(ctx, c, nil)
+	return n.proposer.Propose(ctx, c, nil)
 }
 
 // ProposeIf is Propose for a write that takes place only if the key has that revision;
@@ -31,7 +32,7 @@ func (n *Node) ProposeIf(ctx context.Context, write command.KvWrite, revision ui
 	if err := refuseReserved(write); err != nil {
 		return fsm.Result{}, err
 	}
-	return n.proposer.propose(ctx, write, &revision)
+	return n.proposer.Propose(ctx, write, &revision)
 }
 
 // Submit is Propose, or ProposeIf if revision is not nil, in two steps: the second waits for the outcome, and must
@@ -39,9 +40,9 @@ func (n *Node) ProposeIf(ctx context.Context, write command.KvWrite, revision ui
 // stored together.
 func (n *Node) Submit(ctx context.Context, write command.KvWrite, revision *uint64) func() (fsm.Result, error) {
 	if err := refuseReserved(write); err != nil {
-		return settled(fsm.Result{}, err)
+		return route.Settled(fsm.Result{}, err)
 	}
-	wait, begun := n.proposer.submit(ctx, write, revision)
+	wait, begun := n.proposer.Submit(ctx, write, revision)
 	if begun {
 		return wait
 	}
@@ -49,7 +50,7 @@ func (n *Node) Submit(ctx context.Context, write command.KvWrite, revision *uint
 }
 
 // begin runs f in a goroutine, and returns a function that waits for its result.
-func begin(f outcome) outcome {
+func begin(f route.Outcome) route.Outcome {
 	var result fsm.Result
 	var err error
 	var done sync.WaitGroup
@@ -68,25 +69,25 @@ func refuseReserved(write command.KvWrite) error {
 
 // CommitRule commits a write of a reserved key; see proposer.commitRule.
 func (n *Node) CommitRule(ctx context.Context, c command.KvWrite, err error) error {
-	return n.proposer.commitRule(ctx, c, err)
+	return n.proposer.CommitRule(ctx, c, err)
 }
 
 // Mark returns the origin of a rule that this node sets now, for the given reason.
-func (n *Node) Mark(reason string) fsm.Mark { return n.env.mark(reason) }
+func (n *Node) Mark(reason string) fsm.Mark { return n.cluster.Mark(reason) }
 
 // Read calls read with the replicated state and returns how fresh it was. ha.Node.Read
 // has the whole contract.
 func (n *Node) Read(ctx context.Context, c fsm.Consistency, read func(*fsm.State)) (fsm.Freshness, error) {
 	if c == fsm.Stale {
 		at, known := n.Consensus.CurrentAt() // before the state is read, which may then be newer
-		s := n.env.state()
+		s := n.cluster.State()
 		f := fsm.Freshness{Index: s.Revision(), Stale: true, AgeMS: -1}
 		if read(s); known {
-			f.AgeMS = (n.env.cfg.Clock() - at).Milliseconds() + 1 // rounded up
+			f.AgeMS = (n.cfg.Clock() - at).Milliseconds() + 1 // rounded up
 		}
 		return f, nil
 	}
-	s, err := n.env.leader.latest(ctx)
+	s, err := n.leader.Latest(ctx)
 	if err != nil {
 		return fsm.Freshness{}, err
 	}

@@ -11,6 +11,9 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/core/disk"
+	"github.com/aiondb/aiondb-ha/internal/core/ledger"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -33,8 +36,8 @@ type Config struct {
 
 	Identity     Identity // of the state directory, as last saved; NewIdentity() for a new one
 	SaveIdentity func(Identity) error
-	Memo         Memo // as last saved; zero if there is none
-	SaveMemo     func(Memo) error
+	Memo         ledger.Memo // as last saved; zero if there is none
+	SaveMemo     func(ledger.Memo) error
 	Port         Port
 	// KeepState stores a backup of the replicated state outside of the state directory, durably, and returns where.
 	KeepState func(write func(io.Writer) error) (string, error)
@@ -44,10 +47,10 @@ type Config struct {
 	ProbeDisk func() error // writes a few bytes to the disk of Log and syncs it
 	CheckRoom func() error // returns an error if that disk is full
 	// DiskUse measures the state directory. nil: the log is shortened only as Timing says.
-	DiskUse func() (DiskUse, error)
+	DiskUse func() (disk.Use, error)
 	Floor   *fencing.Floor // see PrepareFloor
 	// Fitness returns what the caller knows about the node's files and credentials. It must not block.
-	Fitness func() Fitness
+	Fitness func() peers.Fitness
 
 	Wire     consensus.Inner   // carries Raft's messages
 	Peers    failover.Peers    // carries all other messages

@@ -7,6 +7,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/ledger"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -15,12 +25,21 @@ import (
 // Custodian judges by package custody whether the disks of the nodes count, and commits the identities that it needs
 // for that. It is safe for concurrent use.
 type Custodian struct {
-	*env
-	ledger    *ledger
-	roster    *Roster
-	proposer  *proposer
-	inspector *inspector
+	local     protocol.NodeID
+	log       hclog.Logger
+	life      upkeep.Life
+	raft      *consensus.Consensus
+	driver    *failover.Driver
+	dir       *directory.Directory
+	cluster   *metadata.Cluster
+	calls     *peers.Caller
+	peers     *peers.Tracker
+	health    *peers.Health
+	ledger    *ledger.Ledger
+	proposer  *route.Proposer
+	exit      *exit
 	orders    *Orders
+	inspector *inspector
 
 	lacksLog atomic.Bool // the trouble is a part of Raft's log, which any leader would send
 	// lacksSince is when that trouble began. A node that has just started has it until it hears of the leader.
@@ -30,35 +49,35 @@ type Custodian struct {
 // judge notes what is wrong with this node's copy. A state that lags lacks the forks that explain a position.
 func (c *Custodian) judge() {
 	leader, term := c.raft.Leader()
-	_, applied := c.state().Applied()
-	f, own, unread := c.ledger.facts(allEpochs)
+	_, applied := c.cluster.State().Applied()
+	f, own, unread := c.ledger.Facts(metadata.AllEpochs)
 	f.Others = c.inspector.otherCopies()
 	found := func(code string, err error) findings.Finding {
 		if err == nil {
 			return findings.Finding{}
 		}
-		return findings.New(code, c.cfg.Local, err.Error())
+		return findings.New(code, c.local, err.Error())
 	}
 	var now findings.Finding
 	var lacksLog bool
 	switch last := c.raft.Raft().LastIndex(); {
-	case leader == protocol.NoNode && last < c.ledger.committed():
+	case leader == protocol.NoNode && last < c.ledger.Committed():
 		now, lacksLog = c.missingEntries(last), true
 	case applied != term && leader != protocol.NoNode:
 		return
 	case applied != term:
 	case unread != nil:
-		now = found(findings.ForeignData, f.Kept(c.cfg.Local, own))
+		now = found(findings.ForeignData, f.Kept(c.local, own))
 	default:
-		now = cmp.Or(found(findings.ForeignData, f.Kept(c.cfg.Local, own)),
-			found(findings.DataMissing, f.Lacks(c.cfg.Local, own)))
+		now = cmp.Or(found(findings.ForeignData, f.Kept(c.local, own)),
+			found(findings.DataMissing, f.Lacks(c.local, own)))
 	}
 	now = cmp.Or(now, found(findings.CannotBePrimary, c.inspector.refusal(protocol.Epoch(term))))
 	c.lacksLog.Store(lacksLog)
-	before := c.ledger.noteTrouble(now)
+	before := c.ledger.NoteTrouble(now)
 	worse := before.Severity == protocol.SeverityInfo && now.Severity != protocol.SeverityInfo
 	if now.Text != "" && (before.Text == "" || worse) {
-		c.cfg.Logger.Warn(now.Text)
+		c.log.Warn(now.Text)
 	}
 }
 
@@ -70,9 +89,9 @@ func (c *Custodian) missingEntries(last uint64) findings.Finding {
 	if !c.lacksLog.Load() {
 		c.lacksSince.Store(new(time.Now()))
 	}
-	f := findings.New(findings.DataMissing, c.cfg.Local, fmt.Sprintf("node %s lacks committed entries of Raft's log, and "+
-		"cannot lead: it has %d of %d. ", c.cfg.Local, last, c.ledger.committed()))
-	if time.Since(*c.lacksSince.Load()) < c.distance().Extend(pace.Patience) {
+	f := findings.New(findings.DataMissing, c.local, fmt.Sprintf("node %s lacks committed entries of Raft's log, and "+
+		"cannot lead: it has %d of %d. ", c.local, last, c.ledger.Committed()))
+	if time.Since(*c.lacksSince.Load()) < c.calls.Distance().Extend(pace.Patience) {
 		f.Severity, f.Text = protocol.SeverityInfo, f.Text+awaitLeader
 	} else {
 		f.Text += "Start the other nodes; if they are lost, see `aiondb-ha help recover`"
@@ -88,16 +107,17 @@ func (c *Custodian) finding(id protocol.NodeID) (none findings.Finding) {
 	if c.driver.Status().Primary == id {
 		return none // the last judgement may be older than the promotion
 	}
-	if id == c.cfg.Local && c.lacksLog.Load() {
+	if id == c.local && c.lacksLog.Load() {
 		if leader, _ := c.raft.Leader(); leader == id {
 			return none // a leader has all committed entries, so the judgement is older than its election
 		}
 	}
-	switch other := c.roster.last(id); {
-	case id == c.cfg.Local:
-		return c.ledger.ownTrouble()
-	case c.roster.stranger(id):
-		return findings.New(findings.OtherCluster, id, c.roster.describeStranger(id))
+	known := c.peers.Snapshot().Of(id)
+	switch other := known.Introduction; {
+	case id == c.local:
+		return c.ledger.OwnTrouble()
+	case known.OtherCluster != "":
+		return peers.Stranger(id, known.OtherCluster, c.dir.Own().ClusterID())
 	case other.Custody == nil || other.Custody.Trouble == "":
 		return none
 	case other.Custody.Finding == none:
@@ -109,15 +129,15 @@ func (c *Custodian) finding(id protocol.NodeID) (none findings.Finding) {
 
 // HasAnotherDatabase reports at once what Trouble reports only after the next round of introductions.
 func (c *Custodian) HasAnotherDatabase() bool {
-	f, own, _ := c.ledger.facts(allEpochs)
+	f, own, _ := c.ledger.Facts(metadata.AllEpochs)
 	return f.Another(own)
 }
 
 // Troubles returns the troubles of all members that run.
 func (c *Custodian) Troubles() (all []findings.Finding) {
 	reachable := c.health.Reachable()
-	for _, id := range c.listed() {
-		if f := c.finding(id); f.Text != "" && (slices.Contains(reachable, id) || c.roster.stranger(id)) {
+	for _, id := range c.cluster.Listed() {
+		if f := c.finding(id); f.Text != "" && (slices.Contains(reachable, id) || f.Code == findings.OtherCluster) {
 			all = append(all, f)
 		}
 	}
@@ -127,10 +147,11 @@ func (c *Custodian) Troubles() (all []findings.Finding) {
 // keep does what is due after each round of introductions.
 func (c *Custodian) keep() {
 	for c.life.Err() == nil {
-		if c.tick(dismissalInterval) && c.dir.waits() == "" {
+		if c.life.Tick(peers.Interval) && c.dir.Waits() == "" {
 			c.judge()
-			c.delayed("the upkeep of identities", cmp.Or(c.settleCluster(), c.inspector.commitDatabase(), c.orders.discard()))
+			c.life.Delayed("the upkeep of identities",
+				cmp.Or(c.settleCluster(), c.inspector.commitDatabase(), c.orders.discard()))
 		}
-		c.delayed("storing how far this node has come", c.ledger.save(func(*Memo) {})) // also at the end
+		c.life.Delayed("storing how far this node has come", c.ledger.Save(func(*ledger.Memo) {})) // also at the end
 	}
 }

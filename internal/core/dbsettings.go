@@ -7,18 +7,22 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 // DatabaseSettings connects a failover.Configurable database to its part of the replicated settings.
 type DatabaseSettings struct {
-	*env
+	fsm    *fsm.FSM
+	leader *route.Router
+
 	db failover.Configurable // nil: the database takes no settings
 }
 
 // read returns the current settings, and the index that they are from.
 func (d DatabaseSettings) read(ctx context.Context) (all map[string]string, index uint64, _ error) {
-	s, err := d.leader.latest(ctx)
+	s, err := d.leader.Latest(ctx)
 	if err != nil {
 		return nil, 0, err
 	}
@@ -73,7 +77,7 @@ func (d DatabaseSettings) Run(ctx context.Context) {
 			_, err = watcher.Next(ctx)
 		}
 		if err != nil {
-			pause(ctx, pace.RetryUrgent.Most)
+			upkeep.Pause(ctx, pace.RetryUrgent.Most)
 		}
 	}
 }

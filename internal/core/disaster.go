@@ -11,9 +11,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/ledger"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/remains"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -29,14 +38,23 @@ import (
 //
 // After an interruption, the pledges hold until the operator repeats the order.
 type Recoverer struct {
-	*env
-	ledger   *ledger
-	roster   *Roster
-	proposer *proposer
+	local    protocol.NodeID
+	cfg      *Config
+	log      hclog.Logger
+	life     upkeep.Life
+	database failover.Database
+	raft     *consensus.Consensus
+	driver   *failover.Driver
+	dir      *directory.Directory
+	cluster  *metadata.Cluster
+	calls    *peers.Caller
+	peers    *peers.Tracker
+	ledger   *ledger.Ledger
+	proposer *route.Proposer
 	upgrades *Upgrades
 
-	pledging sync.Mutex    // held while the pledge changes, and while the author relies on it
-	fault    shared[error] // why the last pledge is not stored
+	pledging sync.Mutex           // held while the pledge changes, and while the author relies on it
+	fault    upkeep.Shared[error] // why the last pledge is not stored
 }
 
 // RecoveryOrder is an operator's order to go on with the nodes that run.
@@ -68,13 +86,13 @@ type recoveryStep struct {
 
 // Recover plans a recovery, and carries it out if the order confirms it. It returns when the author has the new state.
 func (r *Recoverer) Recover(ctx context.Context, o RecoveryOrder) (Recovered, error) {
-	ctx, cancel := context.WithTimeout(ctx, MaxRequestTimeout)
+	ctx, cancel := context.WithTimeout(ctx, route.MaxRequestTimeout)
 	defer cancel()
-	if why := r.dir.waits(); why != "" {
-		return Recovered{}, refuse("this node takes no part in the cluster, so ask another one: %s", why)
+	if why := r.dir.Waits(); why != "" {
+		return Recovered{}, route.Refuse("this node takes no part in the cluster, so ask another one: %s", why)
 	}
 	if len(o.Mark.Reason) > fsm.MaxReasonLen {
-		return Recovered{}, refuse("the reason has %d bytes, at most %d are possible: shorten it", len(o.Mark.Reason),
+		return Recovered{}, route.Refuse("the reason has %d bytes, at most %d are possible: shorten it", len(o.Mark.Reason),
 			fsm.MaxReasonLen)
 	}
 	nodes, err := r.survey(ctx, r.running(ctx))
@@ -82,18 +100,18 @@ func (r *Recoverer) Recover(ctx context.Context, o RecoveryOrder) (Recovered, er
 	case err != nil:
 		return Recovered{}, err
 	case author == protocol.NoNode:
-		return Recovered{}, refuse("only witnesses run, which have no data: start a node that has")
-	case author == r.cfg.Local:
+		return Recovered{}, route.Refuse("only witnesses run, which have no data: start a node that has")
+	case author == r.local:
 		return r.author(ctx, o, nodes)
 	default:
-		return askStep[Recovered](ctx, r.cfg.Peers, author, recoveryStep{Order: &o, Running: slices.Sorted(maps.Keys(nodes))})
+		return askStep[Recovered](ctx, r.calls, author, recoveryStep{Order: &o, Running: slices.Sorted(maps.Keys(nodes))})
 	}
 }
 
 // running returns the other nodes that run in this cluster, and that no recovery has left behind.
 func (r *Recoverer) running(ctx context.Context) (running []protocol.NodeID) {
-	for id, other := range r.roster.introduce(ctx, 2*r.distance().Answer()) {
-		if other.Joined && other.Dismissed == nil && !r.dir.own().side().Supersedes(other.side()) ||
+	for id, other := range r.peers.AskAll(ctx, 2*r.calls.Distance().Answer()) {
+		if other.Joined && other.Dismissed == nil && !r.dir.Own().Side().Supersedes(other.Side()) ||
 			other.Pledged.Epoch != 0 {
 			running = append(running, id)
 		}
@@ -104,19 +122,19 @@ func (r *Recoverer) running(ctx context.Context) (running []protocol.NodeID) {
 // survey returns what some nodes have, and this one.
 func (r *Recoverer) survey(ctx context.Context, running []protocol.NodeID) (
 	map[protocol.NodeID]custody.Remnant, error) {
-	nodes, failed := askAll(r.cfg.Local, running, func(id protocol.NodeID) (custody.Remnant, error) {
-		ctx, cancel := context.WithTimeout(ctx, r.distance(id).Work())
+	nodes, failed := peers.AskEach(r.local, running, func(id protocol.NodeID) (custody.Remnant, error) {
+		ctx, cancel := context.WithTimeout(ctx, r.calls.Distance(id).Work())
 		defer cancel()
-		return askStep[custody.Remnant](ctx, r.cfg.Peers, id, recoveryStep{})
+		return askStep[custody.Remnant](ctx, r.calls, id, recoveryStep{})
 	})
 	for _, id := range slices.Sorted(maps.Keys(failed)) {
-		if !r.roster.removed(id) { // it may be about to return
-			return nil, refuse("node %s runs, and takes no part in a recovery (%s): upgrade it if its version is older, or "+
-				"stop it to go on without it", id, failed[id])
+		if !r.peers.Removed(id) { // it may be about to return
+			return nil, route.Refuse("node %s runs, and takes no part in a recovery (%s): upgrade it if its version is "+
+				"older, or stop it to go on without it", id, failed[id])
 		}
 	}
 	own, err := r.look(ctx)
-	nodes[r.cfg.Local] = own
+	nodes[r.local] = own
 	return nodes, err
 }
 
@@ -124,31 +142,31 @@ func (r *Recoverer) survey(ctx context.Context, running []protocol.NodeID) (
 func (r *Recoverer) look(ctx context.Context) (custody.Remnant, error) {
 	ctx, cancel := context.WithTimeout(ctx, pace.PatienceShort)
 	defer cancel()
-	_, _ = r.ledger.readPosition(ctx) // remnant has the result
+	_, _ = r.ledger.ReadPosition(ctx) // remnant has the result
 	return r.remnant()
 }
 
 // plan returns the plan for some nodes, with the whole log of this one.
-func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, Survey, error) {
+func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, remains.Survey, error) {
 	s, err := r.remains().Survey()
 	if err != nil {
-		return Recovered{}, s, refuse("%s", err)
+		return Recovered{}, s, route.Refuse("%s", err)
 	}
-	d := custody.Disaster{Facts: committedFacts(s.state, allEpochs, time.Now()), Author: r.cfg.Local,
-		Members: slices.Sorted(maps.Keys(s.members())), Voters: s.Voters, Nodes: nodes, MaxVoters: MaxVoters}
-	done := Recovered{Author: r.cfg.Local, Nodes: nodes}
+	d := custody.Disaster{Facts: metadata.Facts(s.State, metadata.AllEpochs, time.Now()), Author: r.local,
+		Members: slices.Sorted(maps.Keys(s.Members())), Voters: s.Voters, Nodes: nodes, MaxVoters: MaxVoters}
+	done := Recovered{Author: r.local, Nodes: nodes}
 	done.Plan, err = d.Plan()
-	if former := s.formerDatabase(); errors.Is(err, custody.ErrNoDatabase) && former != nil {
-		d.Database, s.former = former, true // far replicas get a new version last
+	if former := s.FormerDatabase(); errors.Is(err, custody.ErrNoDatabase) && former != nil {
+		d.Database, s.Former = former, true // far replicas get a new version last
 		done.Plan, err = d.Plan()
 	}
 	if err != nil {
-		return done, s, refuse("%s", err)
+		return done, s, route.Refuse("%s", err)
 	}
-	if o, undone := lastUpgrade(s.state).AfterRecovery(s.former); undone {
+	if o, undone := metadata.LastUpgrade(s.State).AfterRecovery(s.Former); undone {
 		done.Undone = o.Version
 	}
-	known, _, _ := r.ledger.facts(allEpochs)
+	known, _, _ := r.ledger.Facts(metadata.AllEpochs)
 	for _, id := range done.Lost {
 		done.Seen = custody.Later(done.Seen, known.Confirmed[id])
 	}
@@ -160,26 +178,26 @@ func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, 
 // author plans a recovery, and takes its steps if the order confirms it.
 func (r *Recoverer) author(ctx context.Context, o RecoveryOrder, nodes map[protocol.NodeID]custody.Remnant) (
 	Recovered, error) {
-	if custody.Author(nodes) != r.cfg.Local {
-		return Recovered{}, refuse("the logs of the nodes still grow, so there may be a leader: see `aiondb-ha status`")
+	if custody.Author(nodes) != r.local {
+		return Recovered{}, route.Refuse("the logs of the nodes still grow, so there may be a leader: see `aiondb-ha status`")
 	}
 	planned, _, err := r.plan(nodes)
 	if err != nil || !o.Confirm {
 		return planned, err
 	}
 	if err := cmp.Or(planned.Confirmed(o.Lost, o.Alone), ctx.Err()); err != nil {
-		return planned, refuse("%s", err)
+		return planned, route.Refuse("%s", err)
 	}
-	r.cfg.Logger.Warn("beginning a recovery on an operator's order", "remaining", planned.Remaining(),
+	r.log.Warn("beginning a recovery on an operator's order", "remaining", planned.Remaining(),
 		"lost", planned.Lost,
 		"by", o.Mark.By, "reason", o.Mark.Reason)
 	pledged := map[protocol.NodeID]custody.Remnant{}
 	for _, id := range planned.Remaining() { // in one order, so that of two recoveries at once one gets all nodes
-		ctx, cancel := context.WithTimeout(r.life, 2*r.distance(id).Work()) // a client that has gone interrupts nothing
-		if step := (recoveryStep{Pledge: &planned.Pledge, Seen: nodes[id]}); id == r.cfg.Local {
+		ctx, cancel := context.WithTimeout(r.life, 2*r.calls.Distance(id).Work()) // a client that has gone interrupts nothing
+		if step := (recoveryStep{Pledge: &planned.Pledge, Seen: nodes[id]}); id == r.local {
 			pledged[id], err = r.take(ctx, step)
 		} else {
-			pledged[id], err = askStep[custody.Remnant](ctx, r.cfg.Peers, id, step)
+			pledged[id], err = askStep[custody.Remnant](ctx, r.calls, id, step)
 		}
 		if cancel(); err != nil {
 			return planned, interrupted(fmt.Errorf("node %s: %w", id, err))
@@ -189,15 +207,15 @@ func (r *Recoverer) author(ctx context.Context, o RecoveryOrder, nodes map[proto
 	if err != nil {
 		return done, interrupted(err)
 	}
-	r.cfg.Logger.Warn("recovered the cluster", "voters", done.Voters, "lost", done.Lost,
-		"writes_may_be_missing_after", done.Position, "raft_term", pledged[r.cfg.Local].LogTerm,
-		"raft_index", pledged[r.cfg.Local].Index)
+	r.log.Warn("recovered the cluster", "voters", done.Voters, "lost", done.Lost,
+		"writes_may_be_missing_after", done.Position, "raft_term", pledged[r.local].LogTerm,
+		"raft_index", pledged[r.local].Index)
 	return done, nil
 }
 
 func interrupted(cause error) error {
-	return refuse("the recovery was interrupted, and no data has changed. Some nodes may have left the old cluster, so "+
-		"repeat the command: %s", cause)
+	return route.Refuse("the recovery was interrupted, and no data has changed. Some nodes may have left the old "+
+		"cluster, so repeat the command: %s", cause)
 }
 
 // take pledges this node to a recovery that keeps it, and returns what it has from then on.
@@ -211,13 +229,13 @@ func (r *Recoverer) take(ctx context.Context, step recoveryStep) (custody.Remnan
 	}
 	unfenced := r.withdraw(ctx, p)
 	err = r.storePledge(p)
-	if r.fault.store(err); err != nil {
+	if r.fault.Store(err); err != nil {
 		return now, err
 	}
 	if err := r.upgrades.halt(ctx); err != nil {
 		return now, err
 	}
-	for unfenced != nil && pause(ctx, pace.Retry.First) {
+	for unfenced != nil && upkeep.Pause(ctx, pace.Retry.First) {
 		unfenced = r.driver.Promise(ctx, p.Epoch)
 	}
 	if unfenced != nil {
@@ -231,51 +249,37 @@ func (r *Recoverer) found(p custody.Pledge, nodes map[protocol.NodeID]custody.Re
 	Recovered, error) {
 	r.pledging.Lock()
 	defer r.pledging.Unlock()
-	if r.dir.pledge() != p || custody.Author(nodes) != r.cfg.Local {
+	if r.dir.Pledge() != p || custody.Author(nodes) != r.local {
 		return Recovered{}, errors.New("another recovery has begun meanwhile, or the log of another node has grown")
 	}
 	done, s, err := r.plan(nodes)
 	if done.Pledge = p; err != nil {
 		return done, err
 	}
-	recovery := custody.Recovery{Node: r.cfg.Local, At: mark.At, Epoch: p.Epoch, Index: p.Index, From: done.Position}.
-		After(s.side.Recovery)
-	next, err := s.refound(recovery, fsm.Permit{NodeID: done.Best, Position: done.Position, Mark: mark},
-		s.changesFor(done, mark))
+	recovery := custody.Recovery{Node: r.local, At: mark.At, Epoch: p.Epoch, Index: p.Index, From: done.Position}.
+		After(s.Side.Recovery)
+	next, err := s.Refound(recovery, fsm.Permit{NodeID: done.Best, Position: done.Position, Mark: mark},
+		changesFor(s, done, mark))
 	if err != nil {
 		return done, err
 	}
 	ctx, cancel := context.WithTimeout(r.life, pace.PatienceLong)
 	defer cancel()
-	if err := r.raft.Replace(ctx, next.index, uint64(p.Epoch), next.members, next.state.WriteSnapshot); err != nil {
+	if err := r.raft.Replace(ctx, next.Index, uint64(p.Epoch), next.Members, next.State.WriteSnapshot); err != nil {
 		return done, err
 	}
 	// After a fault the Custodian stores it, because the state has it.
-	r.delayed("storing the recovery", r.dir.amend(func(i *Identity) { i.recovered(recovery) }))
+	r.life.Delayed("storing the recovery", r.dir.Amend(func(i *Identity) { i.Recovered(recovery) }))
 	return done, nil
 }
 
-// members returns the HA addresses of the nodes that are members, or are about to be.
-func (s Survey) members() map[protocol.NodeID]string {
-	all := map[protocol.NodeID]string{}
-	for _, c := range s.state.MemberChanges() {
-		if c.Identity != "" {
-			all[c.NodeID] = c.Address
-		}
-	}
-	for _, server := range s.servers {
-		all[consensus.ParseServerID(server.ID)] = string(server.Address)
-	}
-	return all
-}
-
 // changesFor returns the change of each member in a recovery.
-func (s Survey) changesFor(done Recovered, mark fsm.Mark) (all []fsm.MemberChange) {
+func changesFor(s remains.Survey, done Recovered, mark fsm.Mark) (all []fsm.MemberChange) {
 	for _, id := range done.Remaining() {
 		all = append(all, fsm.MemberChange{NodeID: id, Identity: done.Nodes[id].Identity, Address: done.Nodes[id].Address,
 			Removed: true, Replica: !slices.Contains(done.Voters, id), Mark: mark})
 	}
-	addresses, earlier := s.members(), s.state.MemberChanges()
+	addresses, earlier := s.Members(), s.State.MemberChanges()
 	for _, id := range done.Lost {
 		c := fsm.MemberChange{NodeID: id, Address: addresses[id], Removed: true, Replica: true, Lost: done.Pledge.Epoch,
 			Mark: mark}
@@ -288,21 +292,21 @@ func (s Survey) changesFor(done Recovered, mark fsm.Mark) (all []fsm.MemberChang
 }
 
 // askStep asks another node to take a step.
-func askStep[T any](ctx context.Context, peers failover.Peers, id protocol.NodeID, step recoveryStep) (
+func askStep[T any](ctx context.Context, nodes failover.Peers, id protocol.NodeID, step recoveryStep) (
 	answer T, _ error) {
 	payload, err := json.Marshal(step)
 	if err != nil {
 		return answer, err
 	}
-	message, err := peers.Call(ctx, id,
-		timed(ctx, protocol.ForwardRequest{Kind: protocol.ForwardRecover, Payload: payload}))
+	message, err := nodes.Call(ctx, id,
+		peers.Timed(ctx, protocol.ForwardRequest{Kind: protocol.ForwardRecover, Payload: payload}))
 	switch reply, is := message.(protocol.ForwardReply); {
 	case err != nil && step.Order != nil && step.Order.Confirm:
 		return answer, fmt.Errorf("%w: node %s has the order, and does not answer: %w", failover.ErrOutcomeUnknown, id, err)
 	case err != nil:
-		return answer, refuseSilent(ctx, "node %s does not answer: %s", id, err)
+		return answer, route.RefuseSilent(ctx, "node %s does not answer: %s", id, err)
 	case !is || reply.Status != protocol.ForwardOK:
-		return answer, refuse("%s", cmp.Or(string(reply.Payload), "it refuses"))
+		return answer, route.Refuse("%s", cmp.Or(string(reply.Payload), "it refuses"))
 	default:
 		err = json.Unmarshal(reply.Payload, &answer)
 		return answer, err

@@ -5,7 +5,12 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -16,28 +21,27 @@ var (
 	ErrRemoved  = errors.New("this node was removed from the cluster")
 )
 
-// dismissalInterval is how often a node asks the others whether it is still a member, and how far they are.
-const dismissalInterval = pace.PollSlow / 2
-
 // checkDirectory returns an error if this directory must not be used any more: its node was
 // removed (ErrRemoved), another one has taken its place (ErrReplaced), or it is an old copy
 // (ErrOldCopy). Other running nodes know that, and the first two are also stored in the identity.
 func (t *membership) checkDirectory(stores consensus.Stores) error {
 	// This delays the start only if another node accepts connections and does not answer yet.
-	others := t.roster.introduce(t.life, t.distance().Extend(pace.Near.Echo()*3/2))
+	others := t.peers.AskAll(t.life, t.calls.Distance().Extend(pace.Near.Echo()*3/2))
 	dismissed := t.dismissed(others)
 	if dismissed != nil {
 		t.rememberDismissal()
 	}
-	if err := t.roster.checkCluster(); err != nil {
-		return err
+	if foreign, nodes := t.peers.Outnumbered(); foreign != "" {
+		return fmt.Errorf("%w, %s, and nodes %s belong to %s. Use the right directory, or move this one and its database "+
+			"away and run `aiondb-ha node replace %s` on another node", ErrOtherCluster, t.dir.Own().ClusterID(),
+			protocol.ListNodes(nodes), foreign, t.local)
 	}
 	return errors.Join(dismissed, cmp.Or(t.checkStart(others), t.checkTraces(stores, others)))
 }
 
 // dismissed returns an error if another node knows that this directory is no longer a member. Its
 // vote does not count, although its node ID may be that of a voter.
-func (t *membership) dismissed(others map[protocol.NodeID]introduction) error {
+func (t *membership) dismissed(others map[protocol.NodeID]peers.Introduction) error {
 	own, now := t.roster.hear(others)
 	if now.Lost.Epoch != 0 {
 		return t.recoverer.comeBack(now.Lost)
@@ -52,7 +56,7 @@ func (t *membership) dismissed(others map[protocol.NodeID]introduction) error {
 	}
 	return fmt.Errorf("%w as node %s: use that directory, or empty this one and run `aiondb-ha node replace %s` "+
 		"on another node",
-		ErrReplaced, t.cfg.Local, t.cfg.Local)
+		ErrReplaced, t.local, t.local)
 }
 
 // rememberDismissal stores that this directory is no longer a member. The node has stopped taking part before, because
@@ -62,34 +66,41 @@ func (t *membership) rememberDismissal() {
 	if own.Dismissed != nil && *own.Dismissed == now {
 		return
 	}
-	if err := t.dir.amend(func(i *Identity) { i.Dismissed = &now }); err != nil {
-		t.cfg.Logger.Error("this node must not be started again, but cannot store that", "error", err)
+	if err := t.dir.Amend(func(i *Identity) { i.Dismissed = &now }); err != nil {
+		t.log.Error("this node must not be started again, but cannot store that", "error", err)
 	}
 }
 
-// watchDismissal ends the part that this node takes in the cluster when it was removed. The node
+// stays takes the answer of another node, and makes this node leave the cluster if it was removed. The node
 // may not hear of that from Raft, because the others send it nothing any more. It may also be one
 // of several old nodes that still have a majority among themselves, after an operator has given
 // them up.
-func (t *membership) watchDismissal() {
-	for id, other := range t.roster.exchange() {
-		others := map[protocol.NodeID]introduction{id: other}
-		if err := t.dismissed(others); err != nil {
-			t.leave(err)
-			t.rememberDismissal()
-			return
-		}
-		if err := t.checkClone(others); err != nil {
-			t.leave(err)
-			return
-		}
+func (t *membership) stays(id protocol.NodeID, other peers.Introduction) bool {
+	others := map[protocol.NodeID]peers.Introduction{id: other}
+	if err := t.dismissed(others); err != nil {
+		t.exit.leave(err)
+		t.rememberDismissal()
+		return false
 	}
+	if err := t.checkClone(others); err != nil {
+		t.exit.leave(err)
+		return false
+	}
+	return true
+}
+
+// exit takes this node out of its cluster.
+type exit struct {
+	log    hclog.Logger
+	raft   *consensus.Consensus
+	driver *failover.Driver
+	dir    *directory.Directory
 }
 
 // leave ends the part that this node takes in the cluster, for as long as it runs.
-func (e *env) leave(reason error) {
-	e.cfg.Logger.Error("this node leaves the cluster", "reason", reason)
-	e.dir.waiting.store(reason.Error())
+func (e *exit) leave(reason error) {
+	e.log.Error("this node leaves the cluster", "reason", reason)
+	e.dir.Waiting.Store(reason.Error())
 	e.driver.Leave(reason)
 	e.raft.Leave()
 }

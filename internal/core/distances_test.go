@@ -10,13 +10,15 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // distant gives the messages from and to one node a round trip, and all others 1 ms.
 func (r *rig) distant(far *host, trip time.Duration) {
-	r.trips.store(func(from, to protocol.NodeID) time.Duration {
+	r.trips.Store(func(from, to protocol.NodeID) time.Duration {
 		if from == far.id || to == far.id {
 			return trip
 		}
@@ -32,11 +34,11 @@ func TestNoPeerDelaysTheReportsOfAnother(t *testing.T) {
 			r.third.hangs.Store(true)
 			for range 200 {
 				time.Sleep(50 * time.Millisecond)
-				if last, _ := r.primary.Reports.Of(r.replica.id); time.Since(last.At) > max(dismissalInterval, trip) {
+				if last, _ := r.primary.Reports.Of(r.replica.id); time.Since(last.At) > max(peers.Interval, trip) {
 					t.Fatalf("at %v, a report is %v old", trip, time.Since(last.At))
 				}
 			}
-			if got, _ := r.replica.Reports.Distances().Between(r.primary.id, r.replica.id); got != trip {
+			if got, _ := r.replica.peers.Distances().Between(r.primary.id, r.replica.id); got != trip {
 				t.Errorf("a round trip of %v is measured as %v", trip, got)
 			}
 		})
@@ -46,7 +48,7 @@ func TestNoPeerDelaysTheReportsOfAnother(t *testing.T) {
 func TestPauseOrDialIsNoDistance(t *testing.T) {
 	inRig(t, func(r *rig) {
 		var slow atomic.Int32 // how many answers of the replica take long
-		r.trips.store(func(from, to protocol.NodeID) time.Duration {
+		r.trips.Store(func(from, to protocol.NodeID) time.Duration {
 			if from == r.primary.id && to == r.replica.id && slow.Add(-1) >= 0 {
 				return 900 * time.Millisecond
 			}
@@ -54,7 +56,7 @@ func TestPauseOrDialIsNoDistance(t *testing.T) {
 		})
 		watch := func(what string, lasts time.Duration) {
 			for end := time.Now().Add(lasts); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
-				if trip := r.primary.env.cfg.Meter.Trip(r.replica.id); trip > time.Millisecond {
+				if trip := r.primary.cfg.Meter.Trip(r.replica.id); trip > time.Millisecond {
 					t.Fatalf("%s counts as a round trip of %v", what, trip)
 				}
 			}
@@ -78,7 +80,7 @@ func TestPauseOrDialIsNoDistance(t *testing.T) {
 
 func TestRoundTripsOfSilentAndRemovedNodes(t *testing.T) {
 	inRig(t, func(r *rig) {
-		meter := r.primary.env.cfg.Meter
+		meter := r.primary.cfg.Meter
 		r.distant(r.blank, 20*time.Millisecond)
 		r.exchange()
 		r.distant(r.blank, 400*time.Millisecond)
@@ -92,8 +94,8 @@ func TestRoundTripsOfSilentAndRemovedNodes(t *testing.T) {
 		}
 		r.commit(fsm.MemberChangeCommand(fsm.MemberChange{NodeID: r.blank.id, Removed: true}))
 		time.Sleep(time.Second)
-		if _, known := r.primary.Reports.Distances()[r.blank.id]; known || meter.Trip(protocol.NoNode) != time.Millisecond {
-			t.Errorf("the removed node still counts: %v", r.primary.Reports.Distances())
+		if _, known := r.primary.peers.Distances()[r.blank.id]; known || meter.Trip(protocol.NoNode) != time.Millisecond {
+			t.Errorf("the removed node still counts: %v", r.primary.peers.Distances())
 		}
 	})
 }
@@ -104,7 +106,7 @@ func TestFarNodeHearsOfItsDismissalAtTheStart(t *testing.T) {
 		r.third.config.Meter.Observe(r.replica.id, 300*time.Millisecond) // as the port does before the start
 		r.third.stop()
 		i := r.replica.Roster.introduction()
-		i.Seats[r.third.id] = seat{Identity: "successor", Revision: 99}
+		i.Seats[r.third.id] = directory.Seat{Identity: "successor", Revision: 99}
 		r.replica.says(i)
 		r.distant(r.third, 4*300*time.Millisecond) // with a dial
 		if err := r.third.start(); !errors.Is(err, ErrReplaced) {
@@ -125,7 +127,7 @@ func TestFarPrimaryStaysOnlyForAnOperator(t *testing.T) {
 		}
 		r.must(far.switchover(far.id, 5*time.Second))
 		r.must(near.start()) // it forgets the order
-		near.tasks.Go(near.membership.watchDismissal)
+		near.tasks.Go(near.exchange)
 		time.Sleep(2 * time.Minute)
 		r.expectPrimary(far)
 		if last, _ := near.Reports.Of(far.id); !strings.Contains(last.Detour, "takes 60ms") ||
@@ -137,29 +139,10 @@ func TestFarPrimaryStaysOnlyForAnOperator(t *testing.T) {
 
 func TestRefusedSwitchoverIsNoChoice(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.replica.reports.store(failover.Condition{Fault: "broken"})
+		r.replica.reports.Store(failover.Condition{Fault: "broken"})
 		r.refused(r.primary.switchover(r.replica.id, time.Second), "broken")
-		if own, _ := r.primary.Reports.Of(r.primary.id); own.Ordered != (order{}) {
+		if own, _ := r.primary.Reports.Of(r.primary.id); own.Ordered != (peers.Switchover{}) {
 			t.Errorf("the next primary would count as chosen by %+v", own.Ordered)
-		}
-	})
-}
-
-func TestOnlyTheTargetOfASwitchoverIsChosen(t *testing.T) {
-	inRig(t, func(r *rig) {
-		history := protocol.History{{Epoch: 7, NodeID: r.replica.id}, {Epoch: 9, NodeID: r.third.id}}
-		for _, c := range []struct {
-			order
-			chosen bool
-		}{{order{6, r.third.id}, false}, {order{7, r.primary.id}, false}, {order{7, r.third.id}, true},
-			{order{}, true}, {order{7, protocol.NoNode}, true}, {order{7, r.replica.id}, false}} {
-			reports := r.third.Reports
-			reports.learn(r.replica.id, &Readiness{Ordered: c.order}, time.Now())
-			reports.mu.Lock()
-			if reports.chosen(history) != c.chosen {
-				t.Errorf("node %s is chosen by %+v: want %v", r.third.id, c.order, c.chosen)
-			}
-			reports.mu.Unlock()
 		}
 	})
 }
@@ -167,7 +150,7 @@ func TestOnlyTheTargetOfASwitchoverIsChosen(t *testing.T) {
 func TestLeapInDistanceIsMeasured(t *testing.T) {
 	inRig(t, func(r *rig) {
 		const trip = 1500 * time.Millisecond
-		meter := r.primary.env.cfg.Meter
+		meter := r.primary.cfg.Meter
 		r.exchange()
 		r.distant(r.third, trip)
 		time.Sleep(3 * time.Second)
@@ -184,7 +167,7 @@ func TestPrimaryStaysWhileItsReplicasAdvance(t *testing.T) {
 		r.exchange()
 		at := *r.end.Load()
 		r.primary.position.Store(&protocol.Position{Timeline: at.Timeline, LSN: at.LSN + 1e6})
-		r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
+		r.primary.reports.Store(failover.Condition{Fault: "commits wait", CannotCommit: true})
 		for range 300 {
 			at.LSN += 100
 			r.end.Store(new(at))
@@ -205,19 +188,19 @@ func TestFarCopyStaysInTheWriteSet(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		p := r.serving()
 		other := slices.DeleteFunc([]*host{r.primary, r.replica}, func(h *host) bool { return h == p })[0]
-		p.tasks.Go(p.writeSets().keep)
+		p.tasks.Go(p.writeSets.keep)
 		r.exchange()
 		r.distant(other, 600*time.Millisecond)
 		for range 200 {
 			at := *r.end.Load()
 			at.LSN++
 			r.end.Store(&at)
-			if time.Sleep(100 * time.Millisecond); !p.env.rules().WriteSet.Empty() {
-				t.Fatalf("the far copy is left out: %+v", p.env.rules().WriteSet)
+			if time.Sleep(100 * time.Millisecond); !p.cluster.Rules().WriteSet.Empty() {
+				t.Fatalf("the far copy is left out: %+v", p.cluster.Rules().WriteSet)
 			}
 		}
 		other.hangs.Store(true)
-		if time.Sleep(5 * time.Second); p.env.rules().WriteSet.Empty() {
+		if time.Sleep(5 * time.Second); p.cluster.Rules().WriteSet.Empty() {
 			t.Error("writes still wait for a copy that is gone")
 		}
 	})

@@ -17,14 +17,29 @@
 //	                   ▼
 //	        Disk (measures writes) ──► Config.Log
 //
+// # Rooms
+//
+// The packages below this one have one job each, and know no owner:
+//
+//	upkeep     paces the background tasks
+//	directory  keeps the identity of the state directory
+//	metadata   reads what the cluster has committed about itself
+//	peers      observes the other nodes: one record for each, one loop, one snapshot
+//	ledger     records how far this node and the others have come
+//	route      takes commands and reads to the leader
+//	disk       watches the speed and the room of the disk
+//	remains    makes a new cluster of a stopped node
+//	readers    serves the proxies that lead reads to this node
+//
 // # Owners
 //
-// Node builds, starts and closes the parts, and passes requests on. Each decision has one owner, which works on env
-// and does not know the Node. An owner with a planner only observes, asks the planner, and carries out its answer.
+// Node builds, starts and closes the parts, and passes requests on. Each decision has one owner, whose fields name
+// the parts that it uses; wiring.go fills them. No owner knows the Node.
+// An owner with a planner only observes, asks the planner, and carries out its answer.
 //
 //	owner       decides                                          with
-//	proposer    whether a command may enter Raft's log
-//	router      whether a request to the leader is repeated
+//	operations  whether an operation is in the way of another    package ops
+//	Reports     whether this node is ready to take over
 //	Members     who is listed, and who votes                     plan.Members
 //	Replicas    what the members without a vote lack             plan.Losses
 //	writeSets   which nodes a write needs                        plan.Copies
@@ -37,9 +52,7 @@
 //	Upgrades    how the database gets to a new major version     package upgrade
 //	membership  when this node joins and leaves                  admission
 //	registrar   what the state says about this node's database
-//	Roster      which other nodes are removed, lost or too old
-//
-// The ledger has what the owners of custody know about this node's disk, and decides nothing.
+//	Roster      which other nodes are lost or too old
 //
 // # Order
 //

@@ -14,7 +14,7 @@ func TestDowngradeAfterNewRevisionsIsShown(t *testing.T) {
 		older.Commands = []string{"KvBatch"}
 		expect := func(want int) {
 			r.Helper()
-			r.primary.Roster.introduce(r.Context(), time.Second)
+			r.primary.peers.AskAll(r.Context(), time.Second)
 			if got := r.primary.Roster.Downgraded(); len(got) != want {
 				r.Errorf("got %q, want %d warnings", got, want)
 			}
@@ -36,7 +36,7 @@ func TestDiscardNeedsNoOtherMember(t *testing.T) {
 		unknown := r.replica.Roster.introduction()
 		unknown.Commands = nil
 		r.replica.says(unknown)
-		r.primary.Roster.introduce(r.Context(), time.Second)
+		r.primary.peers.AskAll(r.Context(), time.Second)
 		r.third.holds(foreignData, *r.end.Load())
 		if err := r.primary.Orders.Discard(r.Context(), r.third.id, fsm.Mark{}); err != nil {
 			r.Fatal(err)

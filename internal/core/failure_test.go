@@ -80,7 +80,7 @@ func (h *host) write() error {
 }
 
 func (h *host) restartRaft() error {
-	now := h.env.times.Load()
+	now := h.times.Load()
 	return h.Consensus.Restart(raftConfig(h.id, now.Timing, h.config.RaftLogger), now.Stall)
 }
 

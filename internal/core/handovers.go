@@ -8,6 +8,9 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -18,7 +21,15 @@ const resignTimeout = 3 * time.Second
 // Handovers starts every handover that a node asks of its driver: for an operator, for a change of the timing, for a
 // major upgrade, and at the shutdown. The driver itself starts those that its planner decides, and drains for a new
 // write quorum.
-type Handovers struct{ *env }
+type Handovers struct {
+	local      protocol.NodeID
+	cfg        *Config
+	driver     *failover.Driver
+	calls      *peers.Caller
+	leader     *route.Router
+	ordered    *upkeep.Shared[peers.Switchover]
+	operations *operations
+}
 
 // start hands the primacy of this node over. While another handover runs, the error is failover.ErrBusy.
 func (h *Handovers) start(ctx context.Context, to protocol.NodeID) error {
@@ -32,19 +43,19 @@ func (h *Handovers) Switchover(ctx context.Context, to protocol.NodeID) error {
 		var cancel context.CancelFunc
 		drain := cmp.Or(h.cfg.DrainTimeout, failover.DefaultDrainTimeout)
 		// The driver keeps up to a quarter of the time for the switch.
-		ctx, cancel = context.WithTimeout(ctx, h.distance().Work()+drain+drain/3)
+		ctx, cancel = context.WithTimeout(ctx, h.calls.Distance().Work()+drain+drain/3)
 		defer cancel()
 	}
-	if h.mayStart(ops.Switchover) != nil { // the leader asks too, but its refusal would arrive as a plain error
-		_, err := h.leader.latest(ctx)
-		if err = cmp.Or(err, h.mayStart(ops.Switchover)); err != nil {
+	if h.operations.mayStart(ops.Switchover) != nil { // the leader asks too, but its refusal would arrive as a plain error
+		_, err := h.leader.Latest(ctx)
+		if err = cmp.Or(err, h.operations.mayStart(ops.Switchover)); err != nil {
 			return err
 		}
 	}
-	return h.leader.do(ctx, request{
-		what: "switchover",
-		here: func(ctx context.Context) error { return h.obey(ctx, to) },
-		forward: protocol.ForwardRequest{Kind: protocol.ForwardSwitchover,
+	return h.leader.Do(ctx, route.Request{
+		What: "switchover",
+		Here: func(ctx context.Context) error { return h.obey(ctx, to) },
+		Forward: protocol.ForwardRequest{Kind: protocol.ForwardSwitchover,
 			Payload: binary.LittleEndian.AppendUint64(nil, uint64(to))},
 	})
 }
@@ -71,4 +82,25 @@ func (h *Handovers) interrupt(ctx context.Context, why string, act func(context.
 		return err
 	}
 	return act(ctx)
+}
+
+// obey is start for an operator.
+func (h *Handovers) obey(ctx context.Context, to protocol.NodeID) error {
+	if err := h.operations.mayStart(ops.Switchover); err != nil {
+		return err
+	}
+	s, before := h.driver.Status(), h.ordered.Load()
+	if s.Role != protocol.RolePrimary {
+		return h.start(ctx, to)
+	}
+	h.ordered.Store(peers.Switchover{s.Epoch, to})
+	err := h.start(ctx, to)
+	switch {
+	case err == nil:
+	case h.driver.Status().Role == protocol.RolePrimary:
+		h.ordered.Store(before) // that of a switchover that is under way, if this one was refused for it
+	case to == protocol.NoNode: // an election has chosen the successor, or will
+		h.ordered.Store(peers.Switchover{s.Epoch, h.local})
+	}
+	return err
 }

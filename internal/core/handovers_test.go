@@ -17,13 +17,13 @@ func TestPrimaryDrainsBeforeItRestartsRaft(t *testing.T) {
 		wanted := fsm.Timing{CheckInterval: 100 * time.Millisecond, CheckTimeout: 400 * time.Millisecond,
 			ElectionTimeout: 900 * time.Millisecond}
 		r.commit(fsm.TimingCommand(wanted))
-		_, revision := h.env.state().Timing()
+		_, revision := h.cluster.State().Timing()
 		next, park := iter.Pull(h.Driver.WatchPrimary(r.Context(), true))
 		defer park()
 		next()
 		adopted := make(chan error, 1)
 		go func() {
-			adopted <- h.Timing.take(plan.TimingStep{Do: plan.Adopt, Node: h.id}, h.env.times.Load(), revision)
+			adopted <- h.Timing.take(plan.TimingStep{Do: plan.Adopt, Node: h.id}, h.times.Load(), revision)
 		}()
 		if state, _ := next(); !state.Awaited {
 			r.Errorf("a proxy is told %+v, want a drain", state)
@@ -39,7 +39,7 @@ func TestPrimaryDrainsBeforeItRestartsRaft(t *testing.T) {
 // Abort is what is left of Close when the handover has used up its time.
 func TestClosingNodeWithAHungDatabaseDoesNotLead(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.primary.demotion.store(time.Minute)
+		r.primary.demotion.Store(time.Minute)
 		closed := make(chan error, 1)
 		go func() { closed <- r.primary.Abort() }()
 		time.Sleep(2 * time.Second)

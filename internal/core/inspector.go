@@ -8,8 +8,15 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/internal/core/ledger"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -27,11 +34,18 @@ type candidacy struct {
 // inspector keeps nodes with a wrong disk out of ballots, and keeps this node from following with one. It is safe for
 // concurrent use.
 type inspector struct {
-	*env
-	ledger   *ledger
+	local    protocol.NodeID
+	life     upkeep.Life
+	raft     *consensus.Consensus
+	driver   *failover.Driver
+	cluster  *metadata.Cluster
+	calls    *peers.Caller
+	peers    *peers.Tracker
+	ledger   *ledger.Ledger
+	proposer *route.Proposer
+	times    *atomic.Pointer[times]
 	roster   *Roster
 	reports  *Reports
-	proposer *proposer
 
 	mu        sync.Mutex
 	followed  bool // the database was given a primary since the start
@@ -46,7 +60,7 @@ func (i *inspector) locked(f func()) {
 
 // Position implements failover.Inspector.
 func (i *inspector) Position(ctx context.Context) (protocol.Position, error) {
-	return i.ledger.readPosition(ctx)
+	return i.ledger.ReadPosition(ctx)
 }
 
 // refusal returns why this node has asked for no ballots in an epoch, if it was a candidate then.
@@ -62,21 +76,21 @@ func (i *inspector) refusal(epoch protocol.Epoch) (err error) {
 // Candidate implements failover.Inspector.
 func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at protocol.Position) (
 	successor protocol.NodeID, err error) {
-	if err := heldByUpgrade(i.state()); err != nil { // before the facts, which change when the hold ends
+	if err := heldByUpgrade(i.cluster.State()); err != nil { // before the facts, which change when the hold ends
 		return protocol.NoNode, err
 	}
-	f, own, _ := i.ledger.facts(epoch)
+	f, own, _ := i.ledger.Facts(epoch)
 	own.Position = at
-	if i.pledged() { // a single voter still leads
-		err = errPledged
-	} else if f.Candidate(i.cfg.Local, own) != nil {
+	if i.cluster.Pledged() { // a single voter still leads
+		err = route.ErrPledged
+	} else if f.Candidate(i.local, own) != nil {
 		_, copies := i.roster.census(ctx)
 		f.Others = i.otherCopies()
-		successor, err = i.successor(epoch, copies), f.Candidate(i.cfg.Local, own)
+		successor, err = i.successor(epoch, copies), f.Candidate(i.local, own)
 	} else if f.Founds(own) {
 		nodes, copies := i.roster.census(ctx)
-		copies[i.cfg.Local] = own
-		successor, err = f.First(i.cfg.Local, nodes, copies)
+		copies[i.local] = own
+		successor, err = f.First(i.local, nodes, copies)
 	}
 	i.locked(func() { i.candidacy = candidacy{epoch, err, map[protocol.NodeID]custody.Copy{}} })
 	return successor, err
@@ -84,13 +98,13 @@ func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at prot
 
 // otherCopies returns the copies of the other voters that have answered lately, except those in maintenance.
 func (i *inspector) otherCopies() map[protocol.NodeID]custody.Copy {
-	copies := map[protocol.NodeID]custody.Copy{}
+	copies, others := map[protocol.NodeID]custody.Copy{}, i.peers.Snapshot()
 	for _, id := range i.raft.Voters() {
-		other := i.roster.last(id)
-		if id == i.cfg.Local || !other.Joined || other.Custody == nil || other.Custody.Copy == nil {
+		other := others.Of(id).Introduction
+		if id == i.local || !other.Joined || other.Custody == nil || other.Custody.Copy == nil {
 			continue
 		}
-		if _, answers := i.reports.Of(id); answers && !slices.Contains(i.rules().Maintenance, id) {
+		if _, answers := others.Report(id); answers && !slices.Contains(i.cluster.Rules().Maintenance, id) {
 			copies[id] = *other.Custody.Copy
 		}
 	}
@@ -99,16 +113,18 @@ func (i *inspector) otherCopies() map[protocol.NodeID]custody.Copy {
 
 // successor returns the best of the nodes that may be promoted, NoNode if there is none.
 func (i *inspector) successor(epoch protocol.Epoch, copies map[protocol.NodeID]custody.Copy) protocol.NodeID {
-	f, _, _ := i.ledger.facts(epoch)
-	rules := i.rules()
+	f, _, _ := i.ledger.Facts(epoch)
+	rules := i.cluster.Rules()
 	candidates := slices.DeleteFunc(slices.Sorted(maps.Keys(copies)), func(id protocol.NodeID) bool {
 		eligible := rules.Permit.Permits(id, f.LastEpoch()) || !rules.Paused && !rules.WriteSet.Lacks(id)
 		barred := slices.Contains(rules.Maintenance, id) && !slices.Contains(rules.Leaving, id)
-		return !eligible || barred || !i.roster.last(id).Joined || f.Candidate(id, copies[id]) != nil
+		return !eligible || barred || !i.peers.Snapshot().Of(id).Introduction.Joined || f.Candidate(id, copies[id]) != nil
 	})
-	t := succession.Table{Nodes: map[protocol.NodeID]succession.Node{}, Voters: i.raft.Voters()}
+	t := i.reports.table()
 	for id, c := range copies {
-		t.Nodes[id] = succession.Node{Answered: true, Position: c.Position, Obstacle: i.reports.Obstacle(id)}
+		n := t.Nodes[id]
+		n.Answered, n.Position = true, c.Position
+		t.Nodes[id] = n
 	}
 	return new(succession.Planner).Best(t, candidates) // the driver's planner adds who has failed
 }
@@ -116,11 +132,11 @@ func (i *inspector) successor(epoch protocol.Epoch, copies map[protocol.NodeID]c
 // Call implements failover.Inspector. The answer to a ballot has no room for more, so the voter is asked for its
 // introduction at the same time. The candidate judges it, because only a leader surely has the whole history.
 func (i *inspector) Call(ctx context.Context, to protocol.NodeID, m protocol.Message) (protocol.Message, error) {
-	var other introduction
+	var other peers.Introduction
 	var unknown error
 	var asked sync.WaitGroup
-	asked.Go(func() { other, unknown = i.roster.introduceTo(ctx, to) })
-	reply, err := i.cfg.Peers.Call(ctx, to, m)
+	asked.Go(func() { other, unknown = i.peers.Ask(ctx, to) })
+	reply, err := i.calls.Call(ctx, to, m)
 	asked.Wait()
 	request, _ := m.(protocol.BallotRequest)
 	answer, is := reply.(protocol.BallotAnswer)
@@ -128,7 +144,7 @@ func (i *inspector) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 		return reply, err
 	}
 	if unknown != nil || other.Custody != nil && other.Custody.Copy == nil { // the ballot has read the position since
-		if other, err = i.roster.introduceTo(ctx, to); err != nil {
+		if other, err = i.peers.Ask(ctx, to); err != nil {
 			return nil, err
 		}
 	}
@@ -140,7 +156,7 @@ func (i *inspector) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 		voter = *other.Custody.Copy
 	}
 	voter.Position = answer.Position
-	f, _, _ := i.ledger.facts(request.Epoch)
+	f, _, _ := i.ledger.Facts(request.Epoch)
 	if answer.Position, err = f.Voter(to, voter, custody.Copy{Position: request.Position}); err != nil {
 		return nil, err
 	}
@@ -159,7 +175,7 @@ func (i *inspector) Call(ctx context.Context, to protocol.NodeID, m protocol.Mes
 func (i *inspector) Fork(ctx context.Context, fork protocol.Fork) error {
 	var counted map[protocol.NodeID]custody.Copy
 	i.locked(func() { counted = maps.Clone(i.candidacy.counted) })
-	f, own, _ := i.ledger.facts(fork.Epoch)
+	f, own, _ := i.ledger.Facts(fork.Epoch)
 	own.Position = protocol.Position{Timeline: fork.Parent, LSN: fork.LSN}
 	err := f.Candidate(fork.NodeID, own)
 	for id, voter := range counted {
@@ -178,21 +194,22 @@ func (i *inspector) commitDatabase() error {
 	if status.Role != protocol.RolePrimary {
 		return nil
 	}
-	f, own, _ := i.ledger.facts(allEpochs)
+	f, own, _ := i.ledger.Facts(metadata.AllEpochs)
 	return i.storeDatabase(i.life, status.Epoch, f.Serving(status.Epoch, own))
 }
 
 // storeDatabase commits the identity of the database from epoch on, unless it is nil. The first one waits for the
 // end of an upgrade.
 func (i *inspector) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *custody.Database) error {
-	if d == nil || d.Since != epoch && i.roster.lacksCommand(custodyGate) != protocol.NoNode {
+	if d == nil || d.Since != epoch &&
+		i.peers.Snapshot().Lacks(metadata.CustodyGate, i.cluster.Listed()) != protocol.NoNode {
 		return nil
 	}
-	write, err := factCommand(numberedKey(databasePrefix, epoch), storedDatabase{*d, epoch})
+	write, err := metadata.DatabaseCommand(epoch, *d)
 	if err != nil {
 		return err
 	}
-	if err := i.proposer.commitHere(ctx, write, entry{}); err != nil {
+	if err := i.proposer.CommitHere(ctx, write, route.Entry{}); err != nil {
 		return fmt.Errorf("commit the identity of the database: %w", err)
 	}
 	return nil
@@ -200,17 +217,17 @@ func (i *inspector) storeDatabase(ctx context.Context, epoch protocol.Epoch, d *
 
 // Follow implements failover.Inspector.
 func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
-	local := i.cfg.Local
+	local := i.local
 	var followed bool
 	i.locked(func() { followed = i.followed })
-	f, own, unread := i.ledger.facts(allEpochs)
+	f, own, unread := i.ledger.Facts(metadata.AllEpochs)
 	var primary custody.Copy
 	if !followed || unread != nil || f.Lacks(local, own) != nil {
 		var err error
 		if primary, err = i.meet(ctx, d.Primary); err != nil {
 			return err
 		}
-		f, own, unread = i.ledger.facts(allEpochs)
+		f, own, unread = i.ledger.Facts(metadata.AllEpochs)
 	}
 	if f.Database == nil && !primary.Empty() { // it is about to be committed
 		f.Database = primary.Identity()
@@ -224,13 +241,13 @@ func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
 		return unread // nothing is known of this data. Any other database may need its primary to start
 	case unread == nil && f.Lacks(local, own) != nil:
 		if f.Owns(primary) {
-			i.ledger.confirm(primary.Position)
+			i.ledger.Confirm(primary.Position)
 		}
 	case d.Established && own.Position.Timeline < d.Epoch && (unread == nil || followed):
-		i.ledger.noteRewind(d.Epoch)
+		i.ledger.NoteRewind(d.Epoch)
 	}
 	if unread == nil && !f.Rewinds(own) {
-		i.ledger.noteFollowed(d.Epoch)
+		i.ledger.NoteFollowed(d.Epoch)
 	}
 	i.locked(func() { i.followed = true })
 	return nil
@@ -238,13 +255,13 @@ func (i *inspector) Follow(ctx context.Context, d failover.Demotion) error {
 
 // meet learns what a primary remembers of this node, reads this node's position, and returns the primary's copy.
 func (i *inspector) meet(ctx context.Context, primary protocol.NodeID) (custody.Copy, error) {
-	ctx, cancel := context.WithTimeout(ctx, max(i.times.Load().Ballot, i.distance(primary).Answer()))
+	ctx, cancel := context.WithTimeout(ctx, max(i.times.Load().Ballot, i.calls.Distance(primary).Answer()))
 	defer cancel()
-	other, err := i.roster.introduceTo(ctx, primary)
+	other, err := i.peers.Ask(ctx, primary)
 	if err != nil {
 		return custody.Copy{}, err
 	}
-	_, _ = i.ledger.readPosition(ctx) // facts returns the result
+	_, _ = i.ledger.ReadPosition(ctx) // facts returns the result
 	if other.Custody == nil || other.Custody.Copy == nil {
 		return custody.Copy{}, nil
 	}
@@ -255,7 +272,7 @@ func (i *inspector) meet(ctx context.Context, primary protocol.NodeID) (custody.
 // of a node that has caught up.
 func (i *inspector) withoutForeign(reply protocol.Message) protocol.Message {
 	if ack, is := reply.(protocol.HeartbeatAck); is {
-		if f, own, _ := i.ledger.facts(allEpochs); f.Excluded(ack.NodeID, own) != nil {
+		if f, own, _ := i.ledger.Facts(metadata.AllEpochs); f.Excluded(ack.NodeID, own) != nil {
 			return protocol.HeartbeatAck{NodeID: ack.NodeID}
 		}
 	}

@@ -5,11 +5,22 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
+	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/disk"
+	"github.com/aiondb/aiondb-ha/internal/core/ledger"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/remains"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -20,15 +31,27 @@ var ErrNotJoined = errors.New("this node does not take part in the cluster yet")
 
 // membership decides when this node begins to take part in the cluster, and when that ends.
 type membership struct {
-	*env
+	local     protocol.NodeID
+	cfg       *Config
+	log       hclog.Logger
+	life      upkeep.Life
+	database  failover.Database
+	fsm       *fsm.FSM
+	raft      *consensus.Consensus
+	dir       *directory.Directory
+	cluster   *metadata.Cluster
+	calls     *peers.Caller
+	peers     *peers.Tracker
+	ledger    *ledger.Ledger
+	times     *atomic.Pointer[times]
+	exit      *exit
 	roster    *Roster
-	ledger    *ledger
 	timing    *Timekeeper
 	recoverer *Recoverer
 }
 
-func (t *membership) startRaft(ctx context.Context, log *Disk) error {
-	conf := raftConfig(t.cfg.Local, t.times.Load().Timing, t.cfg.RaftLogger)
+func (t *membership) startRaft(ctx context.Context, log *disk.Disk) error {
+	conf := raftConfig(t.local, t.times.Load().Timing, t.cfg.RaftLogger)
 	stores := consensus.Stores{Log: log, Stable: log, Snapshots: t.cfg.Snapshots, Epoch: t.lastEpoch(ctx)}
 	used, err := raft.HasExistingState(stores.Log, stores.Stable, stores.Snapshots)
 	if err != nil {
@@ -43,9 +66,9 @@ func (t *membership) startRaft(ctx context.Context, log *Disk) error {
 			return err
 		}
 	}
-	t.ledger.started()
+	t.ledger.Started()
 	if !joins {
-		t.dir.waiting.store("it has just started")
+		t.dir.Waiting.Store("it has just started")
 		return t.raft.Start(conf, raft.Configuration{}, t.fsm, stores)
 	}
 	if last, _ := log.LastIndex(); used && last == 0 && t.cfg.Identity.Founders != nil { // only a term may be stored
@@ -57,7 +80,7 @@ func (t *membership) startRaft(ctx context.Context, log *Disk) error {
 	if err := t.raft.Start(conf, firstVoters(t.cfg.Nodes), t.fsm, stores); err != nil || used {
 		return err
 	}
-	return t.dir.amend(func(i *Identity) { i.Joined = true })
+	return t.dir.Amend(func(i *Identity) { i.Joined = true })
 }
 
 // lastEpoch returns the highest epoch in the floor and in the database. It does not wait long
@@ -66,10 +89,10 @@ func (t *membership) lastEpoch(ctx context.Context) protocol.Epoch {
 	floor := t.cfg.Floor.Current().Epoch
 	ctx, cancel := context.WithTimeout(ctx, t.times.Load().Ballot)
 	defer cancel()
-	if err := t.cfg.Database.Fence(ctx, floor); err != nil { // before any other call
+	if err := t.database.Fence(ctx, floor); err != nil { // before any other call
 		return floor
 	}
-	position, err := t.cfg.Database.Position(ctx)
+	position, err := t.database.Position(ctx)
 	if err != nil {
 		return floor
 	}
@@ -85,15 +108,15 @@ func (t *membership) settleIdentity(ctx context.Context, stores consensus.Stores
 	identity := t.cfg.Identity
 	switch {
 	case used && identity.Joined: // nothing to write: the disk may be full
-		t.dir.is(identity)
+		t.dir.Is(identity)
 		return true, nil
 	case used:
-		if s, err := (Remains{Identity: identity, Stores: stores}).replay(); err == nil { // the file may be lost
-			identity.Cluster, identity.Recovery = s.Cluster, s.side.Recovery
+		if s, err := (remains.Remains{Identity: identity, Stores: stores}).Replay(); err == nil { // the file may be lost
+			identity.Cluster, identity.Recovery = s.Cluster, s.Side.Recovery
 		}
 		identity.Joined = true
 	case identity.Joined: // Raft's state was lost, and the promises with it
-		identity = NewIdentity()
+		identity = directory.NewIdentity()
 	}
 	if !used && len(t.cfg.Nodes) == 1 && identity.ClusterID() == "" {
 		alone, err := t.alone(ctx)
@@ -101,14 +124,14 @@ func (t *membership) settleIdentity(ctx context.Context, stores consensus.Stores
 			return false, err
 		}
 		if alone {
-			identity.Founders = map[protocol.NodeID]string{t.cfg.Local: identity.ID}
+			identity.Founders = map[protocol.NodeID]string{t.local: identity.ID}
 			identity.Timing, _ = t.timing.founding(nil, 0)
 			if first := t.cfg.timesFor(identity.Timing); first.settings == t.times.Load().settings { // as the parts have them
 				t.times.Store(first)
 			}
 		}
 	}
-	if err := t.dir.save(identity); err != nil {
+	if err := t.dir.Save(identity); err != nil {
 		return false, err
 	}
 	return used || identity.Founders != nil, nil
@@ -119,17 +142,17 @@ const unmeasuredAnswers = 3
 
 // join waits until this node may take part in the cluster, and makes it do so.
 func (t *membership) join() {
-	if t.dir.waits() == "" {
+	if t.dir.Waits() == "" {
 		return
 	}
-	for round, met := time.Duration(0), 0; t.dir.waits() != ""; round++ {
+	for round, met := time.Duration(0), 0; t.dir.Waits() != ""; round++ {
 		// Nothing is known about the distance of a node that has never answered, so some rounds wait longer.
-		patience := t.distance().Answer() * (1 + round%unmeasuredAnswers)
-		own, others := t.roster.introduction(), t.roster.introduce(t.life, patience)
-		founders, why := admission(t.cfg.Local, own, others)
-		accepted := seat{}
+		patience := t.calls.Distance().Answer() * (1 + round%unmeasuredAnswers)
+		own, others := t.roster.introduction(), t.peers.AskAll(t.life, patience)
+		founders, why := admission(t.local, own, others)
+		accepted := directory.Seat{}
 		for _, other := range others {
-			if s := other.Seats[t.cfg.Local]; s.Identity == own.ID && s.Revision > accepted.Revision {
+			if s := other.Seats[t.local]; s.Identity == own.ID && s.Revision > accepted.Revision {
 				accepted, own.Cluster, own.Recovery = s, other.ClusterID(), other.Recovery
 			}
 		}
@@ -147,28 +170,28 @@ func (t *membership) join() {
 				own.Timing = cmp.Or(own.Timing, first)
 				err = t.begin(own.Identity, founders)
 			} else {
-				why = t.dir.waits()
+				why = t.dir.Waits()
 			}
 		}
 		if err != nil {
 			why = err.Error()
 		}
-		before := t.dir.waits()
-		if t.dir.waiting.store(why); why != before && why != "" {
-			t.cfg.Logger.Warn("this node does not take part in the cluster yet", "reason", why)
+		before := t.dir.Waits()
+		if t.dir.Waiting.Store(why); why != before && why != "" {
+			t.log.Warn("this node does not take part in the cluster yet", "reason", why)
 		}
-		if !pause(t.life, pace.Retry.First) {
+		if !upkeep.Pause(t.life, pace.Retry.First) {
 			return
 		}
 	}
-	t.cfg.Logger.Info("this node takes part in the cluster")
+	t.log.Info("this node takes part in the cluster")
 }
 
 // begin begins the cluster with the given founders. A crash in between is harmless: the node
 // continues at its next start, because it has stored the founders.
 func (t *membership) begin(identity Identity, founders map[protocol.NodeID]string) error {
 	identity.Founders = founders
-	if err := t.dir.save(identity); err != nil {
+	if err := t.dir.Save(identity); err != nil {
 		return err
 	}
 	if identity.Timing != nil { // before the first election
@@ -180,24 +203,24 @@ func (t *membership) begin(identity Identity, founders map[protocol.NodeID]strin
 		return err
 	}
 	identity.Joined = true
-	return t.dir.save(identity)
+	return t.dir.Save(identity)
 }
 
 // takeSeat makes this node take part in the cluster, which has accepted its directory. It counts
 // as joined when Raft has stored something. From then on it would need a new identity if that
 // was lost.
 func (t *membership) takeSeat(identity Identity) error {
-	if err := t.dir.save(identity); err != nil { // from now on, no other cluster reaches this node
+	if err := t.dir.Save(identity); err != nil { // from now on, no other cluster reaches this node
 		return err
 	}
 	if err := t.raft.Join(raft.Configuration{}); err != nil {
 		return err
 	}
 	for t.raft.Raft().LastIndex() == 0 {
-		if !pause(t.life, pace.Retry.First) {
+		if !upkeep.Pause(t.life, pace.Retry.First) {
 			return ErrNotJoined
 		}
 	}
 	identity.Joined = true
-	return t.dir.save(identity)
+	return t.dir.Save(identity)
 }

@@ -13,7 +13,6 @@ import (
 )
 
 func (h *host) dial(ctx context.Context, to protocol.NodeID) error {
-	h.rig.hosts[to].dialed.Add(1)
 	switch other := h.rig.hosts[to]; {
 	case other.walled.Load() || other.hangs.Load() || other.narrow.Load():
 		<-ctx.Done()
@@ -33,21 +32,13 @@ func (h *host) TrySmall(ctx context.Context, to protocol.NodeID) error {
 
 func (h *host) TryLarge(ctx context.Context, to protocol.NodeID) error { return h.dial(ctx, to) }
 
-func (r *rig) watchLinks() {
-	for _, h := range r.founders() {
-		h.tasks.Go(h.Reports.watchPackets)
-		h.tasks.Go(h.Reports.watchLinks)
-	}
-	r.exchange()
-}
-
 func TestShutdownAvoidsANodeBehindAFirewall(t *testing.T) {
 	inRig(t, func(r *rig) {
 		walled, open := r.replica, r.third
 		if open.id < walled.id { // the lower ID wins a tie
 			walled, open = open, walled
 		}
-		r.watchLinks()
+		r.exchange()
 		walled.walled.Store(true)
 		time.Sleep(6 * time.Second)
 		for _, observer := range r.founders() {
@@ -64,11 +55,11 @@ func TestShutdownAvoidsANodeBehindAFirewall(t *testing.T) {
 
 func TestNoPrimaryResignsForANodeBehindAFirewall(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.watchLinks()
-		r.third.reports.store(failover.Condition{Fault: "broken"})
+		r.exchange()
+		r.third.reports.Store(failover.Condition{Fault: "broken"})
 		r.replica.walled.Store(true)
 		time.Sleep(6 * time.Second)
-		r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
+		r.primary.reports.Store(failover.Condition{Fault: "commits wait", CannotCommit: true})
 		if time.Sleep(10 * time.Second); !r.primary.Driver.Status().Resigned.IsZero() {
 			t.Error("the primary has resigned for the node behind the firewall")
 		}
@@ -80,7 +71,7 @@ func TestNoPrimaryResignsForANodeBehindAFirewall(t *testing.T) {
 
 func TestNodeIsReadyWhenItsFirewallOpens(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.watchLinks()
+		r.exchange()
 		r.replica.walled.Store(true)
 		time.Sleep(6 * time.Second)
 		r.refused(r.primary.switchover(r.replica.id, time.Second), "firewall")
@@ -89,21 +80,9 @@ func TestNodeIsReadyWhenItsFirewallOpens(t *testing.T) {
 	})
 }
 
-func TestOnlyAFailingLinkIsDialedOften(t *testing.T) {
-	inRig(t, func(r *rig) {
-		r.exchange()
-		r.primary.tasks.Go(r.primary.Reports.watchLinks)
-		r.replica.running.Store(nil) // it refuses connections, and has just shown life
-		time.Sleep(2*dialInterval + dialInterval/4)
-		if failing, working := r.replica.dialed.Load(), r.third.dialed.Load(); failing < 8 || working != 2 {
-			t.Errorf("%d connections to the node that refuses them, and %d to the other", failing, working)
-		}
-	})
-}
-
 func TestFrozenNodeIsNoFirewall(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.watchLinks()
+		r.exchange()
 		r.replica.hangs.Store(true)
 		for step := range 200 {
 			r.replica.hangs.Store(step < 150)
@@ -122,7 +101,7 @@ func TestOnlyLargePacketsThatHangMakeALinkNarrow(t *testing.T) {
 		"frozen": func(h *host) *atomic.Bool { return &h.hangs },
 	} {
 		inRig(t, func(r *rig) {
-			r.watchLinks()
+			r.exchange()
 			for _, lasts := range []bool{true, false} {
 				fault(r.replica).Store(lasts)
 				time.Sleep(15 * time.Second)
@@ -131,7 +110,7 @@ func TestOnlyLargePacketsThatHangMakeALinkNarrow(t *testing.T) {
 				if slices.Equal(own.Narrow, ids{r.replica.id}) != want || len(own.Narrow) > 1 {
 					t.Errorf("%s is %v: the links to %v are narrow", name, lasts, own.Narrow)
 				}
-				if want && strings.Contains(r.replica.Reports.shutOut(r.replica.id)+why, "firewall") {
+				if want && strings.Contains(r.replica.Reports.Obstacle(r.replica.id)+why, "firewall") {
 					t.Errorf("a firewall is blamed: %s", why)
 				}
 			}

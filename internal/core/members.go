@@ -8,12 +8,18 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
@@ -35,25 +41,35 @@ type MemberOptions struct {
 	Mark       fsm.Mark
 }
 
-func refuse(format string, args ...any) error {
-	return &fsm.RefusedError{Reason: fmt.Sprintf(format, args...)}
-}
-
 // Members stores and carries out the changes of members that plan.Members decides.
 type Members struct {
-	*env
-	proposer *proposer
-	roster   *Roster
-	timing   *Timekeeper
-	target   plan.Evidence // where this primary was a moment ago; owned by advance
-	aimed    time.Time     // that moment
-	aim      aim           // the same for a move; owned by advanceMove
-	delays   sync.Map      // why changes have to wait, by node; of this primary
+	local      protocol.NodeID
+	cfg        *Config
+	log        hclog.Logger
+	life       upkeep.Life
+	fsm        *fsm.FSM
+	raft       *consensus.Consensus
+	driver     *failover.Driver
+	dir        *directory.Directory
+	cluster    *metadata.Cluster
+	calls      *peers.Caller
+	peers      *peers.Tracker
+	leader     *route.Router
+	proposer   *route.Proposer
+	moveStep   *upkeep.Shared[string]
+	operations *operations
+	reports    *Reports
+	timing     *Timekeeper
+
+	target plan.Evidence // where this primary was a moment ago; owned by advance
+	aimed  time.Time     // that moment
+	aim    aim           // the same for a move; owned by advanceMove
+	delays sync.Map      // why changes have to wait, by node; of this primary
 }
 
 func (m *Members) planner() plan.Members {
-	s := m.state() // before Raft's configuration, which is then at least as new as the changes
-	p := storedMembers(s, m.view())
+	s := m.cluster.State() // before Raft's configuration, which is then at least as new as the changes
+	p := storedMembers(s, m.cluster.View(m.driver))
 	p.LastFounder = protocol.NodeID(len(m.cfg.Nodes))
 	return p
 }
@@ -74,13 +90,13 @@ func storedMembers(s *fsm.State, v plan.View) plan.Members {
 // Add makes node id a member of the cluster. The node runs with an empty state directory, and
 // no node has had its ID before. For a member, Add gives or takes its vote.
 func (m *Members) Add(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
-	newcomer, err := m.roster.introduceTo(ctx, id)
+	newcomer, err := m.peers.Ask(ctx, id)
 	if err != nil {
-		return refuseSilent(ctx, "node %s does not answer: %s", id, err)
+		return route.RefuseSilent(ctx, "node %s does not answer: %s", id, err)
 	}
 	order := o.order(id, newcomer, false)
-	if m.dir.own().fellow(newcomer.Identity) {
-		if _, err := m.leader.latest(ctx); err != nil {
+	if m.dir.Own().Fellow(newcomer.Identity) {
+		if _, err := m.leader.Latest(ctx); err != nil {
 			return err
 		}
 		p := m.planner()
@@ -94,40 +110,40 @@ func (m *Members) Add(ctx context.Context, id protocol.NodeID, o MemberOptions) 
 // Replace makes node id, which runs with an empty state directory, take the place of the
 // member with the same ID that has lost its directory.
 func (m *Members) Replace(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
-	if id == m.cfg.Local {
-		return refuse("this is node %s itself: run the command on another node", id)
+	if id == m.local {
+		return route.Refuse("this is node %s itself: run the command on another node", id)
 	}
-	newcomer, err := m.roster.introduceTo(ctx, id)
+	newcomer, err := m.peers.Ask(ctx, id)
 	if err != nil {
-		return refuseSilent(ctx, "node %s does not answer: start it with an empty state directory first, and repeat "+
+		return route.RefuseSilent(ctx, "node %s does not answer: start it with an empty state directory first, and repeat "+
 			"this command when it runs (%s)", id, err)
 	}
 	return m.order(ctx, o.order(id, newcomer, true))
 }
 
-func (o MemberOptions) order(id protocol.NodeID, newcomer introduction, replaces bool) plan.Order {
+func (o MemberOptions) order(id protocol.NodeID, newcomer peers.Introduction, replaces bool) plan.Order {
 	c := fsm.MemberChange{NodeID: id, Identity: newcomer.ID, Address: newcomer.Address, Replica: o.Replica, Mark: o.Mark}
-	return plan.Order{Change: c, Replaces: replaces, Used: newcomer.used(), Witness: newcomer.Witness,
+	return plan.Order{Change: c, Replaces: replaces, Used: newcomer.Used(), Witness: newcomer.Witness,
 		AcceptRisk: o.AcceptRisk}
 }
 
 // Remove takes a node out of the cluster for good. If it is primary, it hands over first.
 // Remove returns when the node has no vote and is not registered any more.
 func (m *Members) Remove(ctx context.Context, id protocol.NodeID, o MemberOptions) error {
-	ctx, cancel := m.bounded(ctx)
+	ctx, cancel := m.calls.Bounded(ctx)
 	defer cancel()
 	order := plan.Order{Change: fsm.MemberChange{NodeID: id, Mark: o.Mark}, Removes: true, AcceptRisk: o.AcceptRisk}
 	if err := m.order(ctx, order); err != nil {
 		return err
 	}
-	for m.dir.waits() == "" { // this node may be the one
+	for m.dir.Waits() == "" { // this node may be the one
 		p := m.planner()
 		switch c, _ := p.Last(id); {
 		case c.Identity == "" && p.Finished(c): // a follower may not have the order yet
 			return nil
 		case m.life.Err() != nil:
-			return m.closed()
-		case !pause(ctx, leaderPollInterval):
+			return m.cluster.Closed()
+		case !upkeep.Pause(ctx, route.LeaderPollInterval):
 			return fmt.Errorf("%w: the removal of node %s is ordered, and continues: see `aiondb-ha status`",
 				failover.ErrOutcomeUnknown, id)
 		}
@@ -137,30 +153,30 @@ func (m *Members) Remove(ctx context.Context, id protocol.NodeID, o MemberOption
 
 // order stores the change for an order, if the planner accepts it.
 func (m *Members) order(ctx context.Context, o plan.Order) error {
-	if _, err := m.leader.latest(ctx); err != nil {
+	if _, err := m.leader.Latest(ctx); err != nil {
 		return err
 	}
 	p := m.planner()
 	c, due, err := p.Accept(o)
 	if due {
-		if err := m.mayStart(ops.Members); err != nil {
+		if err := m.operations.mayStart(ops.Members); err != nil {
 			return err
 		}
 		_, seated, newcomers := p.After(c)
-		err = p.CheckQuorum(o, c, slices.Concat(m.silent(ctx, seated, m.driver.Heartbeat()),
-			m.silent(ctx, newcomers, protocol.ForwardRequest{Kind: protocol.ForwardIntroduce})))
+		err = p.CheckQuorum(o, c, slices.Concat(m.calls.Silent(ctx, seated, m.driver.Heartbeat()),
+			m.calls.Silent(ctx, newcomers, protocol.ForwardRequest{Kind: protocol.ForwardIntroduce})))
 	}
 	if ctx.Err() != nil { // nodes that had no time to answer are not silent
-		return abandoned(ctx, "change the members", false)
+		return route.Abandoned(ctx, "change the members", false)
 	}
 	if err != nil {
-		return refuse("%s", err)
+		return route.Refuse("%s", err)
 	}
 	if due {
 		err = m.commitChange(ctx, c)
 	}
 	if errors.As(err, new(*fsm.RevisionError)) {
-		return refuse("somebody else changes node %s at the same time: try again", c.NodeID)
+		return route.Refuse("somebody else changes node %s at the same time: try again", c.NodeID)
 	}
 	return err
 }
@@ -169,9 +185,9 @@ func (m *Members) order(ctx context.Context, o plan.Order) error {
 func (m *Members) commitChange(ctx context.Context, c fsm.MemberChange) error {
 	write, err := fsm.MemberChangeCommand(c)
 	if err != nil {
-		return refuse("%s", err)
+		return route.Refuse("%s", err)
 	}
-	_, err = m.proposer.propose(ctx, write, &c.Revision)
+	_, err = m.proposer.Propose(ctx, write, &c.Revision)
 	return err
 }
 
@@ -191,26 +207,26 @@ func (m *Members) advance() (all error) {
 		}
 	}
 	// A far node that keeps up is some round trips behind.
-	if time.Since(m.aimed) >= targetTrips*time.Duration(m.distance()) {
+	if time.Since(m.aimed) >= targetTrips*time.Duration(m.calls.Distance()) {
 		m.target, m.aimed = plan.Evidence{Index: m.raft.Raft().CommitIndex(), Position: status.Position}, time.Now()
 	}
 	return all
 }
 
 func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
-	ctx, cancel := m.bounded(m.life)
+	ctx, cancel := m.calls.Bounded(m.life)
 	defer cancel()
 	p, id, address := m.planner(), consensus.ServerID(c.NodeID), raft.ServerAddress(c.Address)
-	if err := m.operations().Step(p.Operation(c).Kind); err != nil {
+	if err := m.operations.running().Step(p.Operation(c).Kind); err != nil {
 		return err
 	}
 	for e.Reached = m.raft.Reached(c.NodeID); ; {
 		switch step, wait := p.Next(c, e); step {
 		case plan.AskVoters:
 			others := slices.DeleteFunc(slices.Clone(p.Voters), func(id protocol.NodeID) bool { return id == c.NodeID })
-			e.Answers = m.positions(ctx, m.distance(others...).Echo(), others...)
+			e.Answers = m.calls.Positions(ctx, m.calls.Distance(others...).Echo(), others...)
 		case plan.AskNewcomer:
-			e.Answers = m.positions(ctx, DefaultRequestTimeout, c.NodeID)
+			e.Answers = m.calls.Positions(ctx, route.DefaultRequestTimeout, c.NodeID)
 		case plan.Unlist:
 			return m.ChangeVoters(ctx, func(all *raft.Raft, at uint64, timeout time.Duration) raft.IndexFuture {
 				return all.RemoveServer(id, at, timeout)
@@ -218,11 +234,11 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 		case plan.FreeSeat:
 			return m.freeSeat(ctx, c)
 		case plan.Forget:
-			_, err := m.proposer.propose(ctx, command.RemoveNode{NodeID: c.NodeID}, nil)
-			return errors.Join(err, m.proposer.commitRule(ctx, fsm.NoWitnessCommand(c.NodeID), nil),
-				m.proposer.commitRule(ctx, fsm.EndMaintenanceCommand(c.NodeID), nil))
+			_, err := m.proposer.Propose(ctx, command.RemoveNode{NodeID: c.NodeID}, nil)
+			return errors.Join(err, m.proposer.CommitRule(ctx, fsm.NoWitnessCommand(c.NodeID), nil),
+				m.proposer.CommitRule(ctx, fsm.EndMaintenanceCommand(c.NodeID), nil))
 		case plan.List:
-			return m.raft.Raft().AddNonvoter(id, address, 0, DefaultRequestTimeout).Error()
+			return m.raft.Raft().AddNonvoter(id, address, 0, route.DefaultRequestTimeout).Error()
 		case plan.GiveVote:
 			return m.giveVote(ctx, c.NodeID, c.Address)
 		default:
@@ -256,11 +272,11 @@ func (m *Members) freeSeat(ctx context.Context, c fsm.MemberChange) error {
 	if err != nil {
 		return err
 	}
-	return m.proposer.commitHere(ctx, write, entry{holds: func(s *fsm.State) error {
-		if slices.Contains(m.listed(), c.NodeID) {
+	return m.proposer.CommitHere(ctx, write, route.Entry{Holds: func(s *fsm.State) error {
+		if slices.Contains(m.cluster.Listed(), c.NodeID) {
 			return fmt.Errorf("node %s is still in Raft's configuration", c.NodeID)
 		}
-		return hasRevision(write.Key, c.Revision)(s)
+		return route.HasRevision(write.Key, c.Revision)(s)
 	}})
 }
 

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -18,9 +18,9 @@ import (
 // Move orders that exactly some members vote. It returns when this node has the stored order, which replaces an
 // earlier one. The primary carries it out.
 func (m *Members) Move(ctx context.Context, voters []protocol.NodeID, o MemberOptions) error {
-	ctx, cancel := m.bounded(ctx)
+	ctx, cancel := m.calls.Bounded(ctx)
 	defer cancel()
-	if _, err := m.leader.latest(ctx); err != nil {
+	if _, err := m.leader.Latest(ctx); err != nil {
 		return err
 	}
 	return m.orderMove(ctx, m.planner(), voters, o)
@@ -30,30 +30,30 @@ func (m *Members) orderMove(ctx context.Context, p plan.Members, voters []protoc
 	members := slices.DeleteFunc(slices.Clone(p.Listed), func(id protocol.NodeID) bool {
 		return !slices.Contains(voters, id)
 	})
-	order := plan.MoveOrder{Voters: voters, AcceptRisk: o.AcceptRisk, Distances: m.timing.reports.Distances(),
-		Silent: m.silent(ctx, members, m.driver.Heartbeat())}
+	order := plan.MoveOrder{Voters: voters, AcceptRisk: o.AcceptRisk, Distances: m.peers.Distances(),
+		Silent: m.calls.Silent(ctx, members, m.driver.Heartbeat())}
 	if ctx.Err() != nil { // nodes that had no time to answer are not silent
-		return abandoned(ctx, "move the cluster", false)
+		return route.Abandoned(ctx, "move the cluster", false)
 	}
 	if timing := m.timing.Latest(); !timing.Automatic {
 		order.Pinned = timing.CheckTimeout
 	}
 	move, due, err := p.AcceptMove(order)
 	if err != nil {
-		return refuse("%s", err)
+		return route.Refuse("%s", err)
 	} else if !due {
 		return nil
 	}
-	if err := m.mayStart(ops.Move); err != nil {
+	if err := m.operations.mayStart(ops.Move); err != nil {
 		return err
 	}
 	if id := m.ignoresMoves(p); id != protocol.NoNode {
-		return refuse("node %s may not know the command: start it, and upgrade it if its version is older", id)
+		return route.Refuse("node %s may not know the command: start it, and upgrade it if its version is older", id)
 	}
 	move.Mark = o.Mark
 	index, err := m.commitMove(ctx, move)
 	if errors.As(err, new(*fsm.RevisionError)) {
-		return refuse("somebody else moves the cluster at the same time, or a move has just ended: try again")
+		return route.Refuse("somebody else moves the cluster at the same time, or a move has just ended: try again")
 	} else if err != nil {
 		return err
 	}
@@ -65,7 +65,8 @@ func (m *Members) orderMove(ctx context.Context, p plan.Members, voters []protoc
 // move, a node that this one has never heard passes. Otherwise a cut link could keep a move from being taken back.
 func (m *Members) ignoresMoves(p plan.Members) protocol.NodeID {
 	for _, id := range p.Listed {
-		if other := m.roster.last(id); id != p.Local && !other.Moves && (other.ID != "" || p.Move.Since == 0) {
+		other := m.peers.Snapshot().Of(id).Introduction
+		if id != p.Local && !other.Moves && (other.ID != "" || p.Move.Since == 0) {
 			return id
 		}
 	}
@@ -76,9 +77,9 @@ func (m *Members) ignoresMoves(p plan.Members) protocol.NodeID {
 func (m *Members) commitMove(ctx context.Context, move fsm.Move) (index uint64, _ error) {
 	write, err := fsm.MoveCommand(move)
 	if err != nil {
-		return 0, refuse("%s", err)
+		return 0, route.Refuse("%s", err)
 	}
-	result, err := m.proposer.propose(ctx, write, &move.Revision)
+	result, err := m.proposer.Propose(ctx, write, &move.Revision)
 	return result.Index, err
 }
 
@@ -94,40 +95,40 @@ type aim struct {
 // A step ends the sessions of the database. The aim has to age first, so the clients that have waited are served
 // between two steps, and a far node that keeps up has reached it.
 func (m *Members) advanceMove() error {
-	if !m.state().Move().Pending() {
-		m.moveStep.store("")
+	if !m.cluster.State().Move().Pending() {
+		m.moveStep.Store("")
 		return nil
 	}
 	p := m.planner()
-	switch held := m.operations().Step(ops.Move); {
+	switch held := m.operations.running().Step(ops.Move); {
 	case !p.Primary:
-		m.moveStep.store("")
+		m.moveStep.Store("")
 		return nil
 	case held != nil: // both were ordered in the same moment
-		m.moveStep.store(held.Error())
+		m.moveStep.Store(held.Error())
 		return nil
 	case !slices.Equal(m.driver.ConfirmedVoters(), p.Voters):
-		if m.moveStep.store(""); m.aim.epoch != p.Epoch { // otherwise the epoch is about to end
-			m.moveStep.store(fmt.Sprintf("the database of node %s waits for its first write quorum", p.Local))
+		if m.moveStep.Store(""); m.aim.epoch != p.Epoch { // otherwise the epoch is about to end
+			m.moveStep.Store(fmt.Sprintf("the database of node %s waits for its first write quorum", p.Local))
 		}
 		return nil
-	case m.aim.epoch == p.Epoch && time.Since(m.aim.at) < m.distance().Answer():
+	case m.aim.epoch == p.Epoch && time.Since(m.aim.at) < m.calls.Distance().Answer():
 		return nil
 	}
 	last := m.aim
 	m.aim = aim{plan.Evidence{Index: m.raft.Raft().CommitIndex(), Position: p.Position}, p.Epoch, time.Now()}
-	if last.epoch != p.Epoch || time.Since(last.at) > m.distance().Work() { // too old to show that a node keeps up
-		m.moveStep.store("")
+	if last.epoch != p.Epoch || time.Since(last.at) > m.calls.Distance().Work() { // too old to show that a node keeps up
+		m.moveStep.Store("")
 		return nil
 	}
-	ctx, cancel := m.bounded(m.life)
+	ctx, cancel := m.calls.Bounded(m.life)
 	defer cancel()
-	last.Answers = m.positions(ctx, m.distance().Answer(), p.Listed...)
+	last.Answers = m.calls.Positions(ctx, m.calls.Distance().Answer(), p.Listed...)
 	reached := map[protocol.NodeID]uint64{}
 	for _, id := range p.Listed {
 		reached[id] = m.raft.Reached(id)
 	}
-	if m.state().Move().Revision != p.Move.Revision { // it was replaced during the questions
+	if m.cluster.State().Move().Revision != p.Move.Revision { // it was replaced during the questions
 		return nil
 	}
 	step, id, err := p.NextOfMove(last.Evidence, reached)
@@ -141,40 +142,22 @@ func (m *Members) advanceMove() error {
 		_, err = m.commitMove(ctx, p.Move)
 	}
 	if err != nil {
-		m.moveStep.store(err.Error())
+		m.moveStep.Store(err.Error())
 		return err
 	}
-	m.moveStep.store("")
-	m.cfg.Logger.Info("a step of the move is done", "step", step, "of_node", id, "voters", m.raft.Voters())
+	m.moveStep.Store("")
+	m.log.Info("a step of the move is done", "step", step, "of_node", id, "voters", m.raft.Voters())
 	return nil
 }
 
 // Moving returns the pending move with the voters that it leads to, and what it does or waits for. It returns false if
 // there is none.
 func (m *Members) Moving() (_ fsm.Move, step string, pending bool) {
-	if !m.state().Move().Pending() {
+	if !m.cluster.State().Move().Pending() {
 		return fsm.Move{}, "", false
 	}
 	p := m.planner()
-	primary, _ := m.timing.reports.Of(m.driver.Status().Primary)
+	primary, _ := m.reports.Of(m.driver.Status().Primary)
 	p.Move.Voters = p.Goal()
 	return p.Move, cmp.Or(primary.MoveStep, fmt.Sprintf("the voters are now %s", protocol.ListNodes(p.Voters))), true
-}
-
-// retire adds the nodes that a move keeps from being primary to the rules of a state.
-func (e *env) retire(s *fsm.State, rules machine.Rules) machine.Rules {
-	move := s.Move()
-	if move.Since == 0 || e.raft.Raft() == nil {
-		return rules
-	}
-	p := plan.Members{Move: move, Changes: s.MemberChanges(),
-		View: plan.View{Voters: e.raft.Voters(), Listed: e.listed(), Rules: rules}}
-	for _, id := range p.Retiring() {
-		if !slices.Contains(rules.Maintenance, id) { // an operator's maintenance holds in a failover too
-			rules.Maintenance, rules.Leaving = append(rules.Maintenance, id), append(rules.Leaving, id)
-		}
-	}
-	slices.Sort(rules.Maintenance)
-	slices.Sort(rules.Leaving)
-	return rules
 }

@@ -2,6 +2,7 @@ package core
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -19,6 +20,9 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core/ledger"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -34,7 +38,7 @@ type rig struct {
 	third, blank     *host
 	end              atomic.Pointer[protocol.Position] // of every database that keeps up
 	// trips returns the round trip of the messages beside Raft's; nil: there is none.
-	trips shared[func(from, to protocol.NodeID) time.Duration]
+	trips upkeep.Shared[func(from, to protocol.NodeID) time.Duration]
 }
 
 // host is a node with its database, its port and its disk.
@@ -50,20 +54,19 @@ type host struct {
 	position atomic.Pointer[protocol.Position] // nil: the database keeps up
 	unread   atomic.Bool                       // Position fails
 	contents atomic.Pointer[failover.Contents]
-	reports  shared[failover.Condition]
-	promoted shared[func(failover.Promotion)] // called with each promotion; nil: nothing
-	demotion shared[time.Duration]            // how long Demote takes
-	hangs    atomic.Bool                      // messages to the node get no answer
-	walled   atomic.Bool                      // the node accepts no new connections
-	narrow   atomic.Bool                      // its links drop large packets
-	dialed   atomic.Int32                     // the attempts to open one
-	full     atomic.Bool                      // the identity cannot be stored
-	twin     bool                             // what the port reports for Expected and Twin
+	reports  upkeep.Shared[failover.Condition]
+	promoted upkeep.Shared[func(failover.Promotion)] // called with each promotion; nil: nothing
+	demotion upkeep.Shared[time.Duration]            // how long Demote takes
+	hangs    atomic.Bool                             // messages to the node get no answer
+	walled   atomic.Bool                             // the node accepts no new connections
+	narrow   atomic.Bool                             // its links drop large packets
+	full     atomic.Bool                             // the identity cannot be stored
+	twin     bool                                    // what the port reports for Expected and Twin
 	discards int
 
 	mu       sync.Mutex
 	identity Identity
-	memo     Memo
+	memo     ledger.Memo
 }
 
 type answerer func(protocol.Message) (protocol.Message, error)
@@ -107,7 +110,7 @@ func (r *rig) newHost(id protocol.NodeID) *host {
 		},
 		Dial:         h.dial,
 		SaveIdentity: func(i Identity) error { return h.store(func() { h.identity = i }) },
-		SaveMemo:     func(m Memo) error { return h.store(func() { h.memo = m }) },
+		SaveMemo:     func(m ledger.Memo) error { return h.store(func() { h.memo = m }) },
 		Log:          logstore.NewMemory(), Snapshots: raft.NewInmemSnapshotStore(), ProbeDisk: fine, CheckRoom: fine,
 		Clock: func() time.Duration { return time.Since(began) },
 		Settings: Settings{CheckInterval: 100 * time.Millisecond, CheckTimeout: 300 * time.Millisecond,
@@ -197,9 +200,9 @@ func (h *host) store(change func()) error {
 }
 
 // says makes the node answer everything with that introduction.
-func (h *host) says(i introduction) {
-	h.answer.Store(new(answerer(func(m protocol.Message) (protocol.Message, error) {
-		return introductions{h.id: i}.Call(context.Background(), h.id, m)
+func (h *host) says(i peers.Introduction) {
+	h.answer.Store(new(answerer(func(protocol.Message) (protocol.Message, error) {
+		return introduces(i)
 	})))
 }
 
@@ -208,7 +211,7 @@ func (h *host) Call(ctx context.Context, to protocol.NodeID, m protocol.Message)
 		<-ctx.Done()
 		return nil, ctx.Err()
 	}
-	if trip := h.rig.trips.load(); trip != nil && !pause(ctx, trip(h.id, to)) {
+	if trip := h.rig.trips.Load(); trip != nil && !upkeep.Pause(ctx, trip(h.id, to)) {
 		return nil, ctx.Err()
 	}
 	if answer := h.rig.hosts[to].answer.Load(); answer != nil {
@@ -230,11 +233,11 @@ func (h *host) Contents() failover.Contents                 { return *h.contents
 func (h *host) Discard(context.Context) error               { h.discards++; return nil }
 
 func (h *host) Demote(context.Context, failover.Demotion) error {
-	time.Sleep(h.demotion.load())
+	time.Sleep(h.demotion.Load())
 	return nil
 }
 
-func (h *host) Condition() failover.Condition { return h.reports.load() }
+func (h *host) Condition() failover.Condition { return h.reports.Load() }
 
 func (h *host) Position(context.Context) (protocol.Position, error) {
 	if h.unread.Load() {
@@ -249,8 +252,13 @@ func (h *host) Position(context.Context) (protocol.Position, error) {
 func (h *host) Promote(_ context.Context, p failover.Promotion) error {
 	h.rig.end.Store(&protocol.Position{Timeline: p.Epoch, LSN: h.rig.end.Load().LSN + 10})
 	time.AfterFunc(time.Millisecond, p.Acknowledging)
-	if promoted := h.promoted.load(); promoted != nil {
+	if promoted := h.promoted.Load(); promoted != nil {
 		promoted(p)
 	}
 	return nil
+}
+
+func introduces(i peers.Introduction) (protocol.Message, error) {
+	payload, err := json.Marshal(i)
+	return protocol.ForwardReply{Status: protocol.ForwardOK, Payload: payload}, err
 }

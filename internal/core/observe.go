@@ -9,10 +9,10 @@ import (
 
 // Observe adds what the owners know to a snapshot that has the voters.
 func (n *Node) Observe(s *findings.Snapshot) {
-	local := n.env.cfg.Local
+	local := n.cfg.Local
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(append([]protocol.NodeID{local}, s.Voters...)))) {
 		if r, known := n.Reports.Of(id); known {
-			s.Reports = append(s.Reports, r.report(id))
+			s.Reports = append(s.Reports, r.ForFindings(id))
 		}
 	}
 	for _, r := range n.Replicas.All() {
@@ -22,7 +22,7 @@ func (n *Node) Observe(s *findings.Snapshot) {
 	if committed, there, adopted := n.Timing.Committed(); there {
 		s.Timeouts.Committed, s.Timeouts.Adopted = &committed, adopted
 	}
-	s.Permit, s.Waiting, s.Running = n.Orders.PendingPermit(), n.Waiting(), n.env.operations()
+	s.Permit, s.Waiting, s.Running = n.Orders.PendingPermit(), n.Waiting(), n.operations.running()
 	s.Noted = slices.Concat(s.Noted,
 		findings.Each(findings.TimeoutTooShort, protocol.NoNode, n.Timing.Warning()),
 		findings.Each(findings.RaftLogUnwritable, local, n.Disk.Full()),
@@ -30,12 +30,4 @@ func (n *Node) Observe(s *findings.Snapshot) {
 		n.Members.Pending(),
 		findings.Each(findings.UpgradeUnfinished, protocol.NoNode, n.Upgrades.Warning()),
 		n.Custodian.Troubles(), n.Recoverer.Warnings(), n.Roster.Downgraded())
-}
-
-func (r Readiness) report(id protocol.NodeID) findings.Report {
-	return findings.Report{Node: id, At: r.At, Since: r.Since, Primary: r.Heartbeat.Role == protocol.RolePrimary,
-		CannotCommit: r.Database != nil && r.Database.CannotCommit, Resigned: len(r.Resigned) > 0,
-		Storage: r.Storage, Restart: r.Restart, Detour: r.Detour, Findings: findings.Received(r.Findings, id, r.Warnings...),
-		Behind: r.Behind, Peers: r.Peers, Closed: r.Closed, Narrow: r.Narrow, CheckTimeout: r.CheckTimeout,
-		RoundTrips: r.RoundTrips, Links: r.Links}
 }

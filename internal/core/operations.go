@@ -1,15 +1,27 @@
 package core
 
 import (
+	"sync/atomic"
+
+	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 )
 
-// operations returns those that run, as far as this node knows.
-func (e *env) operations() ops.Running { return e.operationsIn(e.state()) }
+// operations lists the operations that run, and asks the table of package ops. It stores nothing.
+type operations struct {
+	raft    *consensus.Consensus
+	cluster *metadata.Cluster
+	times   *atomic.Pointer[times]
+}
 
-func (e *env) operationsIn(s *fsm.State) (all ops.Running) {
+// running returns the operations that run, as far as this node knows.
+func (e *operations) running() ops.Running { return e.runningIn(e.cluster.State()) }
+
+func (e *operations) runningIn(s *fsm.State) (all ops.Running) {
 	if e.raft.Raft() == nil { // the database may ask before the node has started
 		return nil
 	}
@@ -18,10 +30,10 @@ func (e *env) operationsIn(s *fsm.State) (all ops.Running) {
 			all = append(all, ops.Operation{Kind: k})
 		}
 	}
-	o := lastUpgrade(s)
+	o := metadata.LastUpgrade(s)
 	_, timing := s.Timing()
-	members := storedMembers(s, plan.View{Voters: e.raft.Voters(), Listed: e.listed()})
-	add(ops.Recovery, e.pledged())
+	members := storedMembers(s, plan.View{Voters: e.raft.Voters(), Listed: e.cluster.Listed()})
+	add(ops.Recovery, e.cluster.Pledged())
 	add(upgradeKind(o), !o.Ended())
 	add(ops.Timing, e.times.Load().revision < timing)
 	add(ops.Pause, members.Rules.Paused)
@@ -29,9 +41,9 @@ func (e *env) operationsIn(s *fsm.State) (all ops.Running) {
 }
 
 // mayStart returns a *fsm.RefusedError if another operation is in the way of an order.
-func (e *env) mayStart(k ops.Kind) error {
-	if err := e.operations().Start(k); err != nil {
-		return refuse("%s", err)
+func (e *operations) mayStart(k ops.Kind) error {
+	if err := e.running().Start(k); err != nil {
+		return route.Refuse("%s", err)
 	}
 	return nil
 }

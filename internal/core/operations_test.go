@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
@@ -19,7 +20,7 @@ func TestNothingPlannedAbortsAnUpgrade(t *testing.T) {
 	inRig(t, func(r *rig) {
 		const holder = "an upgrade of the database is under way"
 		p, ctx := r.primary, r.Context()
-		r.commit(factCommand(upgradeKey, upgrade.Order{ID: 1, Phase: upgrade.Rehearsing}))
+		r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Phase: upgrade.Rehearsing}))
 		r.refused(p.Handovers.obey(ctx, r.replica.id), holder)
 		if err := r.replica.Handovers.Switchover(ctx, r.replica.id); !errors.As(err, new(*fsm.RefusedError)) {
 			t.Errorf("a switchover through a replica ends with %v", err)
@@ -44,7 +45,7 @@ func TestNothingPlannedAbortsAnUpgrade(t *testing.T) {
 		p.Reports.Describe(&table)
 		r.refused(table.Running.Step(ops.Handover), holder)
 
-		r.commit(factCommand(upgradeKey, upgrade.Order{ID: 1, Phase: upgrade.WentBack}))
+		r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Phase: upgrade.WentBack}))
 		r.must(p.Members.order(ctx, plan.Order{Change: fsm.MemberChange{NodeID: r.third.id}, Removes: true,
 			AcceptRisk: true}))
 	})

@@ -10,46 +10,25 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/remains"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// errPledged is returned for what a node must not do until it has the state of the recovery that it is pledged to.
-var errPledged = fmt.Errorf("%w: it waits for the state of a recovery", failover.ErrNotLeader)
-
-// pledge returns what binds the directory, zero if nothing does.
-func (d *directory) pledge() custody.Pledge {
-	if taken := d.pledging.load(); taken.Epoch != 0 { // it is cleared after the identity has it, so it is read first
-		return taken
-	}
-	return d.own().Pledged
-}
-
-// pledged reports whether this node lacks the state of the recovery that it is pledged to.
-func (e *env) pledged() bool {
-	index := e.dir.pledge().Index
-	return index != 0 && e.fsm.Applied() < index
-}
-
-// shuns reports whether this node hears nothing from another one but introductions and the steps of a recovery.
-func (r *Roster) shuns(id protocol.NodeID) bool {
-	p := r.dir.pledge()
-	return r.removed(id) || p.Epoch != 0 && !p.Admits(r.last(id).side())
-}
-
 // remains returns the durable state of this node, to be read only.
-func (r *Recoverer) remains() Remains {
-	return Remains{Local: r.cfg.Local, Identity: r.dir.own(),
+func (r *Recoverer) remains() remains.Remains {
+	return remains.Remains{Local: r.local, Identity: r.dir.Own(),
 		Stores: consensus.Stores{Log: r.cfg.Log, Stable: r.cfg.Log, Snapshots: r.cfg.Snapshots}}
 }
 
 // remnant returns what this node has. It also works before Raft runs.
 func (r *Recoverer) remnant() (custody.Remnant, error) {
-	own, stores := r.dir.own(), r.remains().Stores
-	is := custody.Remnant{Side: own.side(), Pledge: r.dir.pledge(), Identity: own.ID, Address: r.cfg.Address,
-		Priority: r.cfg.Priority, Sealed: r.upgrades.sealed.load()}
-	_, is.Witness = r.cfg.Database.(failover.Witness)
+	own, stores := r.dir.Own(), r.remains().Stores
+	is := custody.Remnant{Side: own.Side(), Pledge: r.dir.Pledge(), Identity: own.ID, Address: r.cfg.Address,
+		Priority: r.cfg.Priority, Sealed: r.upgrades.sealed.Load()}
+	_, is.Witness = r.database.(failover.Witness)
 	term, index, err := stores.Progress()
 	if err != nil {
 		return is, err
@@ -67,7 +46,7 @@ func (r *Recoverer) remnant() (custody.Remnant, error) {
 		is.Leader, _ = r.raft.Leader()
 		is.Heard = r.raft.LastContact()
 	}
-	if _, held, unread := r.ledger.facts(allEpochs); unread == nil {
+	if _, held, unread := r.ledger.Facts(metadata.AllEpochs); unread == nil {
 		is.Copy = &held
 	}
 	return is, nil
@@ -76,22 +55,22 @@ func (r *Recoverer) remnant() (custody.Remnant, error) {
 // withdraw ends the part that this node takes in its cluster, for a pledge. After nil, the database is fenced and has
 // told its position. The caller holds pledging.
 func (r *Recoverer) withdraw(ctx context.Context, p custody.Pledge) error {
-	r.dir.pledging.store(p)
+	r.dir.Pledging.Store(p)
 	if r.raft.Raft() != nil {
 		return r.driver.Promise(ctx, p.Epoch)
 	}
 	if r.cfg.Floor.Current().Epoch >= p.Epoch {
 		return nil
 	}
-	return r.cfg.Floor.Promise(p.Epoch, r.cfg.Local, time.Now()) // the driver fences at the floor when it starts
+	return r.cfg.Floor.Promise(p.Epoch, r.local, time.Now()) // the driver fences at the floor when it starts
 }
 
 // storePledge makes a pledge durable, and shows it to the other nodes.
 func (r *Recoverer) storePledge(p custody.Pledge) error {
-	if err := r.dir.amend(func(i *Identity) { i.Pledged, i.Dismissed = p, nil }); err != nil {
+	if err := r.dir.Amend(func(i *Identity) { i.Pledged, i.Dismissed = p, nil }); err != nil {
 		return err
 	}
-	r.dir.pledging.store(custody.Pledge{})
+	r.dir.Pledging.Store(custody.Pledge{})
 	return nil
 }
 
@@ -100,15 +79,15 @@ func (r *Recoverer) storePledge(p custody.Pledge) error {
 func (r *Recoverer) comeBack(p custody.Pledge) error {
 	r.pledging.Lock()
 	defer r.pledging.Unlock()
-	if own := r.dir.own(); p.Epoch <= max(own.Pledged.Epoch, own.Recovery.Epoch) {
+	if own := r.dir.Own(); p.Epoch <= max(own.Pledged.Epoch, own.Recovery.Epoch) {
 		return nil
 	}
 	now, err := r.remnant()
 	if unfit := p.Fits(now); err == nil && unfit != nil {
 		return fmt.Errorf("%w by a recovery, and this directory cannot return: %w. Save its database, start the node with "+
-			"an empty data directory, and run `aiondb-ha node replace %s` on another node", ErrRemoved, unfit, r.cfg.Local)
+			"an empty data directory, and run `aiondb-ha node replace %s` on another node", ErrRemoved, unfit, r.local)
 	}
-	ctx, cancel := context.WithTimeout(r.life, r.distance().Work())
+	ctx, cancel := context.WithTimeout(r.life, r.calls.Distance().Work())
 	defer cancel()
 	if failed := r.withdraw(ctx, p); err == nil && r.cfg.Floor.Current().Epoch < p.Epoch { // it needs no position
 		err = failed
@@ -120,8 +99,8 @@ func (r *Recoverer) comeBack(p custody.Pledge) error {
 	if err == nil {
 		err = r.storePledge(p)
 	}
-	if r.fault.store(err); err == nil {
-		r.cfg.Logger.Warn("a recovery has gone on without this node; it leaves its cluster, and returns without a vote",
+	if r.fault.Store(err); err == nil {
+		r.log.Warn("a recovery has gone on without this node; it leaves its cluster, and returns without a vote",
 			"epoch", p.Epoch, "backup_of_its_replicated_state", backup)
 	}
 	return nil
@@ -132,24 +111,14 @@ func (r *Recoverer) keepState() (path string, err error) {
 	if r.cfg.KeepState == nil {
 		return "", nil
 	}
-	s, err := r.remains().replay()
+	s, err := r.remains().Replay()
 	if err == nil {
-		path, err = r.cfg.KeepState(s.state.WriteSnapshot)
+		path, err = r.cfg.KeepState(s.State.WriteSnapshot)
 	}
 	if err != nil {
 		return "", fmt.Errorf("keep a backup of the replicated state: %w", err)
 	}
 	return path, nil
-}
-
-// lostMembers returns the changes of the nodes that a recovery has given up, and that may return.
-func lostMembers(s *fsm.State) (lost []fsm.MemberChange) {
-	for _, c := range s.MemberChanges() {
-		if c.Lost != 0 {
-			lost = append(lost, c)
-		}
-	}
-	return lost
 }
 
 // readmit gives their seats back to the lost nodes that have pledged themselves, if this node is primary. Members
@@ -158,15 +127,15 @@ func (r *Recoverer) readmit() error {
 	if r.driver.Status().Role != protocol.RolePrimary {
 		return nil
 	}
-	for _, c := range lostMembers(r.state()) {
-		other := r.roster.last(c.NodeID)
+	for _, c := range metadata.LostMembers(r.cluster.State()) {
+		other := r.peers.Snapshot().Of(c.NodeID).Introduction
 		if other.Pledged.Epoch != c.Lost {
 			continue
 		}
 		write, err := fsm.MemberChangeCommand(fsm.MemberChange{NodeID: c.NodeID, Identity: other.ID,
-			Address: other.Address, Removed: true, Replica: true, Mark: r.mark("it has returned after a recovery")})
+			Address: other.Address, Removed: true, Replica: true, Mark: r.cluster.Mark("it has returned after a recovery")})
 		if err == nil {
-			_, err = r.proposer.propose(r.life, write, &c.Revision)
+			_, err = r.proposer.Propose(r.life, write, &c.Revision)
 		}
 		if err != nil {
 			return err
@@ -177,10 +146,10 @@ func (r *Recoverer) readmit() error {
 
 // Awaits returns why this node takes no part in a cluster because of a recovery, "" if it does.
 func (r *Recoverer) Awaits() string {
-	if !r.pledged() {
+	if !r.cluster.Pledged() {
 		return ""
 	}
-	if err := r.fault.load(); err != nil {
+	if err := r.fault.Load(); err != nil {
 		return fmt.Sprintf("this node has left its cluster for a recovery, and cannot go on: %v", err)
 	}
 	return "this node has left its cluster for a recovery, and waits for the state of that. If no node has a leader, " +
@@ -190,9 +159,9 @@ func (r *Recoverer) Awaits() string {
 // Warnings describes what is left to do after a recovery.
 func (r *Recoverer) Warnings() (all []findings.Finding) {
 	if why := r.Awaits(); why != "" {
-		return findings.Each(findings.RecoveryPending, r.cfg.Local, why)
+		return findings.Each(findings.RecoveryPending, r.local, why)
 	}
-	for _, c := range lostMembers(r.state()) {
+	for _, c := range metadata.LostMembers(r.cluster.State()) {
 		text := fmt.Sprintf("node %s was lost in the recovery of %s: start it, and it returns without a vote. "+
 			"If its disk is gone, start it empty and run `aiondb-ha node replace %[1]s`, or run `aiondb-ha node remove %[1]s`",
 			c.NodeID, c.At.Format(time.RFC3339))

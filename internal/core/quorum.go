@@ -15,10 +15,8 @@ var quorumReminders = pace.Backoff{First: 5 * time.Minute, Most: 6 * time.Hour}
 // watchQuorum logs when too few voters are there to decide anything, and when enough do again. The quorum must be
 // missing twice in a row, because a process that was stopped has not heard the others either.
 func (r *Roster) watchQuorum() {
-	for w := new(quorumWatch); r.tick(pace.PollSlow); {
-		if text := w.observe(time.Now(), r.raft.Voters(), r.health.Reachable(), r.LostVoters()); text != "" {
-			r.cfg.Logger.Warn(text)
-		}
+	if text := r.quorum.observe(time.Now(), r.raft.Voters(), r.health.Reachable(), r.LostVoters()); text != "" {
+		r.log.Warn(text)
 	}
 }
 

@@ -4,16 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"reflect"
 	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
-	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -23,11 +22,11 @@ func (r *rig) founders() []*host { return []*host{r.primary, r.replica, r.third}
 // exchange starts the loops that spread readiness, and waits for some rounds.
 func (r *rig) exchange() {
 	for _, h := range r.founders() {
-		now := *h.env.times.Load()
+		now := *h.times.Load()
 		now.Alive = 1200 * time.Millisecond // as with the default settings
-		h.env.times.Store(&now)
-		h.Health.setTimeout(now.Alive)
-		h.tasks.Go(h.membership.watchDismissal)
+		h.times.Store(&now)
+		h.Health.SetTimeout(now.Alive)
+		h.tasks.Go(h.exchange)
 	}
 	time.Sleep(2 * time.Second)
 }
@@ -60,14 +59,14 @@ func (r *rig) withBacklog(h *host) {
 	end := *r.end.Load()
 	end.LSN += 8 * maxReplayLag
 	r.end.Store(&end)
-	h.reports.store(failover.Condition{ReplayLag: 8 * maxReplayLag})
+	h.reports.Store(failover.Condition{ReplayLag: 8 * maxReplayLag})
 }
 
 func TestSwitchoverIsRefusedWithoutAReadyNode(t *testing.T) {
 	inRig(t, func(r *rig) {
 		epoch := r.primary.Driver.Status().Epoch
-		r.replica.reports.store(failover.Condition{Fault: "its server cannot start"})
-		r.third.reports.store(failover.Condition{Copy: &failover.CopyProgress{}})
+		r.replica.reports.Store(failover.Condition{Fault: "its server cannot start"})
+		r.third.reports.Store(failover.Condition{Copy: &failover.CopyProgress{}})
 		for _, via := range r.founders() {
 			began := time.Now()
 			err := via.switchover(protocol.NoNode, 20*time.Second)
@@ -87,10 +86,10 @@ func TestSwitchoverIsRefusedWithoutAReadyNode(t *testing.T) {
 func TestSwitchoverWaitsForItsTarget(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.exchange()
-		r.replica.reports.store(failover.Condition{Fault: "it is loading"})
+		r.replica.reports.Store(failover.Condition{Fault: "it is loading"})
 		loaded := time.AfterFunc(12*time.Second, func() {
 			r.expectPrimary(r.primary)
-			r.replica.reports.store(failover.Condition{})
+			r.replica.reports.Store(failover.Condition{})
 		})
 		r.must(r.third.switchover(r.replica.id, 20*time.Second))
 		if loaded.Stop() {
@@ -116,15 +115,15 @@ func TestSwitchoverAvoidsABacklog(t *testing.T) {
 
 func TestNodeWithoutReadinessTakesASwitchover(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.replica.reports.store(failover.Condition{Fault: "an older version does not publish this"})
+		r.replica.reports.Store(failover.Condition{Fault: "an older version does not publish this"})
 		r.exchange()
 		r.replica.answer.Store(new(answerer(func(m protocol.Message) (protocol.Message, error) {
 			if request, is := m.(protocol.ForwardRequest); is && request.Kind == protocol.ForwardIntroduce {
-				return introductions{r.replica.id: r.replica.Roster.introduction()}.Call(r.Context(), r.replica.id, m)
+				return introduces(r.replica.Roster.introduction())
 			}
 			return r.replica.HandleMessage(r.Context(), r.primary.id, m)
 		})))
-		r.third.reports.store(failover.Condition{Fault: "broken"})
+		r.third.reports.Store(failover.Condition{Fault: "broken"})
 		r.must(r.primary.switchover(protocol.NoNode, 5*time.Second))
 		r.expectPrimary(r.replica)
 	})
@@ -132,8 +131,8 @@ func TestNodeWithoutReadinessTakesASwitchover(t *testing.T) {
 
 func TestShutdownHandsOverToANodeThatIsNotReady(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.replica.reports.store(failover.Condition{Fault: "it is loading"})
-		r.third.reports.store(failover.Condition{Fault: "it is loading"})
+		r.replica.reports.Store(failover.Condition{Fault: "it is loading"})
+		r.third.reports.Store(failover.Condition{Fault: "it is loading"})
 		began := time.Now()
 		r.primary.Handovers.resign()
 		if took := time.Since(began); r.serving() == nil || r.serving() == r.primary || took > 200*time.Millisecond {
@@ -190,13 +189,13 @@ func TestNodeThatIsBeingRemovedIsTheLastChoice(t *testing.T) {
 				want = r.replica
 			}
 			r.exchange()
-			var first shared[*host]
+			var first upkeep.Shared[*host]
 			for _, h := range r.founders() {
-				h.promoted.store(func(failover.Promotion) { first.store(cmp.Or(first.load(), h)) })
+				h.promoted.Store(func(failover.Promotion) { first.Store(cmp.Or(first.Load(), h)) })
 			}
 			r.primary.stop()
 			time.Sleep(5 * time.Second)
-			if got := first.load(); got != want {
+			if got := first.Load(); got != want {
 				t.Errorf("round %d: node %s was not promoted first: %+v", round, want.id, want.Driver.Status())
 			}
 		})
@@ -209,14 +208,14 @@ func TestPrimaryThatCannotCommitResigns(t *testing.T) {
 		ahead := *r.end.Load()
 		ahead.LSN += 5
 		r.primary.position.Store(&ahead)
-		r.replica.reports.store(failover.Condition{Fault: "no log arrives", Disconnected: true})
-		r.third.reports.store(failover.Condition{Fault: "no log arrives", Disconnected: true})
-		r.primary.reports.store(failover.Condition{Fault: "its server is starting"})
+		r.replica.reports.Store(failover.Condition{Fault: "no log arrives", Disconnected: true})
+		r.third.reports.Store(failover.Condition{Fault: "no log arrives", Disconnected: true})
+		r.primary.reports.Store(failover.Condition{Fault: "its server is starting"})
 		time.Sleep(time.Minute)
 		r.expectPrimary(r.primary)
 
 		_, before := r.primary.Consensus.Leader()
-		r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
+		r.primary.reports.Store(failover.Condition{Fault: "commits wait", CannotCommit: true})
 		time.Sleep(3 * time.Second)
 		if h := r.serving(); h == nil || h == r.primary || h.Driver.Status().Epoch != protocol.Epoch(before+1) {
 			t.Errorf("after epoch %d: %+v", before, r.replica.Driver.Status())
@@ -231,13 +230,13 @@ func TestPrimaryStaysWithoutABetterNode(t *testing.T) {
 			ahead.LSN += 5
 			r.primary.position.Store(&ahead)
 		},
-		"the only ready node has just died": func(r *rig) { r.replica.reports.store(failover.Condition{Fault: "broken"}) },
+		"the only ready node has just died": func(r *rig) { r.replica.reports.Store(failover.Condition{Fault: "broken"}) },
 	} {
 		inRig(t, func(r *rig) {
 			prepare(r)
 			r.exchange()
 			r.third.stop()
-			r.primary.reports.store(failover.Condition{Fault: "commits wait", CannotCommit: true})
+			r.primary.reports.Store(failover.Condition{Fault: "commits wait", CannotCommit: true})
 			time.Sleep(10 * time.Second)
 			if !r.primary.Driver.Status().Resigned.IsZero() {
 				t.Errorf("%s: the primary has resigned", name)
@@ -259,8 +258,8 @@ func TestSharedFaultDoesNotRotateThePrimary(t *testing.T) {
 			r.exchange()
 			var promotions atomic.Int32
 			for _, h := range r.founders() {
-				h.promoted.store(func(failover.Promotion) { promotions.Add(1) })
-				h.reports.store(c.fault)
+				h.promoted.Store(func(failover.Promotion) { promotions.Add(1) })
+				h.reports.Store(c.fault)
 			}
 			if time.Sleep(90 * time.Second); promotions.Load() != c.changes {
 				t.Errorf("%s: %d changes of the primary, want %d", name, promotions.Load(), c.changes)
@@ -275,7 +274,7 @@ func TestBriefPrimaciesBackOff(t *testing.T) {
 		r.exchange()
 		var promotions atomic.Int32
 		for _, h := range r.founders() {
-			h.promoted.store(func(p failover.Promotion) {
+			h.promoted.Store(func(p failover.Promotion) {
 				promotions.Add(1)
 				time.AfterFunc(20*time.Millisecond, func() { p.Failed(errInjected) })
 			})
@@ -290,7 +289,7 @@ func TestBriefPrimaciesBackOff(t *testing.T) {
 			t.Errorf("%d promotions in 110 s", promotions.Load())
 		}
 		for _, h := range r.founders() {
-			h.promoted.store(nil)
+			h.promoted.Store(nil)
 		}
 		if time.Sleep(35 * time.Second); r.serving() == nil {
 			t.Errorf("no primary after the repair: %+v", r.primary.Driver.Status())
@@ -302,8 +301,8 @@ func TestVoterBehindInRaftIsNotReady(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.exchange()
 		r.replica.cut()
-		r.commit(factCommand(custodyPrefix+"test", 1))
-		time.Sleep(maxRaftWait + 2*time.Second)
+		r.commit(metadata.Command(fsm.ReservedPrefix+"custody/test", 1))
+		time.Sleep(5 * time.Second)
 		r.refused(r.primary.switchover(r.replica.id, time.Second), "1 entries behind in Raft's log")
 		if last, _ := r.third.Reports.Of(r.replica.id); last.Behind != 1 {
 			t.Errorf("another replica knows %+v", last)
@@ -318,7 +317,7 @@ func TestHeartbeatsArriveWithoutGossip(t *testing.T) {
 		r.third.hangs.Store(true)
 		for range 200 {
 			if time.Sleep(50 * time.Millisecond); !slices.Contains(r.replica.Health.Reachable(), r.primary.id) {
-				t.Fatalf("the primary is unreachable: %+v", r.replica.Health.nodes())
+				t.Fatalf("the primary is unreachable: %+v", r.replica.Health.Nodes())
 			}
 		}
 	})
@@ -344,38 +343,19 @@ func (h *host) described() succession.Table {
 	return t
 }
 
-func TestReportsFillTheTable(t *testing.T) {
-	inRig(t, func(r *rig) {
-		own, other, third := r.primary.id, r.replica.id, r.third.id
-		r.primary.Reports.learn(other, &Readiness{Applied: r.primary.FSM.Applied(), CoolsDown: true,
-			Peers: []protocol.NodeID{own, third}, Slow: []protocol.NodeID{own}, Candidates: []protocol.NodeID{third},
-			Resigned: []time.Duration{time.Hour, time.Minute}}, time.Now().Add(-time.Millisecond))
-		table := r.primary.described()
-		want := succession.Node{CoolsDown: true, Resigned: time.Now().Add(-time.Minute),
-			Hears: map[protocol.NodeID]succession.Link{own: {RoundTrip: table.CheckTimeout}, third: {Ready: true}}}
-		if !reflect.DeepEqual(table.Nodes[other], want) || table.Nodes[own].Hears[other].RoundTrip != time.Millisecond {
-			t.Errorf("got %+v, want node %s as %+v", table, other, want)
-		}
-		time.Sleep(succession.ResignAfter) // it may have died
-		if table = r.primary.described(); len(table.Nodes[own].Hears) > 0 || table.Nodes[other].Resigned != want.Resigned {
-			t.Errorf("of a silent node, only the resignation counts: %+v", table)
-		}
-	})
-}
-
 func TestUnfitLeaderNamesAReadySuccessor(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.replica.reports.store(failover.Condition{Fault: "the disk is full"})
+		r.replica.reports.Store(failover.Condition{Fault: "the disk is full"})
 		r.exchange()
 		_, copies := r.primary.Roster.census(r.Context())
 		ahead := copies[r.replica.id]
 		ahead.Position.LSN++
 		copies[r.replica.id] = ahead
-		if got := r.primary.inspector.successor(allEpochs, copies); got != r.third.id {
+		if got := r.primary.inspector.successor(metadata.AllEpochs, copies); got != r.third.id {
 			t.Errorf("node %s is named", got)
 		}
 		delete(copies, r.third.id)
-		if got := r.primary.inspector.successor(allEpochs, copies); got != r.replica.id {
+		if got := r.primary.inspector.successor(metadata.AllEpochs, copies); got != r.replica.id {
 			t.Errorf("without a ready node, node %s is named", got)
 		}
 	})
@@ -394,22 +374,4 @@ func TestNodeThatAnswersIsReachableForTheDriver(t *testing.T) {
 			t.Errorf("node %s answers and node %s does not, and reachable are %v", r.replica.id, r.third.id, got)
 		}
 	})
-}
-
-func TestDurationsOfReadiness(t *testing.T) {
-	for _, c := range []struct {
-		why         string
-		short, long time.Duration
-	}{
-		{"a node stays heard although its answer is late", dismissalInterval + pace.Near.Answer(), succession.ResignAfter},
-		{"a report outlasts the time in which its node counts as heard", succession.ResignAfter, maxReadinessAge},
-		{"a node is no successor before it is called unready", successorWait, maxRaftWait},
-		{"a resignation waits for several rounds of the planner", 4 * pace.Poll, succession.ResignAfter},
-		{"the memory keeps an offer for as long as a ballot passes it over", machine.DefaultPassOver, succession.Window},
-		{"a node that has resigned cools down before it is forgotten", machine.DefaultCoolDown, succession.Window},
-	} {
-		if c.short >= c.long {
-			t.Errorf("%s: %v is not shorter than %v", c.why, c.short, c.long)
-		}
-	}
 }

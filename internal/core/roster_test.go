@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -20,7 +21,7 @@ func TestRemovedNodeIsRarelyAsked(t *testing.T) {
 			r.Helper()
 			asked.Store(0)
 			for range 5 {
-				r.primary.Roster.introduce(r.Context(), time.Second)
+				r.primary.peers.AskAll(r.Context(), time.Second)
 			}
 			if got := asked.Load(); got != want {
 				r.Errorf("%s: asked %d times in 5 rounds, want %d", when, got, want)
@@ -29,13 +30,13 @@ func TestRemovedNodeIsRarelyAsked(t *testing.T) {
 		r.blank.answer.Store(silence)
 		expect("before the removal", 5)
 		r.commit(fsm.MemberChangeCommand(fsm.MemberChange{NodeID: r.blank.id, Removed: true}))
-		time.Sleep(removedInterval)
+		time.Sleep(pace.PatienceLong)
 		expect("after the removal", 1)
 
-		time.Sleep(removedInterval)
+		time.Sleep(pace.PatienceLong)
 		r.blank.answer.Store(nil)
 		for range 2 {
-			if _, heard := r.primary.Roster.introduce(r.Context(), time.Second)[r.blank.id]; !heard {
+			if _, heard := r.primary.peers.AskAll(r.Context(), time.Second)[r.blank.id]; !heard {
 				r.Error("a removed node that answers is not asked")
 			}
 		}

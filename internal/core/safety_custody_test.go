@@ -11,6 +11,11 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/ledger"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/remains"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -71,7 +76,9 @@ func TestOnlyALastingLackOfEntriesAdvisesARecovery(t *testing.T) {
 		r.primary.stop()
 		r.replica.stop()
 		time.Sleep(time.Minute)
-		h.ledger.locked(func() { h.ledger.memo.Committed += 1000 })
+		ahead := h.Roster.introduction()
+		ahead.Custody.Committed += 1000
+		h.ledger.Learn(ahead)
 		for _, advice := range []string{awaitLeader, "help recover"} {
 			h.Custodian.judge()
 			r.refused(errors.New(h.Custodian.Trouble(h.id)), advice)
@@ -92,7 +99,7 @@ func TestForkChecksItsVotersAgain(t *testing.T) {
 		at.LSN++
 		remembers := r.replica.Roster.introduction()
 		remembers.Custody.Marks[r.third.id] = custody.Mark{Position: at}
-		r.primary.ledger.learn(remembers)
+		r.primary.ledger.Learn(remembers)
 		r.refused(c.Fork(ctx, fork), "lacks writes")
 	})
 }
@@ -100,7 +107,7 @@ func TestForkChecksItsVotersAgain(t *testing.T) {
 func TestFirstPrimaryHearsEveryDatabase(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.replica.stop()
-		r.replica.memo, r.replica.config.Others = Memo{}, func() ids { return nil }
+		r.replica.memo, r.replica.config.Others = ledger.Memo{}, func() ids { return nil }
 		r.replica.position.Store(&protocol.Position{})
 		r.must(r.replica.start())
 		_, err := r.replica.inspector.Candidate(r.Context(), 1, protocol.Position{})
@@ -113,7 +120,7 @@ func TestForeignDataNeitherFollowsNorKeepsUp(t *testing.T) {
 		h, foreign := r.third, protocol.Position{Timeline: 77, LSN: 99}
 		h.holds(failover.Contents{}, foreign)
 		r.refused(h.inspector.Follow(r.Context(), failover.Demotion{Primary: r.primary.id}), "not the cluster's")
-		if at := r.primary.env.positions(r.Context(), time.Second, h.id)[h.id]; at.LSN != 0 {
+		if at := r.primary.calls.Positions(r.Context(), time.Second, h.id)[h.id]; at.LSN != 0 {
 			r.Errorf("it reports the position %v", at)
 		}
 		if h.Roster.introduction().Custody.Marks[h.id].Position == foreign {
@@ -127,16 +134,16 @@ func TestNodeRemembersWhatItHasConfirmed(t *testing.T) {
 		inRig(t, func(r *rig) {
 			h, at := r.third, *r.end.Load()
 			if by == "its memo" {
-				r.must(h.ledger.save(func(*Memo) {}))
+				r.must(h.ledger.Save(func(*ledger.Memo) {}))
 				h.config.Others = func() ids { return nil }
 			} else {
-				r.replica.Roster.introduce(r.Context(), time.Second)
+				r.replica.peers.AskAll(r.Context(), time.Second)
 			}
 			h.stop()
 			h.position.Store(&protocol.Position{})
 			r.must(h.start())
-			if got := h.Roster.introduction().Custody.Marks[h.id].Position; got != at || h.ledger.committed() == 0 {
-				r.Errorf("by %s: position %v, want %v; committed %d", by, got, at, h.ledger.committed())
+			if got := h.Roster.introduction().Custody.Marks[h.id].Position; got != at || h.ledger.Committed() == 0 {
+				r.Errorf("by %s: position %v, want %v; committed %d", by, got, at, h.ledger.Committed())
 			}
 			_, wire := raft.NewInmemTransport("")
 			wire.Connect("", h.wire)
@@ -149,20 +156,20 @@ func TestNodesOfAnotherClusterAreStrangers(t *testing.T) {
 	inRig(t, func(r *rig) {
 		stranger := r.replica.Roster.introduction()
 		stranger.Cluster, stranger.Custody.Committed = "other", 999
-		if r.third.ledger.learn(stranger); r.third.ledger.committed() == 999 {
+		if r.third.ledger.Learn(stranger); r.third.ledger.Committed() == 999 {
 			r.Error("it has learned from a stranger")
 		}
 		for _, h := range []*host{r.primary, r.replica, r.blank} {
 			h.says(stranger)
 		}
-		_, err := r.third.Roster.introduceTo(r.Context(), r.replica.id)
+		_, err := r.third.peers.Ask(r.Context(), r.replica.id)
 		r.refused(err, "another cluster")
 		r.refused(r.third.heartbeat(r.replica), "removed")
 		r.refused(r.third.start(), "another cluster")
 	})
 	inRig(t, func(r *rig) {
-		r.primary.Roster.introduce(r.Context(), time.Second)
-		r.commit(factCommand(clusterKey, "other"))
+		r.primary.peers.AskAll(r.Context(), time.Second)
+		r.commit(metadata.Command(metadata.ClusterKey, "other"))
 		r.must(r.third.Custodian.settleCluster())
 		r.refused(r.third.heartbeat(r.primary), "does not take part")
 	})
@@ -183,7 +190,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 	inRig(t, func(r *rig) {
 		copied := r.third.memo
 		r.must(r.third.start())
-		r.replica.Roster.introduce(r.Context(), time.Second)
+		r.replica.peers.AskAll(r.Context(), time.Second)
 		r.third.memo = copied
 		r.refused(r.third.start(), "old copy")
 	})
@@ -199,7 +206,7 @@ func TestCopiedDirectoryStops(t *testing.T) {
 			h.config.Others = func() ids { return map[bool]ids{true: {r.replica.id}}[connected.Load()] }
 			r.must(h.start())
 			connected.Store(true)
-			h.tasks.Go(h.membership.watchDismissal)
+			h.tasks.Go(h.exchange)
 			time.Sleep(time.Second)
 			r.refused(errors.New(h.Waiting()), "clone")
 		})
@@ -209,13 +216,13 @@ func TestCopiedDirectoryStops(t *testing.T) {
 func TestLaterRecoveryWins(t *testing.T) {
 	inRig(t, func(r *rig) {
 		recovery := custody.Recovery{Node: r.replica.id, At: time.Now(), Index: 999}
-		r.must(r.replica.env.dir.amend(func(i *Identity) { i.Recovery = recovery }))
-		r.refused(r.third.membership.dismissed(r.third.Roster.introduce(r.Context(), time.Second)), "removed")
+		r.must(r.replica.dir.Amend(func(i *Identity) { i.Recovery = recovery }))
+		r.refused(r.third.membership.dismissed(r.third.peers.AskAll(r.Context(), time.Second)), "removed")
 		lost := r.primary.Roster.introduction()
-		lost.Seats[r.replica.id] = seat{Revision: 9999}
-		r.must(r.replica.membership.dismissed(map[protocol.NodeID]introduction{r.primary.id: lost}))
+		lost.Seats[r.replica.id] = directory.Seat{Revision: 9999}
+		r.must(r.replica.membership.dismissed(map[protocol.NodeID]peers.Introduction{r.primary.id: lost}))
 
-		_, err := Survey{Node: 1}.Ask(r.Context(), r.blank, 1, map[protocol.NodeID]custody.View{})
+		_, err := remains.Survey{Node: 1}.Ask(r.Context(), r.blank, 1, map[protocol.NodeID]custody.View{})
 		r.refused(err, "a copy")
 	})
 }
@@ -232,7 +239,7 @@ func TestPermitCoversWhatTheOperatorSaw(t *testing.T) {
 		} {
 			p.NodeID = h.id
 			r.commit(fsm.PermitCommand(p))
-			if got := (cluster{h.env, h.ledger}).Rules().Permit; (got.Node == h.id) != (name == "valid") {
+			if got := (driverCluster{h.id, h.cluster, h.ledger}).Rules().Permit; (got.Node == h.id) != (name == "valid") {
 				r.Errorf("%s: the driver gets %+v", name, got)
 			}
 		}
@@ -248,9 +255,9 @@ func TestDiscardTakesOnlyWhatWasOrdered(t *testing.T) {
 		h, at, later := r.third, *r.end.Load(), time.Now().Add(time.Hour)
 		r.refused(r.primary.Orders.Discard(r.Context(), h.id, fsm.Mark{}), "nothing is discarded")
 		after := func(what string, order discardOrder, want int) {
-			r.commit(factCommand(numberedKey(discardPrefix, h.id), order))
+			r.commit(metadata.Command(metadata.NumberedKey(metadata.DiscardPrefix, h.id), order))
 			if what == "cut off" {
-				r.primary.says(introduction{})
+				r.primary.says(peers.Introduction{})
 			}
 			if _ = h.Orders.discard(); h.discards != want {
 				r.Fatalf("%s: %d discards, want %d", what, h.discards, want)
@@ -270,7 +277,7 @@ func TestDiscardKeepsTheLastCopy(t *testing.T) {
 	inRig(t, func(r *rig) {
 		ahead := *r.end.Load()
 		ahead.LSN++
-		r.third.ledger.confirm(ahead)
+		r.third.ledger.Confirm(ahead)
 		r.third.holds(failover.Contents{Foreign: "promoted by hand"}, ahead)
 		r.refused(r.primary.Orders.Discard(r.Context(), r.third.id, fsm.Mark{}), "their last copy")
 	})
@@ -279,8 +286,7 @@ func TestDiscardKeepsTheLastCopy(t *testing.T) {
 func TestAnotherDatabaseIsKnownAtOnce(t *testing.T) {
 	inRig(t, func(r *rig) {
 		at := *r.end.Load()
-		r.commit(factCommand(numberedKey(databasePrefix, at.Timeline),
-			storedDatabase{custody.Database{ID: "a"}, at.Timeline}))
+		r.commit(metadata.DatabaseCommand(at.Timeline, custody.Database{ID: "a"}))
 		for _, id := range []string{"a", "b"} {
 			r.third.holds(failover.Contents{ID: id}, at)
 			if got := r.third.Custodian.HasAnotherDatabase(); got != (id == "b") {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -53,9 +54,9 @@ func (r *rig) leftOut() (*rewinder, failover.Demotion) {
 	r.primary, r.replica = r.replica, r.primary
 	time.Sleep(2 * time.Second)
 	epoch := r.primary.Driver.Status().Epoch
-	r.commit(factCommand(recoveryKey, custody.Recovery{Epoch: epoch, From: at}))
+	r.commit(metadata.Command(metadata.RecoveryKey, custody.Recovery{Epoch: epoch, From: at}))
 	r.third.position.Store(&protocol.Position{Timeline: at.Timeline, LSN: at.LSN + 1})
-	r.third.ledger.noteFollowed(at.Timeline)
+	r.third.ledger.NoteFollowed(at.Timeline)
 	time.Sleep(time.Second)
 	return db, failover.Demotion{Epoch: epoch, Primary: r.primary.id, Established: true}
 }
@@ -105,7 +106,7 @@ func TestDataWithoutACopyIsSetAside(t *testing.T) {
 func TestLostNodeKeepsItsState(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h, full, kept := r.primary, true, false
-		h.env.cfg.KeepState = func(write func(io.Writer) error) (string, error) {
+		h.cfg.KeepState = func(write func(io.Writer) error) (string, error) {
 			if full {
 				return "", errInjected
 			}
@@ -134,7 +135,7 @@ func TestRecoveryNeedsEveryNodeThatRuns(t *testing.T) {
 			if request, _ := m.(protocol.ForwardRequest); request.Kind != protocol.ForwardIntroduce {
 				return nil, errInjected
 			}
-			return introductions{r.replica.id: older}.Call(r.Context(), r.replica.id, m)
+			return introduces(older)
 		})))
 		time.Sleep(5 * time.Second)
 		_, err := r.third.Recoverer.Recover(r.Context(),
@@ -175,12 +176,12 @@ func TestPledgedLeaderSendsNothing(t *testing.T) {
 func TestLostNodeIsHeardWhenItHasReturned(t *testing.T) {
 	inRig(t, func(r *rig) {
 		recovered := func(h *host) {
-			r.must(h.env.dir.amend(func(i *Identity) { i.Recovery = custody.Recovery{Node: 1, Epoch: 1004, Index: 9999} }))
+			r.must(h.dir.Amend(func(i *Identity) { i.Recovery = custody.Recovery{Node: 1, Epoch: 1004, Index: 9999} }))
 		}
 		recovered(r.replica)
 		r.commit(fsm.MemberChangeCommand(fsm.MemberChange{NodeID: r.third.id, Removed: true, Lost: 1004}))
 		for _, returned := range []bool{false, true} {
-			if r.replica.Roster.introduce(r.Context(), time.Second); r.replica.Roster.removed(r.third.id) == returned {
+			if r.replica.peers.AskAll(r.Context(), time.Second); r.replica.peers.Removed(r.third.id) == returned {
 				r.Errorf("the node has returned: %v, and counts as removed: %[1]v", returned)
 			}
 			recovered(r.third)
@@ -196,10 +197,11 @@ func (r *rig) duringUpgrade(phase upgrade.Phase, has string) RecoveryOrder {
 	time.Sleep(time.Second)
 	r.must(r.primary.inspector.commitDatabase())
 	epoch := r.primary.Driver.Status().Epoch
-	r.commit(factCommand(upgradeKey, upgrade.Order{ID: 1, Request: upgrade.Request{Version: 18}, Phase: phase,
+	r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Request: upgrade.Request{Version: 18},
+		Phase:  phase,
 		Source: r.primary.id, Epoch: epoch, Old: "a", New: "b", End: *r.end.Load()}))
 	if phase == upgrade.Done {
-		r.commit(factCommand(numberedKey(databasePrefix, epoch), storedDatabase{custody.Database{ID: "b"}, epoch}))
+		r.commit(metadata.DatabaseCommand(epoch, custody.Database{ID: "b"}))
 	}
 	r.third.contents.Store(&failover.Contents{ID: has})
 	r.primary.stop()
@@ -236,7 +238,7 @@ func TestRecoveryDuringAnUpgrade(t *testing.T) {
 					r.Errorf("%+v: the recovery takes version %d back: %v", c, done.Undone, err)
 				}
 				time.Sleep(10 * time.Second)
-				f, _, _ := h.ledger.facts(allEpochs)
+				f, _, _ := h.ledger.Facts(metadata.AllEpochs)
 				if phase, status := h.Upgrades.Last().Phase, h.Driver.Status(); phase != c.want || f.Database.ID != c.has ||
 					status.Role != protocol.RolePrimary {
 					r.Errorf("%+v, stopped: %v: the phase is %s, with %+v and %+v", c, stopped, phase, f.Database, status)
@@ -258,10 +260,10 @@ func (do tasks) Upgrade(ctx context.Context, _ upgrade.Task, _ upgrade.Order) (u
 func TestPledgeHaltsTheUpgrade(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h, order := r.third, r.duringUpgrade(upgrade.Switched, "a")
-		h.Upgrades.sealed.store(true)
+		h.Upgrades.sealed.Store(true)
 		_, err := h.Recoverer.Recover(r.Context(), order)
 		r.refused(err, "restart that node")
-		h.Upgrades.sealed.store(false)
+		h.Upgrades.sealed.Store(false)
 
 		h.Upgrades.db = tasks(func(ctx context.Context) {
 			<-ctx.Done()
@@ -275,7 +277,7 @@ func TestPledgeHaltsTheUpgrade(t *testing.T) {
 		}
 
 		h.Upgrades.db = tasks(func(context.Context) { r.Error("a pledged node has begun a task") })
-		h.env.dir.pledging.store(custody.Pledge{Epoch: 9999, Index: 1 << 40})
+		h.dir.Pledging.Store(custody.Pledge{Epoch: 9999, Index: 1 << 40})
 		h.Upgrades.start(upgrade.Switch, h.Upgrades.Last())
 		<-h.Upgrades.job.done
 	})

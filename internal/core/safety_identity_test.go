@@ -8,6 +8,9 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/remains"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -63,7 +66,8 @@ func TestNodeThatLostRaftsStateHasNoVote(t *testing.T) {
 
 func TestOldCopyDoesNotStart(t *testing.T) {
 	inRig(t, func(r *rig) {
-		for why, remembered := range map[string]trace{"promised epoch": {Floor: 99}, "up to index": {Term: 99, Index: 999}} {
+		for why, remembered := range map[string]peers.Trace{"promised epoch": {Floor: 99},
+			"up to index": {Term: 99, Index: 999}} {
 			i := r.replica.Roster.introduction()
 			i.Traces[r.third.id] = remembered
 			r.replica.says(i)
@@ -76,7 +80,7 @@ func TestBlankNodeTakesOnlyItsOwnSeat(t *testing.T) {
 	inRig(t, func(r *rig) {
 		offer := func(identity string) {
 			i := r.replica.Roster.introduction()
-			i.Seats[4], i.Traces[4] = seat{Identity: identity, Revision: 9}, trace{Floor: 1}
+			i.Seats[4], i.Traces[4] = directory.Seat{Identity: identity, Revision: 9}, peers.Trace{Floor: 1}
 			r.replica.says(i)
 			time.Sleep(time.Second)
 		}
@@ -100,7 +104,7 @@ func TestNothingBeginsBeforeItIsStored(t *testing.T) {
 		r.refused(r.blank.heartbeat(r.primary), "does not take part")
 
 		r.third.full.Store(true)
-		_, err := r.third.Timing.useTiming(&AdoptedTiming{Revision: 9,
+		_, err := r.third.Timing.useTiming(&directory.AdoptedTiming{Revision: 9,
 			Timing: fsm.Timing{CheckInterval: time.Second, CheckTimeout: 2 * time.Second, ElectionTimeout: 5 * time.Second}})
 		r.refused(err, "injected")
 	})
@@ -110,12 +114,12 @@ func TestDismissedNodeLeavesForGood(t *testing.T) {
 	for _, running := range []bool{true, false} {
 		inRig(t, func(r *rig) {
 			p, i := r.primary, r.replica.Roster.introduction()
-			i.Seats[p.id] = seat{Identity: "successor", Revision: 99}
+			i.Seats[p.id] = directory.Seat{Identity: "successor", Revision: 99}
 			r.replica.says(i)
 			if running {
 				epoch := p.Driver.Status().Epoch
-				p.tasks.Go(p.membership.watchDismissal)
-				time.Sleep(dismissalInterval + time.Millisecond)
+				p.tasks.Go(p.exchange)
+				time.Sleep(peers.Interval + time.Millisecond)
 				if p.Guard.Check(epoch) == nil || p.Waiting() == "" {
 					r.Error("it still acknowledges, or answers ballots")
 				}
@@ -124,7 +128,7 @@ func TestDismissedNodeLeavesForGood(t *testing.T) {
 				r.refused(p.start(), "taken the place")
 			}
 			i = r.replica.Roster.introduction()
-			i.Seats[p.id] = seat{Identity: p.identity.ID, Revision: 5} // this node has missed the replacement
+			i.Seats[p.id] = directory.Seat{Identity: p.identity.ID, Revision: 5} // this node has missed the replacement
 			r.replica.says(i)
 			r.refused(p.start(), "taken the place")
 		})
@@ -132,20 +136,21 @@ func TestDismissedNodeLeavesForGood(t *testing.T) {
 }
 
 func TestFounderNeedsTheSameList(t *testing.T) {
-	own := introduction{Identity: Identity{ID: "A"}, Nodes: []string{"a:1", "b:1"}}
-	other := introduction{Identity: Identity{Founders: map[protocol.NodeID]string{1: "A"}}, Nodes: []string{"a:1", "c:1"}}
+	own := peers.Introduction{Identity: Identity{ID: "A"}, Nodes: []string{"a:1", "b:1"}}
+	other := peers.Introduction{Identity: Identity{Founders: map[protocol.NodeID]string{1: "A"}}, Nodes: []string{"a:1",
+		"c:1"}}
 	for length := range 3 {
 		own := own
 		own.Nodes = own.Nodes[:length]
-		if founders, _ := admission(1, own, map[protocol.NodeID]introduction{2: other}); founders != nil {
+		if founders, _ := admission(1, own, map[protocol.NodeID]peers.Introduction{2: other}); founders != nil {
 			t.Errorf("with the list %q it begins a cluster", own.Nodes)
 		}
 	}
 }
 
-func (h *host) remains() Remains {
+func (h *host) remains() remains.Remains {
 	h.stop()
-	return Remains{Local: h.id, Identity: h.identity, SaveIdentity: h.config.SaveIdentity,
+	return remains.Remains{Local: h.id, Identity: h.identity, SaveIdentity: h.config.SaveIdentity,
 		Stores: consensus.Stores{Log: h.config.Log, Stable: h.config.Log, Snapshots: h.config.Snapshots, Epoch: 5000}}
 }
 

@@ -117,10 +117,10 @@ func TestVotersChangeOnlyAfterAConfirmation(t *testing.T) {
 
 func TestWitnessDropsNoRegisteredData(t *testing.T) {
 	inRig(t, func(r *rig) {
-		r.must((&registrar{r.third.env, r.third.proposer}).registerOnce(r.Context()))
+		r.must(r.third.registrar.registerOnce(r.Context()))
 		r.third.config.Database = failover.Witness{}
 		r.must(r.third.start())
-		r.refused((&registrar{r.third.env, r.third.proposer}).registerOnce(r.Context()), "registered with a database")
+		r.refused(r.third.registrar.registerOnce(r.Context()), "registered with a database")
 	})
 }
 
@@ -148,7 +148,7 @@ func TestTimingIsNotShortenedBlindly(t *testing.T) {
 		})))
 		_, err := r.primary.Timing.Reset(r.Context(), short)
 		r.refused(err, "refused")
-		ctx, cancel := r.primary.env.bounded(r.Context())
+		ctx, cancel := r.primary.calls.Bounded(r.Context())
 		defer cancel()
 		r.refused(r.primary.Timing.serveReset(ctx, []byte("{}")), "invalid")
 	})

@@ -9,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -31,7 +32,7 @@ func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 		r.must(r.primary.inspector.commitDatabase())
 		h, ctx, request := r.replica, r.Context(), upgrade.Request{Version: 18}
 		h.Upgrades.db = idleUpgrader{}
-		h.Roster.introduce(ctx, time.Second)
+		h.peers.AskAll(ctx, time.Second)
 		staying, risky := ids{r.primary.id, h.id}, MemberOptions{AcceptRisk: true}
 
 		_, err := h.Upgrades.Begin(ctx, request)
@@ -41,12 +42,12 @@ func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 		canceled, err := h.Upgrades.Cancel(ctx)
 		r.must(err)
 		canceled.Nodes = nil // all have finished
-		r.commit(factCommand(upgradeKey, canceled))
+		r.commit(metadata.Command(metadata.UpgradeKey, canceled))
 
 		r.must(h.Members.Move(ctx, staying, risky))
 		_, err = h.Upgrades.Begin(ctx, request)
 		r.refused(err, "the cluster moves")
-		move := h.env.state().Move()
+		move := h.cluster.State().Move()
 		move.Done = true
 		r.commit(fsm.MoveCommand(move))
 		_, err = h.Upgrades.Begin(ctx, request)
@@ -55,7 +56,7 @@ func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 		move.Done = false // as if both were ordered in the same moment
 		r.commit(fsm.MoveCommand(move))
 		r.must(r.primary.Members.advanceMove())
-		if step := r.primary.Members.moveStep.load(); !strings.Contains(step, "waits while an upgrade") {
+		if step := r.primary.Members.moveStep.Load(); !strings.Contains(step, "waits while an upgrade") {
 			t.Errorf("the move goes on with the step %q", step)
 		}
 	})
@@ -73,7 +74,7 @@ func (db eagerKeeper) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LS
 
 func TestDatabaseMayAskForItsReplicasAtOnce(t *testing.T) {
 	inRig(t, func(r *rig) {
-		cfg, asked := r.third.env.cfg, false
+		cfg, asked := *r.third.cfg, false
 		cfg.Database = eagerKeeper{cfg.Database, &asked}
 		n, err := New(cfg)
 		r.must(err)

@@ -13,6 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core/disk"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -33,18 +34,16 @@ func TestClientsWriteNoReservedKeys(t *testing.T) {
 func TestLaterCommandWaitsForEveryMember(t *testing.T) {
 	inRig(t, func(r *rig) {
 		batch := command.KvBatch{Writes: []command.KvWrite{{Key: []byte("k")}}}
-		data, err := command.Encode(batch)
-		r.must(err)
 		older := r.third.Roster.introduction()
 		older.Commands = nil
 		r.third.says(older)
-		r.primary.Roster.introduce(r.Context(), time.Second)
-		_, err = r.replica.Propose(r.Context(), batch)
+		r.primary.peers.AskAll(r.Context(), time.Second)
+		_, err := r.replica.Propose(r.Context(), batch)
 		r.refused(err, "may not know")
-		result, _ := r.primary.proposer.appendHere(r.Context(), entry{data: data, holds: hasRevision([]byte("k"), 0)})()
-		r.refused(result.Err(), "may not know")
+		_, err = r.primary.proposer.Propose(r.Context(), batch, new(uint64(0)))
+		r.refused(err, "may not know")
 		r.third.answer.Store(nil)
-		r.primary.Roster.introduce(r.Context(), time.Second)
+		r.primary.peers.AskAll(r.Context(), time.Second)
 		_, err = r.replica.Propose(r.Context(), batch)
 		r.must(err)
 	})
@@ -99,7 +98,7 @@ func TestDiskKeepsTermsAndVotes(t *testing.T) {
 		store, err := jsonlstore.Open(r.TempDir())
 		r.must(err)
 		defer store.Close()
-		d := &Disk{Store: store, env: r.replica.env}
+		d := disk.New(disk.Config{}, store, r.replica.Consensus)
 		checked := &raft.Log{Index: 1, Term: 2, Extensions: binary.LittleEndian.AppendUint64([]byte("aiondb-ha/term:"), 1)}
 		r.refused(d.StoreLog(checked), "is over")
 		r.refused(d.StoreLogs([]*raft.Log{checked}), "is over")
@@ -123,9 +122,5 @@ func TestSubmitFailsLikePropose(t *testing.T) {
 		if !errors.Is(err, failover.ErrOutcomeUnknown) || errors.As(err, new(*failover.QuorumError)) || ctx.Err() != nil {
 			r.Errorf("got %v; context: %v", err, ctx.Err())
 		}
-		limit := r.primary.env.newBudget(r.Context())
-		defer limit.cancel()
-		_ = r.primary.env.leader.insist(limit, errors.Join(failover.ErrNotLeader, failover.ErrOutcomeUnknown),
-			request{here: func(context.Context) error { r.Error("repeated after an unknown outcome"); return nil }})
 	})
 }

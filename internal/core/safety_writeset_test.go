@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -19,22 +20,18 @@ func (h *host) alone() machine.WriteSet {
 	return machine.WriteSet{Nodes: ids{h.id}, Complete: ids{h.id}}
 }
 
-func (h *host) writeSets() *writeSets {
-	return &writeSets{env: h.env, proposer: h.proposer, roster: h.Roster}
-}
-
 // halt commits a command that no node knows.
 func (r *rig) halt() { r.must(r.primary.Consensus.Raft().Apply([]byte(`"Unknown"`), 0).Error()) }
 
 func TestOnlyTheLatestPrimaryChangesTheWriteSet(t *testing.T) {
 	inRig(t, func(r *rig) {
-		p, now := r.primary, r.primary.env.view()
+		p, now := r.primary, r.primary.cluster.View(r.primary.Driver)
 		earlier, stale, other := now, now, now
 		earlier.Epoch, stale.Rules.WriteSet, other.Local = now.Epoch-1, r.replica.alone(), r.replica.id
-		r.refused(p.writeSets().replace(earlier, p.alone()), "was promoted")
-		r.refused(p.writeSets().replace(stale, p.alone()), "changed meanwhile")
-		r.refused(p.writeSets().replace(other, r.replica.alone()), "was promoted")
-		r.must(p.writeSets().replace(now, p.alone()))
+		r.refused(p.writeSets.replace(earlier, p.alone()), "was promoted")
+		r.refused(p.writeSets.replace(stale, p.alone()), "changed meanwhile")
+		r.refused(p.writeSets.replace(other, r.replica.alone()), "was promoted")
+		r.must(p.writeSets.replace(now, p.alone()))
 	})
 }
 
@@ -44,13 +41,13 @@ func TestPrimaryWithoutLeaseKeepsTheWriteSet(t *testing.T) {
 		r.commit(fsm.WitnessCommand(fsm.NodeMark{NodeID: r.third.id}))
 		r.replica.hangs.Store(true)
 		changesWith := func(guard *fencing.Guard) bool {
-			w, before := p.writeSets(), p.env.rules().WriteSet
-			w.env = &env{raft: p.Consensus, fsm: p.FSM, driver: p.Driver, life: p.env.life, cfg: p.env.cfg, guard: guard}
+			w, before := p.writeSets, p.cluster.Rules().WriteSet
+			w.guard, w.copies = guard, plan.Copies{}
 			for range 10 {
 				r.must(w.adjust())
 				<-time.After(time.Second)
 			}
-			return !p.env.rules().WriteSet.Equal(before)
+			return !p.cluster.Rules().WriteSet.Equal(before)
 		}
 		if changesWith(fencing.NewGuard(p.config.Clock)) {
 			r.Fatal("the write set has changed without a lease")
@@ -67,7 +64,7 @@ func TestHaltedLeaderChecksNothing(t *testing.T) {
 		r.halt()
 		before := p.Consensus.Raft().LastIndex()
 		_, _ = p.ProposeIf(r.Context(), command.KvWrite{Key: []byte("k")}, 0)
-		_ = p.writeSets().replace(p.env.view(), p.alone())
+		_ = p.writeSets.replace(p.cluster.View(p.Driver), p.alone())
 		if p.Consensus.Raft().LastIndex() != before {
 			r.Error("it has proposed a write that depends on its outdated state")
 		}
@@ -84,9 +81,9 @@ func TestReplicaLeavesTheWriteSetToThePrimary(t *testing.T) {
 				continue
 			}
 			calls := new(callCounter)
-			e := &env{raft: h.Consensus, fsm: h.FSM, driver: h.Driver, life: h.env.life, cfg: h.config}
-			e.cfg.Peers = calls
-			if r.must((&writeSets{env: e}).adjust()); calls.Load() > 0 {
+			h.writeSets.calls = new(*h.calls)
+			h.writeSets.calls.Peers = calls
+			if r.must(h.writeSets.adjust()); calls.Load() > 0 {
 				r.Errorf("a replica has sent %d requests", calls.Load())
 			}
 		}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -20,10 +21,10 @@ func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protoc
 		return nil, failover.ErrClosed
 	}
 	request, is := m.(protocol.ForwardRequest)
-	if (n.Waiting() != "" || n.Roster.removed(from)) && (!is || request.Kind != protocol.ForwardIntroduce) {
+	if (n.Waiting() != "" || n.peers.Removed(from)) && (!is || request.Kind != protocol.ForwardIntroduce) {
 		return nil, ErrNotJoined
 	}
-	if request.Kind != protocol.ForwardIntroduce && request.Kind != protocol.ForwardRecover && n.Roster.shuns(from) {
+	if request.Kind != protocol.ForwardIntroduce && request.Kind != protocol.ForwardRecover && n.peers.Shuns(from) {
 		return nil, ErrNotJoined
 	}
 	if is {
@@ -37,14 +38,14 @@ func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protoc
 func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 	r protocol.ForwardRequest) protocol.ForwardReply {
 	//nolint:gosec // at most MaxRequestTimeout
-	timeout := time.Duration(min(r.TimeoutUS, uint64(MaxRequestTimeout/time.Microsecond))) * time.Microsecond
+	timeout := time.Duration(min(r.TimeoutUS, uint64(route.MaxRequestTimeout/time.Microsecond))) * time.Microsecond
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var payload []byte
 	var err error
 	switch r.Kind {
 	case protocol.ForwardPropose, protocol.ForwardProposeIf:
-		payload, err = n.proposer.serveProposal(ctx, r)
+		payload, err = n.proposer.ServeProposal(ctx, r)
 	case protocol.ForwardIntroduce:
 		own := n.Roster.introduction()
 		own.Readiness = new(n.Reports.own())
@@ -63,7 +64,7 @@ func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 		err = n.Timing.adopt(ctx, binary.LittleEndian.Uint64(r.Payload)) // protocol.Decode has checked the length
 	case protocol.ForwardReadIndex:
 		var index uint64
-		if index, err = n.env.leader.readIndexHere(ctx); err == nil {
+		if index, err = n.leader.ReadIndexHere(ctx); err == nil {
 			payload = binary.LittleEndian.AppendUint64(nil, index)
 		}
 	case protocol.ForwardSwitchover:

@@ -1,7 +1,6 @@
 package core
 
 import (
-	"context"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -41,7 +41,7 @@ func TestBurstOfReadsSharesQuestions(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if asked.Load() > 3*maxReadCalls {
+		if asked.Load() > 3*route.MaxReadCalls {
 			r.Errorf("200 reads have asked the leader %d times", asked.Load())
 		}
 	})
@@ -64,51 +64,6 @@ func TestHangingQuestionHoldsUpNoOtherRead(t *testing.T) {
 		fresh, err := r.replica.Read(r.Context(), fsm.Linearizable, func(*fsm.State) {})
 		if err != nil || fresh.Index < written.Index {
 			r.Errorf("read at %d after a write at %d: %v", fresh.Index, written.Index, err)
-		}
-	})
-}
-
-// The answers of questions that were under way when a read began are of no use to it, and neither is a failure.
-func TestReadTakesOnlyTheSuccessOfALaterQuestion(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, release := newSharedReads(), make(chan struct{})
-		var asked atomic.Int64
-		ask := func() (protocol.Message, error) {
-			number := asked.Add(1)
-			<-release
-			if number == maxReadCalls+1 {
-				return protocol.ForwardReply{Status: protocol.ForwardNotLeader}, nil
-			}
-			return protocol.ForwardReply{Status: protocol.ForwardOK, Payload: []byte{byte(number)}}, nil
-		}
-		for range maxReadCalls {
-			go func() { _, _ = s.answerFor(t.Context(), ask) }()
-		}
-		synctest.Wait()
-		var failed atomic.Int64
-		for range 10 {
-			go func() {
-				answer, _ := s.answerFor(t.Context(), ask)
-				if reply := answer.(protocol.ForwardReply); reply.Status != protocol.ForwardOK {
-					failed.Add(1)
-				} else if reply.Payload[0] <= maxReadCalls {
-					t.Errorf("a read has taken the answer to question %d, which was asked before it", reply.Payload[0])
-				}
-			}()
-		}
-		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if _, err := s.answerFor(impatient, ask); err == nil {
-			t.Error("a read has waited beyond its deadline")
-		}
-		for range maxReadCalls + 1 { // one by one, so that the failure comes while reads wait
-			release <- struct{}{}
-			synctest.Wait()
-		}
-		close(release)
-		synctest.Wait()
-		if failed.Load() != 1 {
-			t.Errorf("one question has failed, and %d reads", failed.Load())
 		}
 	})
 }

@@ -52,14 +52,21 @@ func TestNodeIsWiring(t *testing.T) {
 
 func TestEachActionHasOneOwner(t *testing.T) {
 	files := sources(t, ".")
+	rooms, _ := filepath.Glob("*/*.go")
+	for _, file := range rooms {
+		files[file] = sources(t, filepath.Dir(file))[filepath.Base(file)]
+	}
 	for pattern, want := range map[string]string{
 		`[dD]river\.(Switchover|Resign|GiveUp|Interrupt)\b`:             "handovers.go",
-		`(raft|Consensus)\.(Propose|ProposeIf|Submit)\b|\)\.Apply`:      "propose.go",
+		`([rR]aft|Consensus)\.(Propose|ProposeIf|Submit)\b|\)\.Apply`:   "route/propose.go",
 		`\.((Add|Demote)Voter|AddNonvoter|RemoveServer|ChangeVoters)\b`: "members.go",
 		`(raft|Consensus)\.Restart\b`:                                   "timing.go",
 
 		// No owner knows the node.
-		`\*Node\b`: "backup.go clients.go failovers.go node.go observe.go serve.go",
+		`\*Node\b`: "backup.go clients.go failovers.go node.go observe.go serve.go wiring.go",
+		// One loop observes the other nodes, and one place measures round trips.
+		`\.Exchange\(`:   "node.go",
+		`Meter\.Observe`: "peers/exchange.go",
 	} {
 		found := slices.DeleteFunc(slices.Sorted(maps.Keys(files)), func(file string) bool {
 			return !regexp.MustCompile(pattern).MatchString(files[file])
@@ -89,5 +96,20 @@ func TestDriverOnlyObservesAndActs(t *testing.T) {
 	}
 	if t.Logf("Driver has %d methods", methods); methods == 0 || methods > maxDriverMethods {
 		t.Errorf("want 1 to %d: give a decision to package succession", maxDriverMethods)
+	}
+}
+
+// An embedded part would give an owner all that this part has, and hide what the owner depends on.
+func TestOwnersNameWhatTheyUse(t *testing.T) {
+	node := reflect.TypeFor[Node]()
+	for part := range node.Fields() {
+		if part.Type.Kind() != reflect.Pointer || part.Type.Elem().PkgPath() != node.PkgPath() {
+			continue
+		}
+		for field := range part.Type.Elem().Fields() {
+			if field.Anonymous {
+				t.Errorf("%s embeds %s", part.Name, field.Name)
+			}
+		}
 	}
 }

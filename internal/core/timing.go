@@ -8,22 +8,27 @@ import (
 	"fmt"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
+	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/disk"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-// AdoptedTiming is the timing of the cluster that a node has adopted.
-type AdoptedTiming struct {
-	fsm.Timing
-	Revision uint64 `json:"revision"`        // see fsm.State.Timing
-	Reset    bool   `json:"reset,omitempty"` // it is not committed, and replaces that revision
-}
 
 // times is the timing that a node uses.
 type times struct {
@@ -43,15 +48,7 @@ func (t *times) basisAt(committed fsm.Timing, revision uint64) plan.Basis {
 	if t.origin.Gentle {
 		return t.basis()
 	}
-	return t.basis().Over(revision, ordered(committed, revision))
-}
-
-// ordered returns the revision of the last timing that somebody has asked for, up to a committed one.
-func ordered(committed fsm.Timing, revision uint64) uint64 {
-	if committed.Gentle {
-		return committed.Ordered
-	}
-	return revision
+	return t.basis().Over(revision, metadata.Ordered(committed, revision))
 }
 
 // timing returns t in the form in which it is committed.
@@ -63,7 +60,7 @@ func (t *times) timing() fsm.Timing {
 
 // timesFor returns what follows from the adopted timing, or from the node's own settings if
 // adopted is nil.
-func (c Config) timesFor(adopted *AdoptedTiming) *times {
+func (c Config) timesFor(adopted *directory.AdoptedTiming) *times {
 	t := &times{settings: c.Settings}
 	if adopted != nil {
 		t.origin, t.revision = adopted.Timing, adopted.Revision
@@ -88,16 +85,32 @@ func (t *times) driver() machine.Timing {
 
 // Timekeeper changes the timing of this node, and as primary that of the others.
 type Timekeeper struct {
-	*env
-	proposer  *proposer
-	handovers *Handovers
-	reports   *Reports
-	disk      *Disk
-	changes   chan func(context.Context) // see inTurn
+	local      protocol.NodeID
+	cfg        *Config
+	log        hclog.Logger
+	life       upkeep.Life
+	fsm        *fsm.FSM
+	raft       *consensus.Consensus
+	driver     *failover.Driver
+	guard      *fencing.Guard
+	dir        *directory.Directory
+	cluster    *metadata.Cluster
+	calls      *peers.Caller
+	peers      *peers.Tracker
+	health     *peers.Health
+	disk       *disk.Disk
+	proposer   *route.Proposer
+	times      *atomic.Pointer[times]
+	strain     *upkeep.Shared[plan.Strain]
+	operations *operations
+	reports    *Reports
+	handovers  *Handovers
 
-	chooser plan.Chooser        // owned by choose
-	choice  shared[plan.Choice] // its last one
-	telling sync.Mutex          // held while the driver is told the timing
+	changes chan func(context.Context) // see inTurn
+
+	chooser plan.Chooser               // owned by choose
+	choice  upkeep.Shared[plan.Choice] // its last one
+	telling sync.Mutex                 // held while the driver is told the timing
 }
 
 // Settings returns the durations that this node uses now.
@@ -107,12 +120,12 @@ func (k *Timekeeper) Settings() Settings { return k.times.Load().settings }
 // there is false before the first primary has committed one. adopted is true if this node uses
 // it.
 func (k *Timekeeper) Committed() (committed fsm.Timing, there, adopted bool) {
-	committed, revision := k.state().Timing()
+	committed, revision := k.cluster.State().Timing()
 	return committed, revision != 0, k.times.Load().basis() == plan.Basis{Revision: revision}
 }
 
 // Distance returns that of the farthest node.
-func (k *Timekeeper) Distance() pace.Distance { return k.distance() }
+func (k *Timekeeper) Distance() pace.Distance { return k.calls.Distance() }
 
 // inTurn changes the timing of this node when no other change runs. The change goes on if ctx ends.
 func (k *Timekeeper) inTurn(ctx context.Context, change func(context.Context) error) error {
@@ -152,19 +165,19 @@ func (k *Timekeeper) adopt(ctx context.Context, revision uint64) error {
 		if err := k.fsm.Wait(ctx, revision); err != nil {
 			return err
 		}
-		committed, latest := k.state().Timing()
+		committed, latest := k.cluster.State().Timing()
 		if !k.times.Load().basisAt(committed, latest).Adopts(latest) {
 			return nil
 		}
 		leader, _ := k.raft.Leader()
-		if restarted, err := k.useTiming(&AdoptedTiming{Timing: committed, Revision: latest}); !restarted {
+		if restarted, err := k.useTiming(&directory.AdoptedTiming{Timing: committed, Revision: latest}); !restarted {
 			return err
 		}
-		if leader == k.cfg.Local {
+		if leader == k.local {
 			_ = k.raft.Stand(ctx) // otherwise the election comes by itself
 		}
 		for leader, _ = k.raft.Leader(); leader == protocol.NoNode; leader, _ = k.raft.Leader() {
-			if !pause(ctx, leaderPollInterval) {
+			if !upkeep.Pause(ctx, route.LeaderPollInterval) {
 				return fmt.Errorf("wait for a leader: %w", context.Cause(ctx))
 			}
 		}
@@ -174,18 +187,18 @@ func (k *Timekeeper) adopt(ctx context.Context, revision uint64) error {
 
 // useTiming saves a timing, so that the next start begins with it. It restarts Raft, which cannot change its
 // timeouts otherwise.
-func (k *Timekeeper) useTiming(t *AdoptedTiming) (restarted bool, err error) {
-	if !k.dir.own().Joined {
+func (k *Timekeeper) useTiming(t *directory.AdoptedTiming) (restarted bool, err error) {
+	if !k.dir.Own().Joined {
 		return false, ErrNotJoined
 	}
-	if err := k.dir.amend(func(i *Identity) { i.Timing = t }); err != nil {
+	if err := k.dir.Amend(func(i *Identity) { i.Timing = t }); err != nil {
 		return false, err
 	}
 	return k.switchTo(t)
 }
 
 // switchTo makes this node use a timing that it has saved.
-func (k *Timekeeper) switchTo(t *AdoptedTiming) (restarted bool, err error) {
+func (k *Timekeeper) switchTo(t *directory.AdoptedTiming) (restarted bool, err error) {
 	before, after := k.times.Load(), k.cfg.timesFor(t)
 	how := ""
 	if t.Automatic {
@@ -202,17 +215,17 @@ func (k *Timekeeper) switchTo(t *AdoptedTiming) (restarted bool, err error) {
 		return false, nil
 	}
 	for {
-		err := k.raft.Restart(raftConfig(k.cfg.Local, after.Timing, k.cfg.RaftLogger), after.Stall)
+		err := k.raft.Restart(raftConfig(k.local, after.Timing, k.cfg.RaftLogger), after.Stall)
 		if err == nil {
 			break
 		}
-		k.cfg.Logger.Warn("cannot restart Raft with other timeouts yet", "error", err)
-		if !pause(k.life, pace.Poll) { // without Raft this node is useless, so only the end of the node ends this
+		k.log.Warn("cannot restart Raft with other timeouts yet", "error", err)
+		if !upkeep.Pause(k.life, pace.Poll) { // without Raft this node is useless, so only the end of the node ends this
 			return false, err
 		}
 	}
 	k.times.Store(after)
-	k.health.setTimeout(after.Alive)
+	k.health.SetTimeout(after.Alive)
 	k.announce(fmt.Sprintf("the health check timeout is %v now, and was %v%s", after.settings.CheckTimeout,
 		before.settings.CheckTimeout, how))
 	return true, nil
@@ -229,27 +242,29 @@ func (k *Timekeeper) announce(change string) {
 // spread takes the steps that plan.Rollout decides.
 func (k *Timekeeper) spread() {
 	var rollout plan.Rollout
-	for wait := pace.Poll; pause(k.life, wait); {
-		v, own := k.view(), k.times.Load()
-		committed, revision := k.state().Timing()
+	for wait := pace.Poll; upkeep.Pause(k.life, wait); {
+		v, own := k.cluster.View(k.driver), k.times.Load()
+		committed, revision := k.cluster.State().Timing()
 		leader, _ := k.raft.Leader()
 		rollout.Begin(v, plan.Timings{Own: own.basisAt(committed, revision), Revision: revision,
 			HasLeader: leader != protocol.NoNode,
 			Same:      k.uses(own),
 			Shorter:   committed.CheckTimeout < own.settings.CheckTimeout,
-			Automatic: committed.Automatic, Gentle: committed.Gentle, Danger: k.choice.load().Danger,
-			Lapsed: v.Primary && !k.leased(v.Epoch), Stays: len(k.reports.lastHeirs()) == 0})
+			Automatic: committed.Automatic, Gentle: committed.Gentle, Danger: k.choice.Load().Danger,
+			Lapsed: v.Primary && !leased(k.guard, v.Epoch),
+			Stays:  v.Primary && !k.uses(own) && len(k.reports.table().Heirs()) == 0})
+		others := k.peers.Snapshot()
 		var reported []time.Duration
 		for _, id := range v.Listed {
-			r, _ := k.reportOf(id)
+			r, _ := others.Report(id)
 			reported = append(reported, r.CheckTimeout)
 		}
 		latest := k.Latest().CheckTimeout
 		k.raft.BeatFor(plan.BeatFor(latest, reported...))
 		k.raft.Endure(latest)
-		wait = pace.Next(k.cfg.Local, pace.Poll)
+		wait = pace.Next(k.local, pace.Poll)
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
-			if !k.delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
+			if !k.life.Delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
 				rollout.Done(step)
 			} else if step.Do != plan.CommitReset {
 				wait = pace.RetrySlow.First // most nodes that do not adopt a timing are down
@@ -260,19 +275,19 @@ func (k *Timekeeper) spread() {
 
 // uses reports whether the committed timing has the durations of own, so that its adoption does not restart Raft.
 func (k *Timekeeper) uses(own *times) bool {
-	committed, _ := k.state().Timing()
-	return k.cfg.timesFor(&AdoptedTiming{Timing: committed}).settings == own.settings
+	committed, _ := k.cluster.State().Timing()
+	return k.cfg.timesFor(&directory.AdoptedTiming{Timing: committed}).settings == own.settings
 }
 
 // take carries out a step that was planned with this node's timing and the revision of the committed one.
 func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) error {
-	endsEpoch := step.Do == plan.HandOver || step.Do == plan.Adopt && step.Node == k.cfg.Local && !k.uses(own)
-	switch held := k.operations().Step(ops.Timing); {
-	case endsEpoch && held != nil && k.leased(k.driver.Status().Epoch): // without a lease, the timing may be the cure
-		return held
+	endsEpoch := step.Do == plan.HandOver || step.Do == plan.Adopt && step.Node == k.local && !k.uses(own)
+	switch held := k.operations.running().Step(ops.Timing); {
+	case endsEpoch && held != nil && leased(k.guard, k.driver.Status().Epoch):
+		return held // without a lease, the timing may be the cure
 	case step.Do == plan.CommitSettings:
 		first := own.timing()
-		first.Mark = k.mark(cmp.Or(first.Reason, "the settings of the first primary"))
+		first.Mark = k.cluster.Mark(cmp.Or(first.Reason, "the settings of the first primary"))
 		return k.commit(first, revision)
 	case step.Do == plan.CommitReset:
 		return k.commit(*own.reset, revision)
@@ -282,12 +297,12 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 		return k.handovers.interrupt(k.life, "a change of the timing", func(ctx context.Context) error {
 			return k.adopt(ctx, revision)
 		})
-	case step.Node == k.cfg.Local:
+	case step.Node == k.local:
 		return k.adopt(k.life, revision)
 	}
-	ctx, cancel := context.WithTimeout(k.life, 2*k.distance(step.Node).Answer()) // the primary asks again later
+	ctx, cancel := context.WithTimeout(k.life, 2*k.calls.Distance(step.Node).Answer()) // the primary asks again later
 	defer cancel()
-	_, err := tell(ctx, k.cfg.Peers, step.Node, protocol.ForwardRequest{Kind: protocol.ForwardAdoptTiming,
+	_, err := peers.Tell(ctx, k.calls, step.Node, protocol.ForwardRequest{Kind: protocol.ForwardAdoptTiming,
 		Payload: binary.LittleEndian.AppendUint64(nil, revision)})
 	return err
 }
@@ -295,11 +310,11 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 // commit commits a timing in place of a revision, unless an operator or another node was faster.
 func (k *Timekeeper) commit(t fsm.Timing, revision uint64) error {
 	if t.Gentle {
-		t.Ordered = ordered(k.state().Timing()) // that of revision, or the entry is refused
+		t.Ordered = metadata.Ordered(k.cluster.State().Timing()) // that of revision, or the entry is refused
 	}
 	write, err := fsm.TimingCommand(t)
 	if err == nil {
-		_, err = k.proposer.propose(k.life, write, &revision)
+		_, err = k.proposer.Propose(k.life, write, &revision)
 	}
 	if errors.As(err, new(*fsm.RevisionError)) {
 		return nil

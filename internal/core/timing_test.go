@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -16,14 +18,14 @@ func TestOlderVersionCannotPinAnAutomaticReset(t *testing.T) {
 			for _, h := range r.founders() {
 				h.tasks.Go(h.Timing.takeTurns)
 			}
-			var read shared[AdoptedTiming]
+			var read upkeep.Shared[directory.AdoptedTiming]
 			older := answerer(func(m protocol.Message) (protocol.Message, error) {
 				if request, is := m.(protocol.ForwardRequest); is && request.Kind == protocol.ForwardResetTiming {
-					var order AdoptedTiming
+					var order directory.AdoptedTiming
 					if err := json.Unmarshal(request.Payload, &order); err != nil {
 						r.Error(err)
 					}
-					read.store(order)
+					read.Store(order)
 				}
 				return nil, errInjected
 			})
@@ -33,8 +35,8 @@ func TestOlderVersionCannotPinAnAutomaticReset(t *testing.T) {
 			if _, err := r.primary.Timing.Reset(r.Context(), wanted); err != nil {
 				r.Fatal(err)
 			}
-			if refuses := read.load().Timing == (fsm.Timing{}); refuses != automatic {
-				r.Errorf("automatic: %v, and an older version reads %+v", automatic, read.load())
+			if refuses := read.Load().Timing == (fsm.Timing{}); refuses != automatic {
+				r.Errorf("automatic: %v, and an older version reads %+v", automatic, read.Load())
 			}
 			if got := r.replica.Timing.Latest(); got.CheckTimeout != time.Second || got.Automatic != automatic {
 				r.Errorf("automatic: %v, and a node of this version has %+v", automatic, got)

@@ -12,6 +12,9 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -29,11 +32,11 @@ type timingSurvey struct {
 // resetOrder is the payload of protocol.ForwardResetTiming. An older version would pin an automatic timing. So that is
 // in a field which it does not know, and it refuses the order.
 type resetOrder struct {
-	AdoptedTiming
-	Chosen *AdoptedTiming `json:"chosen,omitempty"`
+	directory.AdoptedTiming
+	Chosen *directory.AdoptedTiming `json:"chosen,omitempty"`
 }
 
-func orderReset(t AdoptedTiming) resetOrder {
+func orderReset(t directory.AdoptedTiming) resetOrder {
 	if t.Automatic {
 		return resetOrder{Chosen: &t}
 	}
@@ -44,13 +47,13 @@ func orderReset(t AdoptedTiming) resetOrder {
 func (k *Timekeeper) survey(ctx context.Context) timingSurvey {
 	deadline, _ := ctx.Deadline()
 	// A node that is slower counts as missing.
-	ctx, cancel := context.WithTimeout(ctx, min(k.distance().Answer(), time.Until(deadline)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(k.calls.Distance().Answer(), time.Until(deadline)/2))
 	defer cancel()
-	trips, _ := askAll(k.cfg.Local, k.raft.Voters(), func(id protocol.NodeID) (_ time.Duration, err error) {
+	trips, _ := peers.AskEach(k.local, k.raft.Voters(), func(id protocol.NodeID) (_ time.Duration, err error) {
 		var took []time.Duration
 		for range roundTripSamples {
 			start := time.Now()
-			if _, err = k.cfg.Peers.Call(ctx, id, k.driver.Heartbeat()); err == nil {
+			if _, err = k.calls.Call(ctx, id, k.driver.Heartbeat()); err == nil {
 				took = append(took, time.Since(start))
 			}
 		}
@@ -59,7 +62,7 @@ func (k *Timekeeper) survey(ctx context.Context) timingSurvey {
 		}
 		return slices.Min(took), nil
 	})
-	_, committed := k.state().Timing()
+	_, committed := k.cluster.State().Timing()
 	return timingSurvey{trips, max(committed, k.times.Load().revision)}
 }
 
@@ -80,16 +83,16 @@ func (k *Timekeeper) measureFor(ctx context.Context, t fsm.Timing) (c plan.Timin
 // of them knows. A node of an older version does not measure, but is measured.
 func (k *Timekeeper) measureOnce(ctx context.Context, t fsm.Timing) (c plan.TimingChange, revision uint64) {
 	deadline, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, min(2*k.distance().Answer(), time.Until(deadline)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(2*k.calls.Distance().Answer(), time.Until(deadline)/2))
 	defer cancel()
 	voters, own := k.raft.Voters(), make(chan timingSurvey, 1)
 	go func() { own <- k.survey(ctx) }()
-	surveys, _ := askAll(k.cfg.Local, voters, func(id protocol.NodeID) (timingSurvey, error) {
-		return ask[timingSurvey](ctx, k.cfg.Peers, id, protocol.ForwardSurveyTiming)
+	surveys, _ := peers.AskEach(k.local, voters, func(id protocol.NodeID) (timingSurvey, error) {
+		return peers.Ask[timingSurvey](ctx, k.calls, id, protocol.ForwardSurveyTiming)
 	})
 	local := <-own
-	if slices.Contains(voters, k.cfg.Local) || len(surveys) == 0 { // the distance of a replica does not matter
-		surveys[k.cfg.Local] = local
+	if slices.Contains(voters, k.local) || len(surveys) == 0 { // the distance of a replica does not matter
+		surveys[k.local] = local
 	}
 	c = plan.TimingChange{Current: max(k.Settings().CheckTimeout, k.Latest().CheckTimeout), Wanted: t.CheckTimeout,
 		Election: t.ElectionTimeout, Chosen: t.Automatic}
@@ -110,23 +113,23 @@ func (k *Timekeeper) measureOnce(ctx context.Context, t fsm.Timing) (c plan.Timi
 // Set commits a timing, unless plan.TimingChange.Refusal rules it out.
 func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
 	if k.life.Err() != nil {
-		return k.closed()
+		return k.cluster.Closed()
 	}
-	ctx, cancel := k.bounded(ctx)
+	ctx, cancel := k.calls.Bounded(ctx)
 	defer cancel()
 	change, _ := k.measureFor(ctx, t)
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return abandoned(ctx, "set the timing", false)
+		return route.Abandoned(ctx, "set the timing", false)
 	}
 	voters := len(k.raft.Voters())
 	if answer := voters - len(change.Missing); answer <= voters/2 {
 		return &failover.QuorumError{What: "set the timing", Voters: voters, Needed: voters/2 + 1, Reachable: answer}
 	}
 	if why := change.Refusal(); why != "" {
-		return refuse("%s", why)
+		return route.Refuse("%s", why)
 	}
 	write, err := fsm.TimingCommand(t)
-	err = k.proposer.commitRule(ctx, write, err)
+	err = k.proposer.CommitRule(ctx, write, err)
 	if errors.Is(err, failover.ErrNotLeader) || errors.Is(err, failover.ErrOutcomeUnknown) {
 		return fmt.Errorf("%w (if the current timing lets no leader last, run `aiondb-ha timing reset`)", err)
 	}
@@ -140,32 +143,32 @@ func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
 // the last fork.
 func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol.NodeID, err error) {
 	if k.life.Err() != nil {
-		return nil, k.closed()
+		return nil, k.cluster.Closed()
 	}
-	if why := k.dir.waits(); why != "" {
-		return nil, refuse("this node takes no part in the cluster, run the command on another: %s", why)
+	if why := k.dir.Waits(); why != "" {
+		return nil, route.Refuse("this node takes no part in the cluster, run the command on another: %s", why)
 	}
-	ctx, cancel := k.bounded(ctx)
+	ctx, cancel := k.calls.Bounded(ctx)
 	defer cancel()
 	change, revision := k.measureFor(ctx, t)
 	if errors.Is(ctx.Err(), context.Canceled) {
-		return nil, abandoned(ctx, "reset the timing", false)
+		return nil, route.Abandoned(ctx, "reset the timing", false)
 	}
 	if change.Reset = true; change.Refusal() != "" {
-		return nil, refuse("%s", change.Refusal())
+		return nil, route.Refuse("%s", change.Refusal())
 	}
 	_, invalid := fsm.TimingCommand(t)
-	payload, err := json.Marshal(orderReset(AdoptedTiming{Timing: t, Revision: revision}))
+	payload, err := json.Marshal(orderReset(directory.AdoptedTiming{Timing: t, Revision: revision}))
 	if err := errors.Join(invalid, err); err != nil {
-		return nil, refuse("%v", err)
+		return nil, route.Refuse("%v", err)
 	}
 	own := make(chan error, 1)
 	go func() { own <- k.serveReset(ctx, payload) }()
 	// All nodes restart Raft at once, so each may first wait until its requests to the others have timed out.
-	limited, cancel := context.WithTimeout(ctx, 6*k.distance().Answer())
+	limited, cancel := context.WithTimeout(ctx, 6*k.calls.Distance().Answer())
 	defer cancel()
-	_, failed := askAll(k.cfg.Local, k.listed(), func(id protocol.NodeID) ([]byte, error) {
-		return tell(limited, k.cfg.Peers, id, protocol.ForwardRequest{Kind: protocol.ForwardResetTiming, Payload: payload})
+	_, failed := peers.AskEach(k.local, k.cluster.Listed(), func(id protocol.NodeID) ([]byte, error) {
+		return peers.Tell(limited, k.calls, id, protocol.ForwardRequest{Kind: protocol.ForwardResetTiming, Payload: payload})
 	})
 	return slices.Sorted(maps.Keys(failed)), <-own
 }

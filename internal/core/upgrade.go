@@ -8,28 +8,20 @@ import (
 	"sync"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
+
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
-	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
-
-const (
-	// upgradeKey has the last upgrade.Order.
-	upgradeKey = fsm.ReservedPrefix + "upgrade"
-	// upgradeGate is the name under which nodes announce that they respect that key. Only a new order waits for it,
-	// because one that is under way must be able to go back while a member is down.
-	upgradeGate = "Upgrade"
-)
-
-// lastUpgrade returns the last order of a state, zero if there was none.
-func lastUpgrade(s *fsm.State) upgrade.Order {
-	o, _ := readFact[upgrade.Order](s, upgradeKey)
-	return o
-}
 
 // upgradeKind returns the operation that an order is, or that its remaining tasks belong to.
 func upgradeKind(o upgrade.Order) ops.Kind {
@@ -41,7 +33,7 @@ func upgradeKind(o upgrade.Order) ops.Kind {
 
 // heldByUpgrade returns an error if no node may become primary in a state.
 func heldByUpgrade(s *fsm.State) error {
-	if o := lastUpgrade(s); o.HoldsElections() {
+	if o := metadata.LastUpgrade(s); o.HoldsElections() {
 		return fmt.Errorf("no node becomes primary while the data is converted to version %d: `aiondb-ha postgres upgrade` "+
 			"shows the progress, and --cancel goes back", o.Version)
 	}
@@ -51,15 +43,24 @@ func heldByUpgrade(s *fsm.State) error {
 // Upgrades stores the orders to upgrade the database, and carries out what upgrade.View decides. It is safe for
 // concurrent use.
 type Upgrades struct {
-	*env
-	proposer  *proposer
-	roster    *Roster
-	reports   *Reports
-	handovers *Handovers
-	db        upgrade.Engine // nil: the database cannot be upgraded
+	local      protocol.NodeID
+	log        hclog.Logger
+	life       upkeep.Life
+	fsm        *fsm.FSM
+	raft       *consensus.Consensus
+	driver     *failover.Driver
+	cluster    *metadata.Cluster
+	calls      *peers.Caller
+	peers      *peers.Tracker
+	leader     *route.Router
+	proposer   *route.Proposer
+	operations *operations
+	handovers  *Handovers
 
-	last   shared[*upgradeJob] // for halt
-	sealed shared[bool]        // the database is stopped until a later task, which needs a majority
+	db upgrade.Engine // nil: the database cannot be upgraded
+
+	last   upkeep.Shared[*upgradeJob] // for halt
+	sealed upkeep.Shared[bool]        // the database is stopped until a later task, which needs a majority
 
 	// Owned by keep:
 	started time.Time // when the state was first known to be current
@@ -82,21 +83,21 @@ type upgradeJob struct {
 }
 
 // Last returns the last order as far as this node knows it, zero if there was none.
-func (u *Upgrades) Last() upgrade.Order { return lastUpgrade(u.state()) }
+func (u *Upgrades) Last() upgrade.Order { return metadata.LastUpgrade(u.cluster.State()) }
 
 // Begin stores an order, and returns it. If the same one is under way or done, it returns that.
 func (u *Upgrades) Begin(ctx context.Context, r upgrade.Request) (upgrade.Order, error) {
 	return u.order(ctx, func(s *fsm.State) (upgrade.Order, error) {
 		v := u.view(s, 0)
 		o, err := v.Accept(r)
-		switch older := u.roster.lacksCommand(upgradeGate); {
+		switch older := u.peers.Snapshot().Lacks(metadata.UpgradeGate, u.cluster.Listed()); {
 		case u.db == nil:
 			return o, errors.New("this node has no database that it can upgrade: ask a node that runs PostgreSQL")
 		case err != nil || o.ID == v.ID:
 		case older != protocol.NoNode:
 			return o, fmt.Errorf("node %s may not know this order: start it, and upgrade its aiondb-ha if that is older", older)
 		default:
-			err = u.operationsIn(s).Start(ops.Upgrade)
+			err = u.operations.runningIn(s).Start(ops.Upgrade)
 		}
 		return o, err
 	})
@@ -104,21 +105,23 @@ func (u *Upgrades) Begin(ctx context.Context, r upgrade.Request) (upgrade.Order,
 
 // Cancel takes the order back, unless it is past the point of no return.
 func (u *Upgrades) Cancel(ctx context.Context) (upgrade.Order, error) {
-	return u.order(ctx, func(s *fsm.State) (upgrade.Order, error) { return upgrade.View{Order: lastUpgrade(s)}.Cancel() })
+	return u.order(ctx, func(s *fsm.State) (upgrade.Order, error) {
+		return upgrade.View{Order: metadata.LastUpgrade(s)}.Cancel()
+	})
 }
 
 // order commits what decide makes of the latest state. It asks again if a node has reported meanwhile.
 func (u *Upgrades) order(ctx context.Context, decide func(*fsm.State) (upgrade.Order, error)) (upgrade.Order, error) {
-	ctx, cancel := u.bounded(ctx)
+	ctx, cancel := u.calls.Bounded(ctx)
 	defer cancel()
 	for {
-		s, err := u.leader.latest(ctx)
+		s, err := u.leader.Latest(ctx)
 		if err != nil {
 			return upgrade.Order{}, err
 		}
 		o, err := decide(s)
 		if err != nil {
-			return o, refuse("%s", err)
+			return o, route.Refuse("%s", err)
 		}
 		if err := u.commit(ctx, s, o); !errors.As(err, new(*fsm.RevisionError)) {
 			return o, err
@@ -128,22 +131,22 @@ func (u *Upgrades) order(ctx context.Context, decide func(*fsm.State) (upgrade.O
 
 // commit replaces the order of a state, unless it has changed since, and waits until this node has applied that.
 func (u *Upgrades) commit(ctx context.Context, s *fsm.State, o upgrade.Order) error {
-	write, err := factCommand(upgradeKey, o)
+	write, err := metadata.Command(metadata.UpgradeKey, o)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := u.bounded(ctx)
+	ctx, cancel := u.calls.Bounded(ctx)
 	defer cancel()
-	before, revision := lastUpgrade(s).Phase, s.KVRevision(write.Key)
+	before, revision := metadata.LastUpgrade(s).Phase, s.KVRevision(write.Key)
 	if o.HoldsElections() && before != o.Phase {
-		return u.proposer.commitHere(ctx, write, entry{holds: func(now *fsm.State) error {
+		return u.proposer.CommitHere(ctx, write, route.Entry{Holds: func(now *fsm.State) error {
 			if _, term := u.raft.Leader(); !o.MayCommit(before, term) {
 				return fmt.Errorf("epoch %d is over", o.Epoch)
 			}
-			return hasRevision(write.Key, revision)(now)
+			return route.HasRevision(write.Key, revision)(now)
 		}})
 	}
-	result, err := u.proposer.propose(ctx, write, &revision)
+	result, err := u.proposer.Propose(ctx, write, &revision)
 	if err != nil {
 		return err
 	}
@@ -153,25 +156,25 @@ func (u *Upgrades) commit(ctx context.Context, s *fsm.State, o upgrade.Order) er
 // view observes the cluster. A node counts as silent when it has not answered for patience.
 func (u *Upgrades) view(s *fsm.State, patience time.Duration) upgrade.View {
 	leader, _ := u.raft.Leader()
-	rules := u.rules()
-	v := upgrade.View{Order: lastUpgrade(s), Local: u.cfg.Local, Leads: leader == u.cfg.Local, Last: lastFork(s),
+	rules, others := u.cluster.Rules(), u.peers.Snapshot()
+	v := upgrade.View{Order: metadata.LastUpgrade(s), Local: u.local, Leads: leader == u.local, Last: metadata.LastFork(s),
 		Established: s.Established()}
 	v.Serves = u.serves(v.Last.Epoch)
 	v.Quorum = rules.WriteQuorum(v.Last.NodeID, u.raft.Voters())
-	if d := committedFacts(s, allEpochs, time.Now()).Database; d != nil {
+	if d := metadata.Facts(s, metadata.AllEpochs, time.Now()).Database; d != nil {
 		v.Database = d.ID
 	}
-	for _, id := range u.listed() {
+	for _, id := range u.cluster.Listed() {
 		if slices.Contains(rules.Witnesses, id) {
 			continue
 		}
 		if v.Members = append(v.Members, id); id == v.Local {
 			continue
 		}
-		if c := u.roster.lastContact(id); c.silent && time.Since(c.answered) >= patience {
+		if c := others.Of(id); c.Silent && time.Since(c.Answered) >= patience {
 			v.Silent = append(v.Silent, id)
 		}
-		if r, known := u.reports.Of(id); !known || r.Obstacle != "" && !r.CoolsDown {
+		if r, known := others.Report(id); !known || r.Obstacle != "" && !r.CoolsDown {
 			v.Unready = append(v.Unready, id)
 		}
 	}
@@ -182,11 +185,11 @@ func (u *Upgrades) view(s *fsm.State, patience time.Duration) upgrade.View {
 func (u *Upgrades) keep() {
 	defer u.running.Wait()
 	var rested uint64 // the revision of an order that needs nothing more of this node
-	for interval := pace.Poll; u.db != nil && u.tick(interval); {
+	for interval := pace.Poll; u.db != nil && u.life.Tick(interval); {
 		interval = pace.Poll
-		if revision := u.state().KVRevision([]byte(upgradeKey)); revision != rested {
+		if revision := u.cluster.State().KVRevision([]byte(metadata.UpgradeKey)); revision != rested {
 			rests, err := u.round()
-			if u.delayed("the upgrade", err) {
+			if u.life.Delayed("the upgrade", err) {
 				continue
 			} else if rests {
 				rested = revision
@@ -200,12 +203,12 @@ func (u *Upgrades) keep() {
 // round observes, asks the planner, and takes one step.
 func (u *Upgrades) round() (rests bool, _ error) {
 	if u.started.IsZero() { // the log may be replayed, with the phases of long ago
-		if _, err := u.leader.latest(u.life); err != nil {
+		if _, err := u.leader.Latest(u.life); err != nil {
 			return false, err
 		}
 		u.started = time.Now()
 	}
-	s, patience := u.state(), u.distance().Work()
+	s, patience := u.cluster.State(), u.calls.Distance().Work()
 	v := u.view(s, patience)
 	if time.Since(u.started) < patience { // this node has not asked for that long
 		v.Silent = nil
@@ -222,7 +225,7 @@ func (u *Upgrades) round() (rests bool, _ error) {
 		return false, u.tend(s, v)
 	case task == "":
 		return v.Ended(), nil
-	case time.Now().After(u.retryAt) && u.operationsIn(s).Step(upgradeKind(v.Order)) == nil:
+	case time.Now().After(u.retryAt) && u.operations.runningIn(s).Step(upgradeKind(v.Order)) == nil:
 		u.start(task, v.Order)
 	}
 	return false, nil
@@ -232,16 +235,16 @@ func (u *Upgrades) round() (rests bool, _ error) {
 // order will replace this one, and because earlier releases know no order.
 func (u *Upgrades) advance(s *fsm.State, next upgrade.Order) error {
 	if next.Phase == upgrade.Done {
-		d := committedFacts(s, allEpochs, time.Now()).Database
-		write, err := factCommand(numberedKey(databasePrefix, next.Epoch), storedDatabase{*d, next.Epoch})
-		if err := u.proposer.commitRule(u.life, write, err); err != nil {
+		d := metadata.Facts(s, metadata.AllEpochs, time.Now()).Database
+		write, err := metadata.DatabaseCommand(next.Epoch, *d)
+		if err := u.proposer.CommitRule(u.life, write, err); err != nil {
 			return err
 		}
 	}
 	if err := u.commit(u.life, s, next); err != nil {
 		return err
 	}
-	u.cfg.Logger.Info("the upgrade of the database has a new phase", "phase", next.Phase, "failure", next.Failure)
+	u.log.Info("the upgrade of the database has a new phase", "phase", next.Phase, "failure", next.Failure)
 	return nil
 }
 
@@ -252,10 +255,10 @@ func (u *Upgrades) start(task upgrade.Task, o upgrade.Order) {
 		paused, resume := context.WithCancel(u.life)
 		u.resume, work = resume, u.sealing(paused)
 	}
-	u.last.store(j)
+	u.last.Store(j)
 	u.running.Go(func() {
 		defer close(j.done)
-		if j.err = context.Canceled; !u.pledged() { // otherwise halt may have missed this job
+		if j.err = context.Canceled; !u.cluster.Pledged() { // otherwise halt may have missed this job
 			j.result, j.err = work(ctx, task, o)
 		}
 	})
@@ -263,7 +266,7 @@ func (u *Upgrades) start(task upgrade.Task, o upgrade.Order) {
 
 // halt ends the task of a node that has pledged itself to a recovery, so that its data keeps its version.
 func (u *Upgrades) halt(ctx context.Context) error {
-	j := u.last.load()
+	j := u.last.Load()
 	if j == nil {
 		return nil
 	}
@@ -301,7 +304,7 @@ func (u *Upgrades) tend(s *fsm.State, v upgrade.View) error {
 	case j.err == nil:
 		u.did, u.backoff = j.task, 0
 	case !errors.Is(j.err, context.Canceled):
-		u.cfg.Logger.Warn("a task of the upgrade has failed", "task", j.task, "error", j.err)
+		u.log.Warn("a task of the upgrade has failed", "task", j.task, "error", j.err)
 		u.backoff = pace.Retry.After(u.backoff)
 		u.retryAt = time.Now().Add(u.backoff)
 	}
@@ -317,17 +320,17 @@ func (u *Upgrades) sealing(paused context.Context) func(context.Context, upgrade
 		act := func(ctx context.Context) error {
 			result, err := u.db.Upgrade(ctx, task, o)
 			if err == nil {
-				u.sealed.store(true)
+				u.sealed.Store(true)
 				sealed <- result
 				<-paused.Done()
-				u.sealed.store(false)
+				u.sealed.Store(false)
 				u.endEpoch(o.Epoch)
 			}
 			return err
 		}
 		u.running.Go(func() {
 			err := failover.ErrBusy
-			for errors.Is(err, failover.ErrBusy) && pause(ctx, pace.PollBusy) {
+			for errors.Is(err, failover.ErrBusy) && upkeep.Pause(ctx, pace.PollBusy) {
 				err = u.handovers.afterDrain(ctx, fmt.Sprint("the upgrade to version ", o.Version), act)
 			}
 			failed <- err
@@ -349,24 +352,16 @@ func (u *Upgrades) serves(epoch protocol.Epoch) bool {
 
 // endEpoch ends the primacy of this node in an epoch, if it still has that. It stands for the next one if it can.
 func (u *Upgrades) endEpoch(epoch protocol.Epoch) {
-	ctx, cancel := u.bounded(u.life)
+	ctx, cancel := u.calls.Bounded(u.life)
 	defer cancel()
 	if u.serves(epoch) && ctx.Err() == nil && u.raft.NewTerm(ctx) == nil {
-		for u.serves(epoch) && pause(ctx, pace.PollUrgent) {
+		for u.serves(epoch) && upkeep.Pause(ctx, pace.PollUrgent) {
 			continue
 		}
 	}
 	if u.serves(epoch) {
 		u.handovers.giveUp(epoch, errors.New("the upgrade has stopped its database"))
 	}
-}
-
-// upgraded returns the facts with the database that an order has put in the place of the one stored in an epoch.
-func upgraded(f custody.Facts, stored protocol.Epoch, o upgrade.Order) custody.Facts {
-	if o.Replaces() && f.Database != nil && stored <= o.Epoch && o.Epoch <= f.LastEpoch() {
-		f.Database, f.Former = &custody.Database{ID: o.New, Since: f.Database.Since}, o.Old
-	}
-	return f
 }
 
 // Warning describes an order that is under way, or that a node cannot finish. It returns "" if there is none.
@@ -377,7 +372,7 @@ func (u *Upgrades) Warning() string {
 		return fmt.Sprintf(text, o.Version, "its phase is "+o.Phase)
 	}
 	for _, n := range o.Nodes {
-		if n.Stage != upgrade.Finished && n.Problem != "" && slices.Contains(u.listed(), n.ID) {
+		if n.Stage != upgrade.Finished && n.Problem != "" && slices.Contains(u.cluster.Listed(), n.ID) {
 			return fmt.Sprintf(text, o.Version, fmt.Sprintf("node %s has a problem", n.ID))
 		}
 	}

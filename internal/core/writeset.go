@@ -3,9 +3,15 @@ package core
 import (
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/failover/machine"
+	"github.com/aiondb/aiondb-ha/fencing"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -13,17 +19,22 @@ import (
 
 // writeSets commits the write sets that plan.Copies decides.
 type writeSets struct {
-	*env
-	proposer *proposer
-	roster   *Roster
-	copies   plan.Copies
-	inquiry  inquiry[protocol.Position]
+	life     upkeep.Life
+	driver   *failover.Driver
+	guard    *fencing.Guard
+	cluster  *metadata.Cluster
+	calls    *peers.Caller
+	peers    *peers.Tracker
+	proposer *route.Proposer
+
+	copies  plan.Copies
+	inquiry peers.Inquiry[protocol.Position]
 }
 
 // keep adjusts the write set until the node closes.
 func (w *writeSets) keep() {
-	w.every(pace.Poll, "the change of the write quorum", w.adjust)()
-	w.inquiry.wait()
+	w.life.Every(pace.Poll, "the change of the write quorum", w.adjust)()
+	w.inquiry.Wait()
 }
 
 // ask returns the positions that nodes have told since the last round. It waits for near nodes only, because a dead
@@ -31,16 +42,16 @@ func (w *writeSets) keep() {
 func (w *writeSets) ask(nodes []protocol.NodeID) plan.Positions {
 	began, open, positions := time.Now(), len(nodes), plan.Positions{}
 	for _, id := range nodes {
-		w.inquiry.ask(w.life, id, w.distance(id), w.position)
+		w.inquiry.Ask(w.life, id, w.calls.Distance(id), w.calls.Position)
 	}
 	if open == 0 {
 		return positions
 	}
-	for o := range w.inquiry.within(w.life, pace.Near.Echo()) {
-		if o.err == nil && began.Sub(o.asked) < w.distance(o.node).Answer() { // not one of an earlier primacy
-			positions[o.node] = o.answer
+	for o := range w.inquiry.Within(w.life, pace.Near.Echo()) {
+		if o.Err == nil && began.Sub(o.Asked) < w.calls.Distance(o.Node).Answer() { // not one of an earlier primacy
+			positions[o.Node] = o.Value
 		}
-		if !o.asked.Before(began) {
+		if !o.Asked.Before(began) {
 			if open--; open == 0 {
 				break
 			}
@@ -50,19 +61,19 @@ func (w *writeSets) ask(nodes []protocol.NodeID) plan.Positions {
 }
 
 func (w *writeSets) adjust() error {
-	v := w.view()
+	v := w.cluster.View(w.driver)
 	others, plans := w.copies.Watch(v)
 	if !plans {
 		return nil
 	}
 	positions := w.ask(others)
-	v.Now, w.copies.Distance, w.copies.Silent = time.Now(), w.distance(others...), w.roster.silentSince()
+	v.Now, w.copies.Distance, w.copies.Silent = time.Now(), w.calls.Distance(others...), w.peers.Snapshot().SilentSince()
 	for id := range positions { // its report may only be late after a partition
 		delete(w.copies.Silent, id)
 	}
 	next := w.copies.Next(v, positions)
 	// Without a lease, fewer copies acknowledge nothing either, and the nodes that are left out could not take over.
-	if next.Equal(v.Rules.WriteSet) || !w.leased(v.Epoch) {
+	if next.Equal(v.Rules.WriteSet) || !leased(w.guard, v.Epoch) {
 		return nil
 	}
 	return w.replace(v, next)
@@ -72,12 +83,15 @@ func (w *writeSets) adjust() error {
 func (w *writeSets) replace(v plan.View, to machine.WriteSet) (err error) {
 	write := fsm.NoWriteSetCommand()
 	if !to.Empty() {
-		write, err = fsm.WriteSetCommand(fsm.WriteSet{Nodes: to.Nodes, Complete: to.Complete, Mark: w.mark("")})
+		write, err = fsm.WriteSetCommand(fsm.WriteSet{Nodes: to.Nodes, Complete: to.Complete, Mark: w.cluster.Mark("")})
 		if err != nil {
 			return err
 		}
 	}
-	return w.proposer.commitHere(w.life, write, entry{holds: func(s *fsm.State) error {
-		return v.MayCommit(lastFork(s), consensus.Rules(s).WriteSet)
+	return w.proposer.CommitHere(w.life, write, route.Entry{Holds: func(s *fsm.State) error {
+		return v.MayCommit(metadata.LastFork(s), consensus.Rules(s).WriteSet)
 	}})
 }
+
+// leased reports whether this node is the primary of epoch, with a lease that is valid now.
+func leased(guard *fencing.Guard, epoch protocol.Epoch) bool { return guard.Check(epoch) == nil }

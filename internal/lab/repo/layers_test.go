@@ -64,7 +64,8 @@ var layers = map[string][]string{
 	"internal/plan":            {"protocol", "fsm", "failover/machine", "internal/plan/ops"},
 	"internal/findings":        {"protocol", "api", "fsm", "internal/plan/...", "internal/findings/codes"},
 	"internal/findings/codes":  {"protocol"},
-	"internal/core": {"internal/custody", "internal/durable", "internal/failstop", "internal/pace", "internal/plan",
+	"internal/core": {"internal/core/...",
+		"internal/custody", "internal/durable", "internal/failstop", "internal/pace", "internal/plan",
 		"internal/plan/succession", "internal/plan/upgrade", "internal/plan/ops", "internal/findings",
 		"protocol", "health", "fencing", "failover", "failover/machine", "failover/consensus", "fsm",
 		"fsm/command", "logstore", "github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
@@ -129,11 +130,16 @@ func TestImportsPointDown(t *testing.T) {
 		if !strict {
 			allowed, strict = belowRoom(pkg)
 		}
+		if !strict {
+			allowed, strict = belowCoreRoom(pkg)
+		}
 		for _, imp := range p.Imports {
 			ours := strings.TrimPrefix(imp, module+"/")
 			switch {
 			case imp == module && (slices.Contains(belowRoot, pkg) || strict):
 				t.Errorf("%s imports the root package: only cmd, examples and the internal packages above the root may", pkg)
+			case strings.HasPrefix(ours, "internal/core/") && !matches("internal/core/...", pkg):
+				t.Errorf("%s imports %s: only internal/core may use its rooms", pkg, imp)
 			case !strict || !strings.Contains(imp, "."):
 			case ours == "internal/pace" && !slices.ContainsFunc(unpaced, func(u string) bool { return matches(u, pkg) }):
 			case !slices.ContainsFunc(allowed,

@@ -58,7 +58,7 @@ func testPlantedMistakes(t *testing.T, known inventory) {
 		}
 	}
 	for _, code := range []string{
-		"internal/core/node.go", "node.go", "internal/core", "postgres/password", "nomad/server.go", "core.proposer",
+		"internal/core/node.go", "node.go", "internal/core", "postgres/password", "nomad/server.go", "core.inspector",
 		"fencing.json", "credentials.fault", "NewDriver", "AIONDB_HA_NODE_ID=1", "AIONDB_HA_*", "aiondb_ha_nodeN",
 		"--json", "make", "make torture ENGINE=aiondb # or postgres", "aiondb-ha", "aiondb-ha help recover",
 		"aiondb-ha kv put a b --if-revision=7", "aiondb-ha status --json | jq --raw-output .epoch",
