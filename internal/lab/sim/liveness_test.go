@@ -4,6 +4,7 @@ import (
 	"flag"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -372,8 +373,18 @@ func TestPassedOverVotersTakeTurns(t *testing.T) {
 	// No write is possible before the snapshot has arrived, so a drawn length of that would decide the result.
 	for transfer, bound := range map[time.Duration]time.Duration{time.Second: DefaultBound / 2,
 		longestTransfer: DefaultBound/2 + longestTransfer - time.Second} {
-		r := Run(t, s, Options{transfer: transfer})
-		t.Logf("with snapshots of %v: %+v", transfer, r.Liveness)
+		var snapshots atomic.Int32
+		r := Run(t, s, Options{transfer: transfer, Verbose: func(line string) {
+			if strings.Contains(line, "Installed remote snapshot") {
+				snapshots.Add(1)
+			}
+		}})
+		// In some orders of events, the node that was cut first needs a snapshot too. The primary does not resign for it
+		// during a long one, so the two transfers follow each other.
+		if snapshots.Load() > 1 && transfer == longestTransfer {
+			bound += transfer
+		}
+		t.Logf("with %d snapshots of %v: %+v", snapshots.Load(), transfer, r.Liveness)
 		if len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > bound {
 			t.Errorf("want at most %v: %v", bound, r)
 		}
