@@ -29,7 +29,7 @@ const (
 	// compactBytes is the least growth of the replicated log between two of its compactions.
 	compactBytes = 4 << 20
 	// restartDelay lets a former primary answer the request for a switchover before its Host restarts.
-	restartDelay = pace.Poll
+	restartDelay = 200 * time.Millisecond
 )
 
 var (

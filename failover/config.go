@@ -77,7 +77,7 @@ const (
 	DefaultStallTimeout    = 2 * pace.PatienceBrief
 	DefaultCommitTimeout   = pace.Patience
 	DefaultHandoverTimeout = pace.Patience
-	DefaultDrainTimeout    = 3 * pace.PollSlow
+	DefaultDrainTimeout    = 3 * time.Second
 	DefaultPollInterval    = pace.PollBusy
 	// DefaultLease suits hashicorp/raft's default timeouts. For others, fencing.LeaseFor returns the best lease. Any
 	// length is safe, because a successor waits for it.

@@ -14,10 +14,10 @@ import (
 const (
 	// maxPreparation bounds a preparation for which no caller has a deadline, so that a database that hangs in it
 	// does not prevent all later handovers. The next attempt profits from the work that is done.
-	maxPreparation = 3 * pace.MemoryLong
+	maxPreparation = 30 * time.Minute
 	// minDrain is the time that open transactions get even if a proxy has used up the drain's time. They get drainTrips
 	// round trips besides, for their commits.
-	minDrain   = 4 * pace.Tick
+	minDrain   = 200 * time.Millisecond
 	drainTrips = 3
 	// handoverPoll is the interval at which a handover looks at what it waits for, while clients continue.
 	handoverPoll = 2 * pace.Tick

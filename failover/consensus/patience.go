@@ -54,7 +54,7 @@ func (e *elections) quorumDistance() pace.Distance {
 
 // minExclusive is the shortest time for which a pre-vote is exclusive. On an ordinary disk and among near nodes
 // a vote takes less, and crossing campaigns are settled by campaigns.goesFirst.
-const minExclusive = pace.Tick
+const minExclusive = 50 * time.Millisecond
 
 // exclusive returns for how long a node that has granted a pre-vote refuses those of candidates with a lower rank.
 // On a slow disk or at a distance, all followers would otherwise stand before the first candidate asks for its votes,

@@ -4,15 +4,13 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/aiondb/aiondb-ha/internal/pace"
 )
 
 const (
 	// A node applies at least minReplay commands for one message of the leader.
 	minReplay = 16
 	// replayTime is how long that should take. Meanwhile the node answers no votes.
-	replayTime = pace.PollBusy
+	replayTime = 20 * time.Millisecond
 )
 
 // replay limits how many commands Raft applies at once. After a restart, all of Raft's log is

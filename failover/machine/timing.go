@@ -14,7 +14,7 @@ const (
 	DefaultBallotTimeout   = pace.PatienceBrief
 	DefaultGrace           = 25 * time.Millisecond
 	DefaultStepDownTimeout = pace.PatienceShort
-	DefaultBackoffMin      = pace.Tick
+	DefaultBackoffMin      = 50 * time.Millisecond
 	DefaultBackoffMax      = pace.PatienceShort
 	DefaultCoolDown        = pace.MemoryShort
 	DefaultPassOver        = pace.MemoryShort

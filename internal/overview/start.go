@@ -7,12 +7,11 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/findings"
-	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // startPatience is how long a node shows the first start of its cluster as normal. Then it is an outage like any other.
-const startPatience = pace.Memory
+const startPatience = time.Minute
 
 // Start is what the replicated state says about the first start of the cluster.
 type Start struct {

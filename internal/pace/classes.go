@@ -21,23 +21,23 @@ const (
 // A patience is how long a node waits for its own machine, or for a state to last, before it acts.
 const (
 	// PatienceBrief is for what clients wait for, and what the node can do without.
-	PatienceBrief = 10 * Tick
+	PatienceBrief = 500 * time.Millisecond
 	// PatienceShort is for what takes milliseconds on a sound machine.
-	PatienceShort = 2 * PollSlow
+	PatienceShort = 2 * time.Second
 	// Patience is for work such as a commit, a query or the end of a process.
-	Patience = 5 * PollSlow
+	Patience = 5 * time.Second
 	// PatienceLong is for work that may read or write much, and for a peer that nobody waits for.
-	PatienceLong = 6 * Patience
+	PatienceLong = 30 * time.Second
 )
 
 // A memory is how long an event counts after it has happened.
 const (
 	// MemoryShort is for a failure that steers the next attempt.
-	MemoryShort = 2 * Patience
+	MemoryShort = 10 * time.Second
 	// Memory is for what an operator who looks right away should still see.
-	Memory = 2 * PatienceLong
+	Memory = time.Minute
 	// MemoryLong is for failures that show a pattern only together.
-	MemoryLong = 10 * Memory
+	MemoryLong = 10 * time.Minute
 )
 
 // Backoff is the range of the pauses between the attempts at something that fails.
@@ -46,13 +46,13 @@ type Backoff struct{ First, Most time.Duration }
 // The back-offs. Nothing assigns to them.
 var (
 	// RetryUrgent is for a cheap attempt that clients wait for, such as a dial.
-	RetryUrgent = Backoff{First: 5 * time.Millisecond, Most: 5 * Tick}
+	RetryUrgent = Backoff{First: 5 * time.Millisecond, Most: 250 * time.Millisecond}
 	// Retry is for an attempt that costs a process or a request.
-	Retry = Backoff{First: 2 * Tick, Most: Patience}
+	Retry = Backoff{First: 100 * time.Millisecond, Most: 5 * time.Second}
 	// RetrySlow is for an attempt that disturbs a node that works.
-	RetrySlow = Backoff{First: PollSlow, Most: Memory}
+	RetrySlow = Backoff{First: time.Second, Most: time.Minute}
 	// RetryRare is for an attempt that interrupts clients, such as a handover.
-	RetryRare = Backoff{First: MemoryShort, Most: MemoryLong}
+	RetryRare = Backoff{First: 10 * time.Second, Most: 10 * time.Minute}
 )
 
 // After returns the pause that follows the previous one, which is 0 at the first failure.
@@ -67,16 +67,16 @@ type Distance time.Duration
 const Near Distance = 0
 
 // Far is the distance that a program allows for if it cannot measure, and must not miss a peer.
-const Far = Distance(6 * Tick)
+const Far = Distance(300 * time.Millisecond)
 
 // Echo returns the wait for a peer that answers from memory, on an open connection.
-func (d Distance) Echo() time.Duration { return 4*Tick + 2*time.Duration(d) }
+func (d Distance) Echo() time.Duration { return 200*time.Millisecond + 2*time.Duration(d) }
 
 // Extend returns a wait that is floor for a Near peer, and also has the round trips of a dial and an answer.
 func (d Distance) Extend(floor time.Duration) time.Duration { return floor + 6*time.Duration(d) }
 
 // Answer returns the wait for a peer that may have to be dialed first, and answers from memory.
-func (d Distance) Answer() time.Duration { return d.Extend(PollSlow) }
+func (d Distance) Answer() time.Duration { return d.Extend(time.Second) }
 
 // Work returns the wait for a peer that has to write, commit or ask other peers before it answers.
 func (d Distance) Work() time.Duration { return Patience + 12*time.Duration(d) }

@@ -1,5 +1,6 @@
 // Package pace has the durations that the parts of a node share, in classes: a poll, a patience, a memory, a back-off
-// or the wait for a peer. The timeouts of a cluster are settings, and no class.
+// or the wait for a peer. The timeouts of a cluster are settings, and no class. A class does not derive from another
+// one, so each can be tuned alone. TestRelations has the bounds between them.
 //
 // The package also lets the periodic tasks of a node wake at the same moments. For an idle process, waking up costs
 // more than most tasks do.

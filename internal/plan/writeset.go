@@ -23,7 +23,7 @@ const (
 	// A copy that keeps advancing may fall behind by backlogTrips round trips more, up to maxCopyBacklog. The log of a
 	// bulk load fills the queue of a thin link, so its round trips are long just when the link is to blame.
 	backlogTrips   = 200
-	maxCopyBacklog = pace.Memory
+	maxCopyBacklog = time.Minute
 )
 
 // Copies lets a cluster with witnesses write while fewer nodes with data answer than a

@@ -403,7 +403,7 @@ func (m *Mux) distance(node protocol.NodeID) pace.Distance { return pace.Distanc
 
 // nextAddress is how long DialNode waits for one address before it also tries the next. A
 // leader must reach its followers again before they elect another one.
-const nextAddress = pace.Tick
+const nextAddress = 50 * time.Millisecond
 
 func (m *Mux) dial(ctx context.Context, want protocol.NodeID, addr, proto string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.distance(want).Work())

@@ -16,7 +16,7 @@ import (
 
 const (
 	// farewellTimeout limits the last message to a client.
-	farewellTimeout = pace.Tick
+	farewellTimeout = 50 * time.Millisecond
 
 	// Sizes of the buffers of a session. Each part of a long answer waits for Confirm.
 	requestBytes = 16 << 10

@@ -26,7 +26,7 @@ const (
 	minPortionBytes = 16 << 10
 	// It is also due at an age, because only a server can tell whether it replays a record: minPortionAge, or a part
 	// of the time in which the server has loaded. So its replacements take a hundredth of the time at most.
-	minPortionAge   = pace.PollSlow
+	minPortionAge   = time.Second
 	portionAgeShare = 4
 	// minWornBytes is the least log for which a server is replaced.
 	minWornBytes = 8 << 20

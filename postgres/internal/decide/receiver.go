@@ -12,7 +12,7 @@ const (
 	// UndefinedFile is the SQLSTATE of a primary that no longer has a WAL or history file.
 	UndefinedFile = "58P01"
 	// StandstillAfter is the floor of StandsStill.
-	StandstillAfter = pace.PollSlow
+	StandstillAfter = time.Second
 )
 
 // Progress is what the relay has seen of the WAL receiver. It needs neither SQL nor the server's log.

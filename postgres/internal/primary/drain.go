@@ -20,7 +20,7 @@ import (
 const (
 	// LastGrace is the time that open transactions get after the server has begun to refuse new sessions, even if an
 	// older transaction has used up the drain.
-	LastGrace = 4 * pace.Tick
+	LastGrace = 200 * time.Millisecond
 	// answerLimit is how long commits may take after that. The shutdown ends the remaining sessions wherever they are.
 	// It is a floor for decide.Flow.
 	answerLimit = 2 * pace.PatienceBrief
@@ -195,7 +195,8 @@ func (d drainer) endCertain(ctx context.Context, q protocol.WriteQuorum, due []b
 	slices.Sort(suspended)
 	process.SignalAll(suspended, syscall.SIGSTOP)
 	// A suspended session may hold a lock that the query needs. After an error, the next round looks again.
-	clients, _, _ := d.backends(ctx, pace.Tick/2)
+	const lockTimeout = 25 * time.Millisecond
+	clients, _, _ := d.backends(ctx, lockTimeout)
 	for _, b := range clients {
 		at, is := slices.BinarySearch(suspended, b.pid)
 		switch v := b.judge(); {

@@ -25,7 +25,7 @@ import (
 const (
 	// RenewAfter is how long a write quorum and a primary must have lasted before a replica asks for a restart in
 	// advance, and the time until it asks again.
-	RenewAfter = pace.PollSlow
+	RenewAfter = time.Second
 	// renewalTurn is how long each replica waits after the one before it, until it restarts without being spared.
 	renewalTurn = 10 * time.Second
 	// receiverPatience is how long a server whose programs were replaced may need a WAL receiver, and have none.

@@ -23,7 +23,7 @@ import (
 )
 
 // holdLimit is how long a connection waits for a server that starts as primary. Its node gives up a little later.
-const holdLimit = pace.PollSlow * 3 / 4
+var holdLimit = pace.Near.Answer() * 3 / 4
 
 // Usher connects other nodes to the server of this one.
 //
