@@ -236,7 +236,7 @@ func TestFlood(t *testing.T) {
 	if err := load.WaitAcks(ctx, calm); err != nil {
 		t.Fatal(err)
 	}
-	failedBefore := load.Tried() - load.Acked()
+	failedBefore := load.Failed()
 	before := map[int]int64{}
 	for _, n := range c.Nodes() {
 		before[c.PID(n.ID)] = memory(t, c.PID(n.ID), "VmRSS")
@@ -279,10 +279,10 @@ func TestFlood(t *testing.T) {
 	if err := load.WaitAcks(ctx, 200); err != nil {
 		t.Fatal(err)
 	}
-	failed := load.Tried() - load.Acked() - failedBefore
 	if err := load.Close(); err != nil {
 		t.Fatal(err)
 	}
+	failed := load.Failed() - failedBefore
 	if now := settle(t, c); now.Epoch != primary.Epoch || now.NodeID != primary.NodeID {
 		t.Errorf("a failover: primary %d of epoch %d, then %d of epoch %d", primary.NodeID, primary.Epoch, now.NodeID,
 			now.Epoch)

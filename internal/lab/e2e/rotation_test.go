@@ -132,7 +132,7 @@ func TestRotationUnderLoad(t *testing.T) {
 	if err := load.WaitAcks(ctx, 200); err != nil { // it knows the primary now
 		t.Fatal(err)
 	}
-	before := load.Tried() - load.Acked()
+	before := load.Failed()
 
 	// each applies a change to one node after the other, under load. Node 1 must notice
 	// the change itself, the others get SIGHUP.
@@ -204,7 +204,7 @@ func TestRotationUnderLoad(t *testing.T) {
 	if err := load.Close(); err != nil {
 		t.Fatal(err)
 	}
-	failed := load.Tried() - load.Acked() - before
+	failed := load.Failed() - before
 	acks := load.Acks()
 	slowest := time.Duration(0)
 	for _, a := range acks {

@@ -202,6 +202,18 @@ func (l *Load) Acked() int {
 // Tried returns the number of writes sent by the writers, acknowledged or not.
 func (l *Load) Tried() int { return int(l.tried.Load()) }
 
+// Failed returns the number of writes that have ended without success. Those in flight do not count.
+func (l *Load) Failed() (count int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, o := range l.ops {
+		if o.Kind != OpGet && o.Outcome != OK {
+			count++
+		}
+	}
+	return count
+}
+
 // Unknown returns the number of writes that may or may not have been done.
 func (l *Load) Unknown() int {
 	l.mu.Lock()

@@ -107,8 +107,8 @@ func TestLoadFollowsThePrimary(t *testing.T) {
 		}
 		keys[a.Key] = true
 	}
-	if c.Epoch() != 2 || c.Tried() < len(acks) {
-		t.Errorf("epoch %d, tried %d, acknowledged %d", c.Epoch(), c.Tried(), len(acks))
+	if c.Epoch() != 2 || c.Tried() != len(acks)+c.Failed() {
+		t.Errorf("epoch %d, tried %d, acknowledged %d, failed %d", c.Epoch(), c.Tried(), len(acks), c.Failed())
 	}
 	if _, _, ok := Interruption(acks, 1); !ok {
 		t.Error("no interruption in the record")
