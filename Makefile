@@ -156,7 +156,8 @@ test-long: bin/testreport ## run what make test leaves out: long tests, most ser
 left-out: bin/testreport ## list what the runs since make test have skipped, and why
 	@$(REPORT) list
 
-GO_PARTS := test-clock test-race test-postgres test-processes test-oldest test-models test-nested test-releases
+GO_PARTS := test-clock test-race test-repo test-postgres test-processes test-oldest test-models test-nested \
+	test-releases
 # make vet checks the code once. go test would analyze all dependencies again for each set of flags.
 GOTEST    = $(REPORT) test -vet=off -timeout $(TEST_TIMEOUT) $(CHOICE) $(TESTFLAGS)
 # $(call test_listed,FLAGS,COMMAND) tests the packages that the command prints, if there are any.
@@ -166,11 +167,13 @@ test_listed = packages=$$($(2)); [ -z "$$packages" ] || $(GOTEST) $(RACE) $(1) $
 $(GO_PARTS): bin/testreport
 # Most tests have small heaps, and take a quarter longer with the usual GOGC.
 $(GO_PARTS) test-go: export GOGC = 400
+# The race detector would make each of a hundred programs sleep for a second at its end.
+$(GO_PARTS): export GORACE ?= atexit_sleep_ms=0
 
 test-clock test-race: CHOICE = $(BY_LONG_$(PART))
 test-postgres test-processes: CHOICE = $(BY_SAMPLE_$(PART))
 # The packages of test-clock and test-race.
-ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list $(PACKAGES)) | grep -vE '$(PROCESSES)|/postgres$$|/lab/releases$$'
+ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list $(PACKAGES)) | grep -vE '$(PROCESSES)|/postgres$$|/lab/(releases|repo)$$'
 
 test-clock:
 	$(call test_listed,-cpu 1,$(ORDINARY) | grep -xF "$$($(SYNCTEST))")
@@ -178,6 +181,11 @@ test-clock:
 # Many of these tests wait for timers. In the quick part no servers of PostgreSQL run beside, so one more package does.
 test-race:
 	$(call test_listed,$(if $(filter quick,$(PART)),-p $$(($(CORES) + 1))),$(ORDINARY) | grep -vxF "$$($(SYNCTEST))")
+
+# These tests search files in one goroutine. The race detector would only make them three times slower.
+test-repo: RACE =
+test-repo:
+	$(if $(filter long,$(PART)),,$(call test_listed,,$(GO) list $(PACKAGES) | grep '/lab/repo$$'))
 
 test-postgres: POSTGRES = $(GO) list $(PACKAGES) | grep '/postgres$$'
 test-postgres:
@@ -189,7 +197,7 @@ test-postgres:
 .PHONY: test-go
 test-go: bin/testreport
 	@$(GO) list -export $(RACE) $(PACKAGES) >/dev/null
-	@$(MAKE) -s test-postgres & $(MAKE) -s test-clock; clock=$$?; \
+	@$(MAKE) -s -k test-postgres test-repo & $(MAKE) -s test-clock; clock=$$?; \
 		$(MAKE) -s test-race; race=$$?; wait $$! && exit $$((clock + race))
 
 .PHONY: test-searches

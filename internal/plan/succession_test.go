@@ -154,6 +154,8 @@ func TestModelOfOffers(t *testing.T) {
 
 // TestModelOfPriorities runs the planner of node 1 for all priorities of nodes 2 and 3. Something stands in the way for
 // a while, and handovers fail or succeed. One that fails may begin an epoch.
+//
+//test:long
 func TestModelOfPriorities(t *testing.T) {
 	explore(t, func(r *run) {
 		priority := [4]int{1: choose(r, "node 1", -1, 1), 2: choose(r, "node 2", -1, 1, 2), 3: choose(r, "node 3", 1, 3)}

@@ -146,6 +146,8 @@ func TestReportHasNoPrivilegedSetting(t *testing.T) {
 }
 
 // These conversations never rest, and their server dies at random.
+//
+//test:long
 func TestDifferentialConversationsWithCrashes(t *testing.T) {
 	r := newGuardedRig(t)
 	var crashes, closed int

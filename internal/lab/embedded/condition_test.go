@@ -34,6 +34,7 @@ func awaitProbes(t *testing.T, n *ha.Node, want string) {
 }
 
 func TestConditionOfTheDatabaseShowsEverywhere(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	primary := c.Primary(protocol.NoNode)
 	replica := primary%3 + 1

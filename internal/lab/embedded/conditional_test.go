@@ -25,6 +25,7 @@ func kvPut(key, value string) command.KvWrite {
 }
 
 func TestProposeIfAtEveryNode(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	for id, n := range c.Nodes {
@@ -78,6 +79,7 @@ func TestProposeIfAtEveryNode(t *testing.T) {
 
 // Writes that are submitted together succeed and fail each by itself, at every node.
 func TestSubmit(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	for id, n := range c.Nodes {
@@ -107,6 +109,7 @@ func TestSubmit(t *testing.T) {
 // A write that is committed, but that the leader could not apply, must not be committed again: it would replace
 // what others have written since.
 func TestSubmitOnlyOnce(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	for _, n := range c.Nodes {
@@ -144,6 +147,7 @@ func TestSubmitOnlyOnce(t *testing.T) {
 
 // At every node, the cluster behaves like a map with revisions.
 func TestConditionalWritesAgainstAModel(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	type cell struct {
@@ -292,6 +296,7 @@ func (c *counter) note(number int, me string, err error) {
 // Many clients increment one counter with conditional writes at all nodes, while leadership
 // moves and a leader stops. No increment is lost or counted twice.
 func TestConcurrentIncrements(t *testing.T) {
+	t.Parallel()
 	cluster := Start(t)
 	cluster.Primary(protocol.NoNode)
 	c := &counter{t: t, nodes: map[protocol.NodeID]*ha.Node{}, done: map[int]string{}, maybe: map[int][]string{},
@@ -381,6 +386,7 @@ func TestConcurrentIncrements(t *testing.T) {
 // No other write, conditional or plain, comes between a conditional write and the revision
 // that it depends on.
 func TestPlainWritesBetween(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	ctx := c.Context()

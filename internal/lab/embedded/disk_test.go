@@ -13,6 +13,7 @@ import (
 //
 //test:long
 func TestHungDisk(t *testing.T) {
+	t.Parallel()
 	for name, fault := range map[string]func(c *Cluster, id protocol.NodeID) (end func()){
 		"of the state directory": func(c *Cluster, id protocol.NodeID) func() {
 			c.disks[id].hang()

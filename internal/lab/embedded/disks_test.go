@@ -14,6 +14,7 @@ import (
 
 // A node with an empty directory and a list of only itself begins no second cluster, and can be replaced.
 func TestLoneNodeListensBeforeItFounds(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	c.Stop(1)
@@ -34,6 +35,7 @@ func TestLoneNodeListensBeforeItFounds(t *testing.T) {
 
 // A copy of a directory that starts beside its original is refused, also later while the original is down.
 func TestCloneIsRefused(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	c.Stop(3)
@@ -61,6 +63,7 @@ func TestCloneIsRefused(t *testing.T) {
 
 // A clone whose list has only the addresses of clones does not look for the nodes of the original cluster.
 func TestClonedClusterStaysApart(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	c.Stop(3)

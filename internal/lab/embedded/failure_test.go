@@ -33,6 +33,7 @@ func (d *readOnlyDisk) OpenReadWrite(name string) (vfs.File, error) {
 //
 //test:long
 func TestNodeFailsInItsHost(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	id := c.Primary(protocol.NoNode)%3 + 1
 	closed := c.Nodes[id]

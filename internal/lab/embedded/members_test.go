@@ -11,6 +11,7 @@ import (
 
 // A new node learns the address of a voter that is down, which gossip does not pass on. It may need that vote later.
 func TestNewNodeLocatesAVoterThatIsDown(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	c.Stop(3)

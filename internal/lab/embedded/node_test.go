@@ -21,6 +21,7 @@ import (
 )
 
 func TestClusterElectsFollowsAndForwards(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	primary := c.Primary(protocol.NoNode)
 	for id, db := range c.dbs {
@@ -66,6 +67,7 @@ func TestClusterElectsFollowsAndForwards(t *testing.T) {
 }
 
 func TestSwitchoverFromAnyNodeAndRestart(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	first := c.Primary(protocol.NoNode)
 	target := first%3 + 1
@@ -98,6 +100,7 @@ func TestSwitchoverFromAnyNodeAndRestart(t *testing.T) {
 //
 //test:long
 func TestTimingOfTheCluster(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	uses := func(ms int64) {
@@ -137,6 +140,7 @@ func TestTimingOfTheCluster(t *testing.T) {
 // A node that has lost its state directory runs, but neither votes nor stores anything. A restart of
 // another node would stop all writes.
 func TestLostDirectoryIsNoVoter(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	for id, n := range c.Nodes {
@@ -162,6 +166,7 @@ func TestLostDirectoryIsNoVoter(t *testing.T) {
 }
 
 func TestNoQuorum(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	survivor := c.Primary(protocol.NoNode)
 	if _, err := c.Nodes[survivor].Propose(c.Context(), command.UpdateConfig{Key: "k", Value: "v"}); err != nil {
@@ -202,6 +207,7 @@ func TestNoQuorum(t *testing.T) {
 
 // A caller that gives up learns nothing about the other nodes, at whichever moment it does.
 func TestImpatientCallsDoNotBlameTheCluster(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	primary := c.Primary(protocol.NoNode)
 	for _, n := range []*ha.Node{c.Nodes[primary], c.Nodes[primary%3+1]} {
@@ -244,6 +250,7 @@ func TestImpatientCallsDoNotBlameTheCluster(t *testing.T) {
 }
 
 func TestCloseTwiceAndAfterwards(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	n := c.Nodes[c.Primary(protocol.NoNode)]
 	first := n.Close()
@@ -263,6 +270,7 @@ func TestCloseTwiceAndAfterwards(t *testing.T) {
 // A node answers the others for as long as possible while it is being closed, because its
 // successor needs its answer to the ballot.
 func TestClosingNodeAnswers(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	node := c.Nodes[1]
@@ -275,6 +283,7 @@ func TestClosingNodeAnswers(t *testing.T) {
 }
 
 func TestOpenRefuses(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	stranger := c.Config(2)
@@ -307,6 +316,7 @@ func TestOpenRefuses(t *testing.T) {
 
 // A node that waits for others says that they have another secret, although they do not even start.
 func TestBlockedByAnotherSecret(t *testing.T) {
+	t.Parallel()
 	c := &Cluster{t: t, dir: t.TempDir(), timeout: time.Second, Addrs: []string{freeport.Addr(t), freeport.Addr(t)},
 		Nodes: map[protocol.NodeID]*ha.Node{}, dbs: map[protocol.NodeID]*Database{},
 		disks: map[protocol.NodeID]*hungDisk{}}
@@ -323,6 +333,7 @@ func TestBlockedByAnotherSecret(t *testing.T) {
 
 // A node whose floor is lost or damaged does not start.
 func TestFloorIsNeverMadeUp(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	c.Stop(1)

@@ -8,6 +8,7 @@ import (
 
 // The list of failovers and the dashboard send the same kind of request, and expect different answers.
 func TestPeersReturnTheirFailovers(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	n := c.Nodes[c.Primary(protocol.NoNode)]
 	Await(t, "the journals of all nodes", func() bool {

@@ -8,6 +8,7 @@ import (
 )
 
 func TestPrimaryWithoutLeaseIsNotReady(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	primary := c.Nodes[c.Primary(protocol.NoNode)]
 	Await(t, "the primary is ready", func() bool { return primary.Probe(api.ProbeReady).OK })

@@ -17,6 +17,7 @@ import (
 
 // Rules can be set at any node, apply to all nodes, and are visible everywhere.
 func TestPauseMaintenanceAndPermit(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	primary := c.Primary(protocol.NoNode)
 	other := primary%3 + 1
@@ -71,6 +72,7 @@ func TestPauseMaintenanceAndPermit(t *testing.T) {
 
 // A witness votes, is shown as a witness, and never becomes primary.
 func TestWitnessNode(t *testing.T) {
+	t.Parallel()
 	c := startWithWitness(t, 3)
 	primary := c.Primary(protocol.NoNode)
 	for _, n := range c.Nodes {
@@ -96,6 +98,7 @@ func TestWitnessNode(t *testing.T) {
 }
 
 func TestWitnessAndDatabaseExclude(t *testing.T) {
+	t.Parallel()
 	for witness, db := range map[bool]ha.Database{true: &Database{}, false: nil} {
 		c := &Cluster{t: t, dir: t.TempDir(), Addrs: []string{freeport.Addr(t)}}
 		cfg := c.Config(1)
@@ -110,7 +113,10 @@ func TestWitnessAndDatabaseExclude(t *testing.T) {
 // After a restart of all nodes, they still know how far the primary had written. A node
 // that lacks too much does not become primary and reports the reason, until it is
 // permitted.
+//
+//test:long
 func TestMaxFailoverLagOutlastsARestart(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.maxLag = 100
 	restart := func(ids ...protocol.NodeID) {
@@ -161,6 +167,7 @@ func TestMaxFailoverLagOutlastsARestart(t *testing.T) {
 
 // Voters with data cannot be removed from the registered nodes.
 func TestVoterCannotBeRemoved(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	primary := c.Primary(protocol.NoNode)
 	for _, n := range c.Nodes {

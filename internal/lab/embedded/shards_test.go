@@ -12,6 +12,7 @@ import (
 )
 
 func TestRemovalNamesTheShardsThatItDrops(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	n := c.Nodes[c.Primary(protocol.NoNode)]
 	for _, setup := range []command.Command{command.AddNode{NodeID: 9, Address: "db9:1"}, command.AssignShard{NodeID: 9}} {

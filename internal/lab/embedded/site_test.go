@@ -11,6 +11,7 @@ import (
 
 // A founder that has given up its vote is in the status of all nodes, and none warns of it.
 func TestFounderWithoutAVote(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	first := c.Primary(protocol.NoNode)
 	rest := slices.DeleteFunc([]protocol.NodeID{1, 2, 3}, func(id protocol.NodeID) bool { return id == first })

@@ -11,6 +11,7 @@ import (
 )
 
 func TestResetBesideAPrimaryIsGradual(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Stop(3)
 	c.timeout = 0 // node 3 has no timeouts in its settings
@@ -29,6 +30,7 @@ func TestResetBesideAPrimaryIsGradual(t *testing.T) {
 }
 
 func TestOnlySettingsPinANewCluster(t *testing.T) {
+	t.Parallel()
 	for name, set := range map[string]func(*ha.Config){
 		"":         func(*ha.Config) {},
 		"profile":  func(c *ha.Config) { c.Profile = ha.ProfileDefault },
@@ -56,6 +58,7 @@ func TestOnlySettingsPinANewCluster(t *testing.T) {
 }
 
 func TestTimeoutIsFreedAndPinnedAgain(t *testing.T) {
+	t.Parallel()
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	n := c.Nodes[2]

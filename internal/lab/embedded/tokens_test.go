@@ -13,6 +13,7 @@ import (
 
 //nolint:staticcheck // it uses the deprecated fields, as programs do
 func TestReloadWithoutTokensKeepsThoseInUse(t *testing.T) {
+	t.Parallel()
 	repeatedSecret := func(name string) ha.Secret { return ha.NewSecret([]byte(strings.Repeat(name, 32))) }
 	first, second := repeatedSecret("first"), repeatedSecret("second")
 	c := Start(t)

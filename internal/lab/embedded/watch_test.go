@@ -17,6 +17,7 @@ import (
 // TestWatchWhileNodesRestart stops and starts the primary during writes. Each watcher continues on
 // another node. It sees every acknowledged write once and in order.
 func TestWatchWhileNodesRestart(t *testing.T) {
+	t.Parallel()
 	const topics, end = 6, "end"
 	c := Start(t)
 	first := c.Primary(protocol.NoNode)

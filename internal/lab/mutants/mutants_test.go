@@ -116,8 +116,14 @@ type body struct {
 	void       bool
 }
 
+// parsedDirs has the results of bodies. Hundreds of conditions name the same few directories.
+var parsedDirs = map[string]map[string][]body{}
+
 // bodies returns those of the functions and methods in a directory, by name.
 func bodies(t *testing.T, dir string) map[string][]body {
+	if all := parsedDirs[dir]; all != nil {
+		return all
+	}
 	all := map[string][]body{}
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	check(t, err)
@@ -141,6 +147,7 @@ func bodies(t *testing.T, dir string) map[string][]body {
 			all[name] = append(all[name], body{file: file, text: text[at[4]:at[5]], offset: at[4]})
 		}
 	}
+	parsedDirs[dir] = all
 	return all
 }
 

@@ -61,6 +61,8 @@ func TestFoundersChooseBeforeTheFirstElection(t *testing.T) {
 }
 
 // For one second in seven, all links are slower than the timeout. That ends epochs only until the cluster has seen it.
+//
+//test:long
 func TestTimeoutOutlastsRecurringSpikes(t *testing.T) {
 	for _, spike := range []time.Duration{450 * ms, 1400 * ms} {
 		inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, _ *process) {
@@ -106,6 +108,8 @@ func TestPrimaryKeepsItsTimeoutUntilItsEpochEnds(t *testing.T) {
 }
 
 // Node 3 is far from four near voters. They are in maintenance for a moment, so it wins.
+//
+//test:long
 func TestFarWinnerOfAFailoverMakesWay(t *testing.T) {
 	script := "nodes=5 seed=1 layout=zones safety; 10s crash p 5s"
 	for _, near := range []string{"1", "2", "4", "5"} {
@@ -256,6 +260,7 @@ func TestNewcomerIsMeasuredBeforeItVotes(t *testing.T) {
 	})
 }
 
+//test:long
 func TestOnlyLastingFaultsRaiseTheTimeout(t *testing.T) {
 	for faults, raises := range map[string]bool{
 		"3s pause f 200ms; 6s pause f 900ms; 12s stop p 2s; 18s pause f 3s; 24s crash g 100ms; 27s isolate f 6s; " +

@@ -155,6 +155,8 @@ func TestDisasterGoesOnFromTheBestPosition(t *testing.T) {
 
 // The first site is only cut off, and elects other primaries meanwhile. It stops when the link works again, and returns
 // without a restart. Then the second site is lost in the same way, and so on.
+//
+//test:long
 func TestDisastersToAndFro(t *testing.T) {
 	withSecondSite(t, 5, func(t *testing.T, s *testCluster, p *process) {
 		here, there := firstSite, []protocol.NodeID{4, 5}
@@ -266,6 +268,8 @@ func TestSingleVoterStopsForARecovery(t *testing.T) {
 }
 
 // A node crashes at any moment of a recovery. If the nodes do not go on by themselves, the same command helps.
+//
+//test:long
 func TestInterruptedRecoveryIsRepeated(t *testing.T) {
 	const crashes = 12
 	interrupted := 0

@@ -133,6 +133,8 @@ func TestCutAtEachStepOfAMove(t *testing.T) {
 
 // A cut link shows at both sites, with the time whose commits are at stake. It does not keep an operator from taking
 // a move back, and a restart does not turn the unknown into "nothing".
+//
+//test:long
 func TestSecondSiteIsCutOff(t *testing.T) {
 	withTwoSites(t, Script{}, Options{}, func(t *testing.T, s *twoSites) {
 		s.move(4, secondSite)

@@ -19,6 +19,8 @@ func TestFirstPrimaryIsNear(t *testing.T) {
 }
 
 // The queues of a bulk load make every primary look far, and a busy machine makes any node look so.
+//
+//test:long
 func TestLoadMovesNoPrimary(t *testing.T) {
 	for _, name := range []string{"thin", "busy"} {
 		r := runText(t, fmt.Sprintf("nodes=3 seed=1 layout=%s timeout=3s safety; 0s bulk 70s", name),

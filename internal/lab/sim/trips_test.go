@@ -12,6 +12,8 @@ var tripKills = flag.Int("sim.kills", 2, "how many primaries TestFailoverTakesFe
 
 // The first election gives a primary, whatever the distances are. The promotion comes within promotionTrips round trips
 // after the timeout, and the replicas know of it half a round trip later.
+//
+//test:long
 func TestFailoverTakesFewRoundTrips(t *testing.T) {
 	const promotionTrips = 6.5
 	const every = 20 * time.Second // a write set needs that long to be complete again
@@ -48,6 +50,8 @@ func TestFailoverTakesFewRoundTrips(t *testing.T) {
 
 // A switchover moves the primacy once, also with a timeout that is short for the distance. At most pausedTrips round
 // trips lie between the last commit of the old primary and the promotion.
+//
+//test:long
 func TestSwitchoverTakesFewRoundTrips(t *testing.T) {
 	const pausedTrips, switchovers, every = 7.5, 3, 15 * time.Second
 	for _, c := range []struct{ trip, timeout time.Duration }{{80 * ms, 250 * ms}, {300 * ms, 2400 * ms}} {
