@@ -3,7 +3,7 @@
 version: "2"
 
 run:
-  timeout: 10m
+  timeout: 40m # in CI it gets only the time that tests leave idle
   allow-parallel-runners: true
 
 linters:
