@@ -375,7 +375,9 @@ func TestPassedOverVotersTakeTurns(t *testing.T) {
 		longestTransfer: DefaultBound/2 + longestTransfer - time.Second} {
 		var snapshots atomic.Int32
 		r := Run(t, s, Options{transfer: transfer, Verbose: func(line string) {
-			if strings.Contains(line, "Installed remote snapshot") {
+			stamp, text, _ := strings.Cut(strings.TrimSpace(line), " ")
+			at, _ := time.ParseDuration(stamp)
+			if at < 25*time.Second && strings.Contains(text, "Installed remote snapshot") { // before the faults end
 				snapshots.Add(1)
 			}
 		}})
