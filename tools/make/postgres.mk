@@ -84,6 +84,15 @@ postgres-major: $(call pgbin,18)postgres $(call pgbin,17)postgres ## upgrade to 
 	AIONDB_TEST_PG_BIN=$(call pgbin,17) AIONDB_TEST_PG_NEXT=$(<D) $(GO) test -count=1 -v -run '^TestMajorSlots$$' \
 		./internal/lab/e2e -major-kills
 
+LIVES ?= 30
+
+.PHONY: postgres-life
+postgres-life: FIRST = 1
+postgres-life: $(call pgbin,18)postgres $(call pgbin,17)postgres ## as root, live LIVES=30 seeded lives of a cluster, and restore their backups (FIRST=n, TOOL=cp or pgbackrest)
+	AIONDB_E2E_LIFE="$$(seq $(FIRST) $$(($(FIRST) + $(LIVES) - 1)))" AIONDB_E2E_LIFE_KEEP=$(CURDIR)/bin/_life \
+		AIONDB_TEST_PG_BIN=$(call pgbin,17) AIONDB_TEST_PG_NEXT=$(<D) \
+		$(GO) test -count=1 -timeout 10h -v -run '^TestLife$$/./$(TOOL)' ./internal/lab/e2e $(TESTFLAGS)
+
 .PHONY: bench-postgres
 bench-postgres: build ## measure with pgbench what a node costs PostgreSQL; BENCHFLAGS=-proxy: what the proxy costs
 	cd bench && GOWORK=off $(GO) run ./postgres $(BENCHFLAGS)

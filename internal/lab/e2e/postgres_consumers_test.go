@@ -164,14 +164,20 @@ func (c *consumed) tool(ctx context.Context, name string, args ...string) *exec.
 		}
 	})
 	cmd.Dir, cmd.Stdout, cmd.Stderr = c.work, log, log
-	if os.Geteuid() == 0 {
-		owner, err := user.Lookup(postgres.DefaultUser)
-		c.must(err)
-		uid, _ := strconv.ParseUint(owner.Uid, 10, 32)
-		gid, _ := strconv.ParseUint(owner.Gid, 10, 32)
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
-	}
+	cmd.SysProcAttr = c.asServerUser()
 	return cmd
+}
+
+// asServerUser returns the attributes of a process that runs as the servers do.
+func (n *postgresNodes) asServerUser() *syscall.SysProcAttr {
+	if os.Geteuid() != 0 {
+		return nil
+	}
+	owner, err := user.Lookup(postgres.DefaultUser)
+	n.must(err)
+	uid, _ := strconv.ParseUint(owner.Uid, 10, 32)
+	gid, _ := strconv.ParseUint(owner.Gid, 10, 32)
+	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}}
 }
 
 func (c *consumed) conninfo() string {
