@@ -95,7 +95,7 @@ func (n *Node) Status() Status {
 		s.Move = &api.PendingMove{To: move.Voters, Step: step, Mark: api.Mark(move.Mark)}
 	}
 	nodes := n.Nodes()
-	s.Versions, s.Streams = apiview.Versions(nodes), apiview.Streams(nodes)
+	s.Versions, s.Streams, s.Archive = apiview.Versions(nodes), apiview.Streams(nodes), apiview.Archive(nodes)
 	seen := findings.Snapshot{Status: s, Now: time.Now(), Nodes: nodes, Voters: voters, Lost: lost, Failed: failure != nil}
 	n.core.Observe(&seen)
 	n.addSurroundings(&seen)

@@ -31,6 +31,8 @@ type Condition struct {
 	Findings []protocol.Finding `json:"findings,omitempty"`
 	// FaultCode is the code of the finding about Fault. It is absent if that is database_down.
 	FaultCode string `json:"fault_code,omitempty"`
+	// Archive is absent unless the node is a primary that archives its log.
+	Archive *protocol.ArchiveState `json:"archive,omitempty"`
 }
 
 // CopyProgress is how far the copy of a database has got.

@@ -31,6 +31,8 @@ type Status struct {
 	Condition *Condition `json:"condition,omitempty"` // of this node's database; absent on a witness
 	// Streams has the way by which each replica gets its log, if the database has several.
 	Streams []Stream `json:"streams,omitempty"`
+	// Archive is how far the primary has archived its log. It is absent without an archive.
+	Archive *protocol.ArchiveState `json:"archive,omitempty"`
 
 	// Replicas has the members with data and without a vote, by ID.
 	Replicas []Replica `json:"replicas,omitempty"`

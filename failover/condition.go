@@ -51,6 +51,8 @@ type Condition struct {
 	Settings *SettingsState
 	// Version is that of the database's server, if it should be the same on all nodes. Their status warns if it is not.
 	Version string
+	// Archive is set by a primary that archives its log. It must not change afterwards.
+	Archive *protocol.ArchiveState `json:",omitempty"`
 }
 
 // CopyProgress is how far the copy of a database has got.

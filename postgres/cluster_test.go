@@ -48,6 +48,9 @@ type cluster struct {
 	established protocol.Epoch
 	guard       *fencing.Guard // of each promotion; may be nil
 	copies      int            // that a write needs, if that is more than a majority
+
+	noting     sync.Map                      // see shareNotes
+	promotions role.Shared[protocol.History] // history, for other goroutines
 }
 
 // newCluster returns a cluster whose nodes are open.
@@ -135,6 +138,7 @@ func (c *cluster) open(id protocol.NodeID, change func(*Config)) *DB {
 	if err != nil {
 		c.t.Fatal(err)
 	}
+	c.shareNotes(db)
 	return db
 }
 
@@ -211,6 +215,7 @@ func (c *cluster) promote(epoch protocol.Epoch, voters ...protocol.NodeID) (prot
 		}
 	}
 	c.history = append(c.history, protocol.Fork{Epoch: epoch, NodeID: best, Parent: most.Timeline, LSN: most.LSN})
+	c.promotions.Set(c.history)
 	lineage := c.lineage(epoch)
 	acknowledging := make(chan struct{})
 	c.until(fmt.Sprintf("the promotion of node %d", best), func() error {

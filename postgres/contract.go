@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
+	"github.com/aiondb/aiondb-ha/internal/plan/archiving"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
@@ -44,6 +45,14 @@ func (db *DB) UseOperations(running func() ops.Running) {
 }
 
 var _ ops.Engine = (*DB)(nil)
+
+// ShareArchive connects the archive's keeper to those of the other nodes. Only the node calls it.
+func (db *DB) ShareArchive(peers archiving.Peers) (note func() []byte) {
+	db.archive.Cluster.Set(peers)
+	return db.archive.Note
+}
+
+var _ archiving.Engine = (*DB)(nil)
 
 // Fence implements failover.Database.
 func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
@@ -126,7 +135,11 @@ func (db *DB) Position(ctx context.Context) (protocol.Position, error) {
 
 // Promote implements failover.Database. It takes files and signals, and no query.
 func (db *DB) Promote(ctx context.Context, promotion failover.Promotion) error {
-	return db.owner.Promote(ctx, promotion)
+	err := db.owner.Promote(ctx, promotion)
+	if err == nil {
+		db.archive.Promoted(promotion.Epoch)
+	}
+	return err
 }
 
 // PrepareHandover implements failover.Drainer. It writes checkpoints, so that the one of the shutdown is short.
@@ -157,10 +170,10 @@ func (db *DB) Condition() failover.Condition {
 	}
 	obstacle, update := db.updates.Look()
 	c.RestartFault = obstacle
-	c.Findings = slices.Concat(db.archive.Warnings.Look(), port, c.Findings, db.reviewer.Warnings.Look(),
+	c.Findings = slices.Concat(db.archive.Warnings(), port, c.Findings, db.reviewer.Warnings.Look(),
 		db.gate.Warnings.Look(), settings.Warnings, update)
 	c.Stream, c.StreamReason = db.mover.Way()
-	c.Settings = settings.State
+	c.Settings, c.Archive = settings.State, db.archive.State()
 	db.databases.Amend(&c)
 	c.Warnings = codes.Texts(c.Findings)
 	return c

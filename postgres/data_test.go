@@ -162,7 +162,7 @@ func TestFormerPrimary(t *testing.T) {
 	if !files.Exists(c.nodes[0].server.Path(data.OriginFile)) {
 		t.Error("node 1 has copied all data, which removes that file")
 	}
-	c.untilWarning(1, "the archive may lack")
+	c.untilWarning(next, "the archive may lack")
 	archive := c.makeDir("archive")
 	for _, name := range unarchived {
 		c.until("the archive", func() error { _, err := os.Stat(filepath.Join(archive, name)); return err })

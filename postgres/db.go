@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"path/filepath"
 	"sync"
 	"time"
@@ -14,6 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
+	"github.com/aiondb/aiondb-ha/postgres/internal/archive"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
@@ -59,7 +59,7 @@ type DB struct {
 	applier    *conf.Applier
 	store      *data.Store
 	locator    *data.Locator
-	archive    *data.Archive
+	archive    *archive.Keeper
 	monitor    *health.Monitor
 	reviewer   *health.Reviewer
 	portWatch  *health.PortWatch
@@ -124,7 +124,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.every(pace.PollSlow, db.monitor.WatchReceiver)
 	db.every(2*pace.PollSlow, db.portWatch.Check)
 	db.every(2*pace.PollSlow, db.updates.Check)
-	db.every(2*pace.PollSlow, db.archive.Send)
+	db.running.Go(db.archive.Run)
 	return db, nil
 }
 
@@ -172,9 +172,9 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	starter := &data.Starter{Server: s, Store: store, Tenure: tenure, Configurer: db.configurer, Service: service,
 		Ushered: cfg.Listener != nil}
 	db.locator = &data.Locator{Role: r, Server: s, Store: store, Relay: relay, Quick: quick}
-	db.archive = &data.Archive{Server: s, Chores: chores}
+	db.archive = archive.New(db.locator, peers, chores)
 
-	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores,
+	slots := &primary.Slots{Role: r, Server: s, Peers: peers, Chores: chores, Unarchived: db.archive.Retains,
 		OrderCopies: func(ctx context.Context, id protocol.NodeID) error {
 			return db.routeOrder(ctx, newOrder(slotsOrder, id))
 		}}
@@ -195,14 +195,15 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 
 	streams := &primary.Streams{Role: r, Server: s, Quick: quick, Vitals: &db.monitor.Vitals}
 	db.owner = &primary.Owner{Role: r, Server: s, Store: store, Starter: starter, Locator: db.locator, Tenure: tenure,
-		Archive: db.archive, Relay: relay, Quick: quick, Chores: chores, Vitals: &db.monitor.Vitals, Slots: slots,
+		Relay: relay, Quick: quick, Chores: chores, Vitals: &db.monitor.Vitals, Slots: slots,
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
 		Slots: slots}
 	db.upgrader = &major.Upgrader{Role: r, Server: s, Store: store, Archive: db.archive, Owner: db.owner, Peers: peers,
 		Chores: chores}
 
-	host := stream.Host{Ready: s.Ready, Login: db.login, Observe: streams.Observe, EndSenders: streams.EndSenders,
+	host := stream.Host{Ready: s.Ready, Observe: streams.Observe, EndSenders: streams.EndSenders,
+		Login:  db.archive.WithPartialFiles(access.Login),
 		Remind: streams.Remind, Distances: &s.Distances,
 		Promoting: func() bool { now := r.Look(); return now.Primacy != nil && now.Phase == role.Promoting },
 		Starting:  func() bool { now := r.Look(); return now.Primacy != nil && now.Phase != role.HandingOver },
@@ -213,14 +214,6 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	}
 	db.usher = stream.OpenUsher(cfg.Listener, host)
 	db.handover.Usher, db.monitor.Usher = db.usher, db.usher // a replica uses neither
-}
-
-// login starts a session for another node.
-func (db *DB) login(ctx context.Context, hello pgwire.Startup) (net.Conn, []byte, error) {
-	if err := db.archive.RestorePartialFiles(); err != nil {
-		db.server.Log.Warn("cannot restore a partial WAL file, so a late replica may need a new copy", "error", err)
-	}
-	return db.configurer.Access.Login(ctx, hello)
 }
 
 // repairRelay makes the directory of the relay again, with what is in it, if somebody has removed or changed it.
@@ -248,7 +241,8 @@ func (db *DB) Close() (err error) {
 		db.quick.Close()
 		db.chores.Close()
 		if err = db.server.StopLeftover(); err == nil { // a backend outlives a killed postmaster, and may make a slot
-			err = data.RemoveMemberSlots(db.server.Home)
+			from, unarchived := db.archive.Retains() // one segment is on its way at any time
+			err = data.RemoveMemberSlots(db.server.Home, from == 0 || unarchived > 1)
 		}
 	})
 	return err

@@ -21,6 +21,7 @@
 //	replica.Mover     decide.Way        whether its WAL goes directly or through the relay
 //	stream.Usher      decide.Turn       which replica may be without a stream
 //	health.Monitor    diagnose          whether it works; decide.Hang ends a WAL receiver that hangs
+//	archive.Keeper    archiving.Decide  which files the WAL archive lacks, and which node sends them
 //	major.Upgrader    upgrade.View      how the data gets to a new major version
 //	conf.Configurer   sortOut           which of the cluster's settings it gets
 //

@@ -105,8 +105,8 @@ func TestRewindAfterARecovery(t *testing.T) {
 
 // The archive of node 1 has a timeline that a lost site has begun, and refuses another file of that name. It still gets
 // the WAL and the other histories, and so does the archive of a replica.
-func TestArchiveAfterARecovery(t *testing.T) {
-	const epoch = 40
+func TestArchiveOfEachServer(t *testing.T) {
+	const epoch = 6
 	c := workingCluster(t, "archive_mode = always\narchive_command = 'test ! -f ../archive/%f && cp %p ../archive/%f'")
 	for _, db := range c.nodes {
 		check(t, errors.Join(db.server.Account().MakeDir(db.server.Path("archive")), db.Fence(c.within(), epoch)))
@@ -125,6 +125,8 @@ func TestArchiveAfterARecovery(t *testing.T) {
 			_, segment := os.Stat(c.nodes[id-1].server.Path("archive/" + last))
 			return errors.Join(history, segment)
 		})
+		if strings.HasPrefix(contentOf(c.nodes[id-1].server.Path("archive/00000004.history")), "#") {
+			t.Errorf("the archive of node %d has a placeholder", id)
+		}
 	}
-	c.untilWarning(1, "00000003.history")
 }

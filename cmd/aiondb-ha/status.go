@@ -60,6 +60,13 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 		}
 		row("stream", "node %s, %s", stream.NodeID, term.Safe(way))
 	}
+	if a := s.Archive; a != nil {
+		lag := ""
+		if a.LagBytes > 0 {
+			lag = fmt.Sprintf(", %s and %s behind", notation(s.Database).lag(a.LagBytes), millis(int64(a.LagSeconds*1000)))
+		}
+		row("archive", "complete up to LSN %s%s", notation(s.Database).lsn(a.CompleteTo), lag)
+	}
 	for _, r := range s.Replicas {
 		row("no vote", "%s", describeReplica(r, style))
 	}

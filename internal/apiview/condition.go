@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/gossip"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Condition returns a copy of the condition of a database, or nil for nil.
@@ -22,9 +23,14 @@ func Condition(c *failover.Condition) *api.Condition {
 		settings = &api.SettingsState{Digest: api.SettingsDigest(s.Values), Unused: maps.Clone(s.Unused),
 			OwnRules: slices.Clone(s.OwnRules)}
 	}
+	archive := c.Archive
+	if archive != nil {
+		archive = new(*archive)
+	}
 	return &api.Condition{Settings: settings, Serving: c.Fault == "", Fault: c.Fault, ReplayLag: c.ReplayLag,
 		Warnings: slices.Clone(c.Warnings), Copy: (*api.CopyProgress)(c.Copy), Stream: c.Stream,
-		StreamReason: c.StreamReason, Version: c.Version, Findings: slices.Clone(c.Findings), FaultCode: c.FaultCode}
+		StreamReason: c.StreamReason, Version: c.Version, Findings: slices.Clone(c.Findings), FaultCode: c.FaultCode,
+		Archive: archive}
 }
 
 // ReportedCondition returns the condition that a member has reported lately, or nil.
@@ -43,4 +49,14 @@ func Streams(nodes []api.NodeInfo) (all []api.Stream) {
 		}
 	}
 	return all
+}
+
+// Archive returns what the primary has reported of its archive, or nil.
+func Archive(nodes []api.NodeInfo) *protocol.ArchiveState {
+	for _, n := range nodes {
+		if n.Primary && n.Condition != nil {
+			return n.Condition.Archive
+		}
+	}
+	return nil
 }

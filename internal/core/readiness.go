@@ -57,6 +57,8 @@ type Reports struct {
 
 	mu     sync.Mutex // never held during a call of another part
 	replay plan.Backlog
+
+	archiveNote func() []byte // of an archiving.Engine, or nil
 }
 
 var _ failover.Readiness = (*Reports)(nil)
@@ -99,6 +101,9 @@ func (r *Reports) own() peers.Readiness {
 		Ordered: r.ordered.Load(), MoveStep: r.moveStep.Load(), RoundTrips: r.calls.Meter.Paths(), At: now}
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
+	}
+	if r.archiveNote != nil {
+		own.Archive = r.archiveNote()
 	}
 	own.Storage = cmp.Or(r.disk.Full(), own.Storage)
 	if own.Database != nil {

@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/archiving"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -192,6 +193,10 @@ func (p *Parts) Connect() (*Node, error) {
 	}
 	if db, asks := n.cfg.Database.(ops.Engine); asks {
 		db.UseOperations(n.operations.running)
+	}
+	if db, archives := n.cfg.Database.(archiving.Engine); archives {
+		n.Reports.archiveNote = db.ShareArchive(archiving.Peers{History: p.Driver.Cluster.History,
+			Notes: func() map[protocol.NodeID][]byte { return n.peers.Snapshot().ArchiveNotes() }})
 	}
 	return n, nil
 }

@@ -1,6 +1,7 @@
 package peers
 
 import (
+	"encoding/json"
 	"slices"
 	"time"
 
@@ -62,6 +63,8 @@ type Readiness struct {
 	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.
 	CheckTimeout time.Duration `json:"check_timeout,omitempty"`
 	Strain       plan.Strain   `json:"strain,omitzero"`
+	// Archive is the note of an archiving.Engine.
+	Archive json.RawMessage `json:"archive,omitempty"`
 
 	// The receiver adds these.
 	At, Since time.Time `json:"-"` // the arrival of this report, and of the first in an unbroken series

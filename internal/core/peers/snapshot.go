@@ -32,6 +32,17 @@ func (s Snapshot) Report(id protocol.NodeID) (Readiness, bool) {
 	return Readiness{}, false
 }
 
+// ArchiveNotes returns Readiness.Archive of the nodes that have reported lately.
+func (s Snapshot) ArchiveNotes() map[protocol.NodeID][]byte {
+	notes := map[protocol.NodeID][]byte{}
+	for id, r := range s.reporters() {
+		if r.counts(s.now, r.report.At) {
+			notes[id] = r.report.Archive
+		}
+	}
+	return notes
+}
+
 // reporters returns the records that have a report, however old.
 func (s Snapshot) reporters() iter.Seq2[protocol.NodeID, *Record] {
 	return func(yield func(protocol.NodeID, *Record) bool) {

@@ -9,6 +9,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/transport"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Observed is what a node knows at the time of a scrape.
@@ -101,7 +102,8 @@ func (o Observed) Samples() []Sample {
 			float64(cert.ExpiresS))
 		flag("api_certificate_fault", "A newer certificate of the API cannot be used", cert.Fault != "")
 	}
-	return slices.Concat(samples, conditionMetrics(s.Condition), replicaMetrics(s.Replicas), o.failoverMetrics())
+	return slices.Concat(samples, conditionMetrics(s.Condition), archiveMetrics(s.Archive), replicaMetrics(s.Replicas),
+		o.failoverMetrics())
 }
 
 // replicaMetrics returns the metrics of the members without a vote. An unknown loss is infinite, so that it raises the
@@ -160,6 +162,19 @@ func (o Observed) failoverMetrics() (samples []Sample) {
 			Help: "Duration of the steps of these failovers, by the event that ends the step."}, "step", step)
 	}
 	return samples
+}
+
+// archiveMetrics returns the metrics of the primary's archive, if it has one.
+func archiveMetrics(a *protocol.ArchiveState) []Sample {
+	if a == nil {
+		return nil
+	}
+	return []Sample{
+		{Name: "aiondb_ha_archive_lag_bytes", Type: "gauge", Value: float64(a.LagBytes),
+			Help: "Size of the complete WAL files that the archive lacks."},
+		{Name: "aiondb_ha_archive_lag_seconds", Type: "gauge", Value: a.LagSeconds,
+			Help: "How long the first WAL file that the archive lacks has waited."},
+	}
 }
 
 // conditionMetrics returns the metrics of this node's database. A witness has none.

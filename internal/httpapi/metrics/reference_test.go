@@ -27,7 +27,7 @@ func TestMetricsReference(t *testing.T) {
 		text := scrape(t, primary)
 		return strings.Contains(text, "node_round_trip") && strings.Contains(text, "failover_step")
 	})
-	secondSite := metrics.Observed{Status: api.Status{Replicas: []api.Replica{{}}}}
+	secondSite := metrics.Observed{Status: api.Status{Replicas: []api.Replica{{}}, Archive: &protocol.ArchiveState{}}}
 	rows := map[string]string{}
 	for _, n := range []*ha.Node{primary, withCertificates(t, c.Config(1))} {
 		for _, s := range append(samples(t, n), secondSite.Samples()...) {

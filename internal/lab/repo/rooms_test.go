@@ -21,13 +21,13 @@ const (
 // rooms lists the packages in postgres/internal from the lowest to the highest. Each may import only those before it.
 // A row in layers allows less.
 var rooms = []string{"files", "decide", "wal", "stream", "process", "role", "session", "conf", "data", "health",
-	"replica", "primary", "major"}
+	"archive", "replica", "primary", "major"}
 
 // belowRoom returns what a package in postgres/internal may import. One that is not in rooms may import no room.
 func belowRoom(pkg string) (allowed []string, isRoom bool) {
 	name, isRoom := strings.CutPrefix(pkg, "postgres/internal/")
 	allowed = []string{"protocol", "failover", "internal/pgwire", "internal/durable", "internal/priority", "internal/term",
-		"internal/plan/ops", "internal/plan/upgrade", "internal/findings/codes",
+		"internal/plan/archiving", "internal/plan/ops", "internal/plan/upgrade", "internal/findings/codes",
 		"github.com/hashicorp/go-hclog", "golang.org/x/sys/unix"}
 	for _, room := range rooms[:max(slices.Index(rooms, name), 0)] {
 		allowed = append(allowed, "postgres/internal/"+room)

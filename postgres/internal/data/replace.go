@@ -38,7 +38,7 @@ func (st *Store) Copy(from *session.Source, cut func() error) error {
 		return err
 	}
 	backup := st.Server.Programs().Command(from.Target.Current, "pg_basebackup", append(args, "-D", fresh,
-		"-d", from.Conninfo, "-l", copyLabel, "-c", "fast", "-X", "stream", "--no-sync", "--no-manifest", "--progress")...)
+		"-d", from.Conninfo, "-l", CopyLabel, "-c", "fast", "-X", "stream", "--no-sync", "--no-manifest", "--progress")...)
 	output := &copyOutput{store: st}
 	backup.Stderr = output
 	if err := backup.Run(); err != nil {
@@ -265,4 +265,13 @@ func (st *Store) ConsistentAt(ctx context.Context, replayed protocol.LSN) bool {
 	fields, _ := st.Server.Control(ctx, st.Server.Data()) // after an error, the next look decides
 	needed := wal.LSNOrZero(fields["Minimum recovery ending location"])
 	return needed != 0 && replayed >= needed
+}
+
+// dropArchiveOrders removes the orders that pg_rewind has copied. The primary carries them out itself.
+func dropArchiveOrders(data string) error {
+	orders, err := files.List(filepath.Join(data, "pg_wal", "archive_status"), "", ".ready")
+	for _, order := range orders {
+		err = errors.Join(err, os.Remove(order))
+	}
+	return err
 }

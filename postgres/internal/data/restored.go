@@ -19,8 +19,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// copyLabel is the label of the base backups that the node takes itself.
-const copyLabel = "aiondb-ha copy"
+// CopyLabel is the label of the base backups that the node takes itself.
+const CopyLabel = "aiondb-ha copy"
 
 // NoteRestore takes the vote from a node whose data somebody has replaced by a base backup. The backup lacks writes
 // that the node has confirmed. The only node of a cluster has nobody to catch up with, so it refuses a restore that
@@ -39,7 +39,7 @@ func (st *Store) NoteRestore(q protocol.WriteQuorum) error {
 		return err
 	}
 	if text := string(label); strings.Contains(text, "\nBACKUP METHOD: pg_rewind\n") ||
-		strings.Contains(text, "\nLABEL: "+copyLabel+"\n") {
+		strings.Contains(text, "\nLABEL: "+CopyLabel+"\n") {
 		return nil
 	}
 	st.Server.Log.Info("the data is a restored backup: this node has no vote until it has caught up with the primary")

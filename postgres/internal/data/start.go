@@ -80,7 +80,7 @@ func (s *Starter) prepareReplica(l process.Launch) error {
 	}
 	used := l.SyncsSlots() || strings.Contains(l.Configured["shared_preload_libraries"], "pg_failover_slots")
 	if !l.KeepsSlots && (!l.KeepsWAL || used) { // a slot that a stream has used would hold up VACUUM
-		if err := RemoveMemberSlots(s.Server.Home); err != nil {
+		if err := RemoveMemberSlots(s.Server.Home, true); err != nil {
 			return err
 		}
 	}
@@ -183,10 +183,15 @@ func noteLeftSlots(home *process.Home) error {
 	return home.Save(LeftSlotsFile, names)
 }
 
+// ArchiveSlot keeps the WAL that the archive lacks. It is named like the slot of a member, so that an earlier release
+// drops it.
+const ArchiveSlot = stream.MemberPrefix + "node_archive"
+
 // RemoveMemberSlots removes the node's slots from a server that does not run. Without this node, or with
-// an older release, they would keep all WAL.
-func RemoveMemberSlots(home *process.Home) error {
+// an older release, they would keep all WAL. With forArchive, the ArchiveSlot stays.
+func RemoveMemberSlots(home *process.Home, forArchive bool) error {
 	paths, err := files.List(home.DataPath("pg_replslot"), stream.MemberPrefix+"node", "")
+	paths = slices.DeleteFunc(paths, func(path string) bool { return forArchive && filepath.Base(path) == ArchiveSlot })
 	return errors.Join(err, removeSlots(paths))
 }
 

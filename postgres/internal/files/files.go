@@ -1,6 +1,7 @@
 package files
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -90,4 +91,21 @@ func IsLink(path string) bool {
 func ReadableByAll(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode()&0o004 != 0
+}
+
+// Equal reports whether two files can be read, and have the same contents.
+func Equal(a, b string) bool {
+	var sums [2]string
+	for i, path := range []string{a, b} {
+		f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+		if err != nil {
+			return false
+		}
+		sum := sha256.New()
+		if _, err = io.Copy(sum, f); errors.Join(err, f.Close()) != nil {
+			return false
+		}
+		sums[i] = string(sum.Sum(nil))
+	}
+	return sums[0] == sums[1]
 }

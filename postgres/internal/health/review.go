@@ -56,14 +56,6 @@ var checks = []struct{ query, code, warning string }{
 		AND current_setting('hot_standby_feedback') = 'off'`,
 		codes.PostgresSlotUnprotected,
 		"PostgreSQL copies no logical slots to this server while it is a replica: turn on %s"},
-	{`SELECT last_failed_wal FROM pg_stat_archiver WHERE NOT pg_is_in_recovery()
-		AND last_failed_time > greatest(last_archived_time, pg_postmaster_start_time())`,
-		codes.PostgresArchiveFailing, "archiving fails for the WAL file %s: see the log of PostgreSQL"},
-	{`SELECT left(name, -6) FROM pg_ls_archive_statusdir(), pg_stat_archiver WHERE NOT pg_is_in_recovery()
-		AND current_setting('archive_mode') <> 'off' AND name LIKE '%.ready'
-		AND greatest(modification, last_archived_time, last_failed_time) < now() - interval '70 s' ORDER BY 1 LIMIT 1`,
-		codes.PostgresArchiveStuck,
-		"the WAL file %s has waited for the archive for over a minute: see whether archive_command hangs"},
 	{`SELECT current_setting('max_connections') FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'
 		HAVING count(*) >= current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int`,
 		codes.PostgresConnectionsFull, "PostgreSQL refuses new clients: they use all of max_connections = %s"},

@@ -28,7 +28,9 @@ func (u *Upgrader) convert(ctx context.Context, o upgrade.Order) (string, error)
 	if err != nil {
 		return "", err
 	}
-	u.Archive.Keep(ctx)
+	if err := u.Archive.Flush(ctx); err != nil {
+		return "", err
+	}
 	stopped, err := stampFiles(home)
 	if err != nil {
 		return "", err

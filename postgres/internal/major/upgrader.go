@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
+	"github.com/aiondb/aiondb-ha/postgres/internal/archive"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
@@ -28,7 +29,7 @@ type Upgrader struct {
 	Role    *role.State
 	Server  *process.Server
 	Store   *data.Store
-	Archive *data.Archive
+	Archive *archive.Keeper
 	Owner   *primary.Owner
 	Peers   *session.Peers
 	Chores  *session.Session

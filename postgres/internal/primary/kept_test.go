@@ -30,7 +30,7 @@ func TestPlanKept(t *testing.T) {
 		}
 		var got protocol.LSN
 		for _, s := range planKept(slotView{slots: []slot{c.slot}, end: 100, limit: c.limit},
-			map[protocol.NodeID]protocol.LSN{4: c.has}, statements, func() protocol.LSN { return c.oldest }) {
+			map[string]protocol.LSN{"aiondb_ha_node4": c.has}, statements, func() protocol.LSN { return c.oldest }) {
 			got = s.restart
 		}
 		if got != c.want {

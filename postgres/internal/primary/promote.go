@@ -37,7 +37,6 @@ type Owner struct {
 	Starter       *data.Starter
 	Locator       *data.Locator
 	Tenure        *data.Tenure
-	Archive       *data.Archive
 	Relay         *stream.Relay
 	Quick, Chores *session.Session
 	Vitals        *role.Shared[health.Vitals]
@@ -70,8 +69,7 @@ func (o *Owner) Promote(ctx context.Context, promotion failover.Promotion) error
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.Current, cancel)()
-	unused, err := (&promoter{owner: o, primacy: p, at: at}).run(ctx)
-	if err != nil {
+	if err := (&promoter{owner: o, primacy: p, at: at}).run(ctx); err != nil {
 		return err
 	}
 	first, err := o.Store.WAL.End()
@@ -92,7 +90,7 @@ func (o *Owner) Promote(ctx context.Context, promotion failover.Promotion) error
 	})
 	if err == nil {
 		o.Server.Log.Info("promoted PostgreSQL", "timeline", p.Epoch, "at", wal.FormatLSN(at.LSN), "took", time.Since(began))
-		o.Go(func() { o.confirm(p, first.LSN, unused) })
+		o.Go(func() { o.confirm(p, first.LSN) })
 	}
 	return err
 }
@@ -165,10 +163,9 @@ func (o *Owner) EndPrimacy(epoch protocol.Epoch) {
 }
 
 // confirm reports when a quorum has the WAL up to first, on the new timeline. Without that report, the
-// cluster changes no members. It has the files of the unused epochs archived then. Earlier, the next primary
-// could archive the same ones again, which most archives refuse. Last it writes a checkpoint, because
-// pg_rewind on another node looks for the timeline there.
-func (o *Owner) confirm(p *role.Primacy, first protocol.LSN, unused []protocol.Epoch) {
+// cluster changes no members. Then it writes a checkpoint, because pg_rewind on another node looks for the timeline
+// there.
+func (o *Owner) confirm(p *role.Primacy, first protocol.LSN) {
 	for wait := pace.RetryUrgent.First; p.Quorum.Copies > 1; wait = min(wait+stepPoll, pace.Retry.First) {
 		if role.Sleep(p.Current, wait) != nil {
 			return
@@ -176,9 +173,6 @@ func (o *Owner) confirm(p *role.Primacy, first protocol.LSN, unused []protocol.E
 		if all, err := o.Quick.Senders(p.Current, p.Quorum); err == nil && p.Quorum.Durable(all.Flushed) >= first {
 			break
 		}
-	}
-	if err := o.during(p, func() error { return o.Archive.Unused(unused) }); err != nil && p.Current.Err() == nil {
-		o.Server.Log.Warn("cannot archive the history files of unused epochs", "epochs", unused, "error", err)
 	}
 	if p.Acknowledging != nil && p.Current.Err() == nil {
 		p.Acknowledging()
@@ -222,15 +216,14 @@ type promoter struct {
 	unfit    bool // see decide.PromotionState
 	replay   health.ReplayWatch
 	failures int
-	failure  error            // the last one
-	unused   []protocol.Epoch // the epochs before this one that have no timeline
+	failure  error // the last one
 }
 
-// run returns when the server is primary, with the epochs before this one that have no timeline.
-func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
+// run returns when the server is primary.
+func (p *promoter) run(ctx context.Context) (err error) {
 	s, quorum := p.owner.Server, p.primacy.Quorum
 	if p.launch.Unwanted, err = s.WAL().TimelinesAfter(p.at.Timeline); err != nil {
-		return nil, err
+		return err
 	}
 	p.launch.Quorum, p.replay = quorum, health.ReplayWatch{Looked: time.Now()}
 	if p.server = s.Current(); p.server != nil {
@@ -250,7 +243,7 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 	for err == nil {
 		switch decide.Promotion(p.observe()) {
 		case decide.Rest:
-			return p.unused, nil
+			return nil
 		case decide.GiveUp:
 			err = p.failure
 		case decide.Abandon:
@@ -266,7 +259,7 @@ func (p *promoter) run(ctx context.Context) (_ []protocol.Epoch, err error) {
 			err = role.Sleep(ctx, stepPoll)
 		}
 	}
-	return nil, err
+	return err
 }
 
 func (p *promoter) observe() decide.PromotionState {
@@ -315,8 +308,8 @@ func (p *promoter) start(ctx context.Context) error {
 	return nil
 }
 
-func (p *promoter) promote() (err error) {
-	if p.unused, err = p.owner.Server.WAL().Reserve(p.at.Timeline, p.primacy.Epoch); err != nil {
+func (p *promoter) promote() error {
+	if _, err := p.owner.Server.WAL().Reserve(p.at.Timeline, p.primacy.Epoch); err != nil {
 		return err
 	}
 	return p.server.Promote()

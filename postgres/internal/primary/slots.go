@@ -44,6 +44,8 @@ type Slots struct {
 	Chores *session.Session
 	// OrderCopies returns the result of CopyNow on another node.
 	OrderCopies func(context.Context, protocol.NodeID) error
+	// Unarchived returns from where the archive needs the WAL, and how many complete segments it lacks.
+	Unarchived func() (protocol.LSN, uint64)
 
 	hasOriginals atomic.Bool // this primary had a user's physical slot at the last look
 	announceAt   time.Time   // owned by Announce
@@ -86,6 +88,7 @@ type slotView struct {
 	primary bool
 	syncs   bool // sync_replication_slots is on
 	gated   bool // see Gate
+	owes    bool // the archive lacks complete segments, which the data.ArchiveSlot keeps
 	trusted bool // replicas can ask for the slots
 }
 
@@ -103,6 +106,10 @@ func planSlots(v slotView) (statements []string, warnings codes.List) {
 		if s.restart != 0 && to > s.restart {
 			statements = append(statements, advanceSlot(s.name, to))
 		}
+	}
+	if v.owes && v.members[data.ArchiveSlot] < floor {
+		warnings.Addf(codes.PostgresArchiveLimit, "the archive is over %d MB of WAL behind, and replicas keep no more for "+
+			"it, so the loss of a node can leave a hole: repair the archive, or raise aiondb_ha.slot_limit", v.limit>>20)
 	}
 	missing := maps.Clone(v.members)
 	for _, s := range v.slots {
@@ -234,10 +241,8 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 			v.members[stream.MemberName(id)] = reached(id)
 		}
 	}
-	kept := now.Kept()
-	for id, has := range kept {
-		v.members[stream.MemberName(id)] = has
-	}
+	kept := sl.kept(now, l, &v)
+	maps.Copy(v.members, kept)
 	statements, warnings := planSlots(v)
 	err := sl.carryOut(ctx, now, append(statements, copies.statements...), copies.placed)
 	if err == nil {

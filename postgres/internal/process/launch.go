@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -111,3 +112,6 @@ type CatchUp struct {
 	// Command is the restore_command, limited to the cluster's history. "": there is no archive.
 	Command string
 }
+
+// ArchiveMode returns "off", "on" or "always".
+func (l Launch) ArchiveMode() string { return cmp.Or(l.Configured["archive_mode"], "off") }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/archive"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
@@ -40,7 +41,7 @@ type Follower struct {
 	Store         *data.Store
 	Starter       *data.Starter
 	Tenure        *data.Tenure
-	Archive       *data.Archive
+	Archive       *archive.Keeper
 	Relay         *stream.Relay
 	RepairRelay   func() error
 	Peers         *session.Peers

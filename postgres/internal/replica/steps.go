@@ -35,10 +35,9 @@ func (f *Follower) act(next decide.Step, r Round) error {
 		return f.Store.EndRejoin()
 	case decide.Connect:
 		if !r.Rejoining {
-			f.Archive.Keep(t.Current)
+			f.Archive.TakeQueue(t.Current)
 		}
-		unused, err := f.Server.WAL().ReserveUnused(r.end.Timeline, t.Lineage)
-		if err := errors.Join(err, f.Archive.Unfetched(unused)); err != nil { // the receiver then fetches them
+		if err := f.Archive.ReserveUnused(r.end.Timeline, t.Lineage); err != nil { // the receiver then fetches them
 			f.Server.Log.Warn("cannot write the history files of unused epochs", "error", err)
 		}
 		_ = f.RepairRelay() // a failover does not wait for the next review, which reports an error
@@ -145,7 +144,7 @@ func (f *Follower) replace(how decide.Step, r Round) error {
 		return nil
 	}
 	f.disconnect()
-	f.Archive.Keep(t.Current)
+	f.Archive.Rescue(t.Current, how == decide.Rewind)
 	had := cmp.Or(r.end.Timeline, data.UnknownTimeline)
 	if held.State == data.NoData {
 		had = 0

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// unusedEpoch is the content of the history file of an epoch in which nothing was promoted.
-	unusedEpoch = "# aiondb-ha: this epoch has no timeline\n"
+	// UnusedEpoch is the content of the history file of an epoch in which nothing was promoted.
+	UnusedEpoch = "# aiondb-ha: this epoch has no timeline\n"
 	// maxUnusedEpochs limits the files that one promotion writes. So many failed elections in a
 	// row point to another problem.
 	maxUnusedEpochs = 1 << 16
@@ -52,6 +52,21 @@ func Open(data string) (Dir, error) {
 		}
 	}
 	return w, fmt.Errorf("%s has no WAL file with pages of %d bytes", w.Path, PageSize)
+}
+
+// SystemOfSegment returns the identifier of the database that has written a WAL file. It returns "" unless the file has
+// the size and the first page of the segment with a number.
+func SystemOfSegment(path string, number uint64) string {
+	head, err := files.Head(path, longPageHeader)
+	info, missing := os.Stat(path)
+	if err != nil || missing != nil {
+		return ""
+	}
+	size := binary.NativeEndian.Uint32(head[segmentSizeAt:])
+	if info.Size() != int64(size) || binary.NativeEndian.Uint64(head[pageAddressAt:]) != number*uint64(size) {
+		return ""
+	}
+	return strconv.FormatUint(binary.NativeEndian.Uint64(head[systemAt:]), 10)
 }
 
 // segments returns the names of the WAL files, sorted.
@@ -93,7 +108,7 @@ func (w Dir) Reserve(current, epoch protocol.Epoch) (unused []protocol.Epoch, er
 		if err != nil {
 			return unused, err
 		}
-		_, err = f.WriteString(unusedEpoch)
+		_, err = f.WriteString(UnusedEpoch)
 		if err = errors.Join(err, f.Close()); err != nil {
 			return unused, err
 		}
@@ -107,10 +122,11 @@ const manyUnused = 32
 
 // ReserveUnused writes the files of Reserve for a replica on timeline current that follows a lineage, where that skips
 // many epochs, as a recovery does. The WAL receiver would fetch and sync them one by one, with a round trip for each.
-// It returns the epochs for which it has added one.
-func (w Dir) ReserveUnused(current protocol.Epoch, lineage protocol.Lineage) (unused []protocol.Epoch, _ error) {
+// With all, it also writes those of few epochs. It returns the epochs for which it has added one.
+func (w Dir) ReserveUnused(current protocol.Epoch, lineage protocol.Lineage, all bool) (
+	unused []protocol.Epoch, _ error) {
 	for _, s := range lineage {
-		if current != 0 && s.Epoch > current+manyUnused {
+		if current != 0 && (s.Epoch > current+manyUnused || all && s.Epoch > current+1) {
 			added, err := w.Reserve(current, s.Epoch)
 			if unused = append(unused, added...); err != nil {
 				return unused, err
@@ -126,25 +142,25 @@ func (w Dir) ReserveUnused(current protocol.Epoch, lineage protocol.Lineage) (un
 	return unused, nil
 }
 
-// Archive tells PostgreSQL to archive the files of unused epochs. It archives those of its own
-// timelines by itself. A server that reads the archive needs an unbroken row to find the latest one.
-func (w Dir) Archive(unused []protocol.Epoch) error {
-	for _, t := range unused {
-		name := filepath.Join(w.Path, "archive_status", filepath.Base(w.HistoryFile(t))+".ready")
-		if err := w.Owner.WriteUnsynced(name, nil); err != nil { // a recovery leaves a thousand
-			return err
+// FormatHistory returns the history file of a timeline with some ancestors, or nil without any. It is what PostgreSQL
+// writes at a promotion, apart from the last reason if the timeline is that of an unused epoch.
+func FormatHistory(ancestors protocol.Lineage, unused bool) (text []byte) {
+	for i, s := range ancestors {
+		reason := "no recovery target specified\n"
+		if i < len(ancestors)-1 {
+			reason += "\n"
+		} else if unused {
+			reason = strings.TrimPrefix(UnusedEpoch, "# ")
 		}
+		text = fmt.Appendf(text, "%d\t%s\t%s", uint64(s.Epoch), FormatLSN(s.End), reason)
 	}
-	if len(unused) == 0 {
-		return nil
-	}
-	return durable.Sync(filepath.Join(w.Path, "archive_status"))
+	return text
 }
 
-// IsUnused reports whether a file is one that Reserve has written.
+// IsUnused reports whether a file is one that Reserve has written, or begun before a crash.
 func IsUnused(path string) bool {
 	text, err := os.ReadFile(path)
-	return err == nil && string(text) == unusedEpoch
+	return err == nil && (string(text) == UnusedEpoch || len(text) == 0)
 }
 
 // DropReserved removes the files of reserve that are above every real timeline. A replica
@@ -168,7 +184,7 @@ func (w Dir) DropReserved() error {
 // hasHistory reports whether a history file is that of a real timeline. The writer of an empty one has crashed.
 func hasHistory(path string) (bool, error) {
 	text, err := os.ReadFile(path)
-	return len(text) > 0 && string(text) != unusedEpoch, err
+	return len(text) > 0 && string(text) != UnusedEpoch, err
 }
 
 // Lineage returns the segments of a log on a timeline, from PostgreSQL's history file.

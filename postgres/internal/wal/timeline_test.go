@@ -68,7 +68,7 @@ func TestUnusedEpochs(t *testing.T) {
 func TestLineage(t *testing.T) {
 	w := newWALDir(t, map[string]string{
 		"00000007.history": "1\t0/1000\tno recovery target specified\n\n3\t0/1000\tx\n4\t1/2000\tx\n",
-		"00000009.history": unusedEpoch,
+		"00000009.history": UnusedEpoch,
 		"0000000A.history": "broken",
 
 		"000000010000000000000000": "", "000000070000000000000000": "", "000000070000000100000000": "",
@@ -104,7 +104,7 @@ func TestReserveUnused(t *testing.T) {
 	lineage := protocol.Lineage{{Epoch: 3, End: 100}, {Epoch: 5, End: 200}, {Epoch: 105, End: protocol.MaxLSN}}
 	for current, want := range map[protocol.Epoch]int{0: 0, 3: 99, 5: 99, 105: 0} {
 		w := Dir{Path: t.TempDir()}
-		if unused, err := w.ReserveUnused(current, lineage); err != nil || len(unused) != want {
+		if unused, err := w.ReserveUnused(current, lineage, false); err != nil || len(unused) != want {
 			t.Fatal(len(unused), err)
 		}
 		written, _ := os.ReadDir(w.Path)

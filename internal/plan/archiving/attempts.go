@@ -1,0 +1,103 @@
+package archiving
+
+import (
+	"maps"
+	"time"
+)
+
+const (
+	// firstRetry is the wait after a file's first failure. It doubles up to lastRetry, or up to refusedRetry.
+	firstRetry, lastRetry, refusedRetry = time.Second, 8 * time.Second, time.Minute
+	// downAfter is after how many failures in a row the archive gets only one attempt in each downRetry.
+	downAfter, downRetry = 3, 2 * time.Second
+	// worksFor is how long an accepted file shows that the archive works.
+	worksFor = 5 * time.Second
+	// failingFor is how long a replica leaves its files to others after a failure.
+	failingFor = 10 * time.Second
+	// maxRefusals is after how many refusals a dispensable file is given up. An archive that fails at random causes a few.
+	maxRefusals = 12
+)
+
+// Attempts schedules the files that a node sends, by their names. An archive_command does not say why it fails. So a
+// file counts as refused if it has failed both before and just after the archive accepted another one.
+type Attempts struct {
+	files            map[string]attempt
+	accepted, failed time.Time // the last of any file
+	streak           int       // the failures since accepted
+}
+
+type attempt struct {
+	failed             time.Time
+	failures, refusals int
+}
+
+// Accepted notes that the archive has accepted a file from any node.
+func (a *Attempts) Accepted(now time.Time) { a.accepted, a.streak = now, 0 }
+
+// Failed notes the end of an attempt. For a history file, the first failure can be a refusal: an idle cluster archives
+// nothing after those.
+func (a *Attempts) Failed(name string, history bool, began, now time.Time) {
+	f := a.files[name]
+	if (f.failures > 0 || history) && a.worked(f, began) {
+		f.refusals++
+	}
+	f.failed, f.failures = now, f.failures+1
+	if a.files == nil {
+		a.files = map[string]attempt{}
+	}
+	a.files[name], a.failed, a.streak = f, now, a.streak+1
+}
+
+// worked reports whether the archive has just accepted a file, and did so after the last failure of f.
+func (a *Attempts) worked(f attempt, now time.Time) bool {
+	return a.accepted.After(f.failed) && now.Sub(a.accepted) < worksFor
+}
+
+// Next returns the file to send now, or "". After a failure it prefers the one that has waited longest, so that no
+// number of refused files blocks another.
+func (a *Attempts) Next(names []string, now time.Time) (next string) {
+	if a.streak >= downAfter && now.Sub(a.failed) < downRetry {
+		return ""
+	}
+	for _, name := range names {
+		f := a.files[name]
+		if a.due(f, now) && (next == "" || a.streak > 0 && f.failed.Before(a.files[next].failed)) {
+			next = name
+		}
+	}
+	return next
+}
+
+func (a *Attempts) due(f attempt, now time.Time) bool {
+	wait := min(firstRetry<<min(f.failures, maxRefusals)/2, lastRetry)
+	if a.worked(f, now) {
+		wait = min(firstRetry<<min(f.refusals, maxRefusals)-firstRetry, refusedRetry)
+	} else if f.refusals > 1 {
+		wait = refusedRetry
+	}
+	return now.Sub(f.failed) >= wait
+}
+
+// Tried reports whether a file has failed.
+func (a *Attempts) Tried(name string) bool { return a.files[name].failures > 0 }
+
+// Refused returns the files that the archive refuses, in any order.
+func (a *Attempts) Refused() (names []string) {
+	for name, f := range a.files {
+		if f.refusals > 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// Hopeless reports whether a file has been refused too often for chance.
+func (a *Attempts) Hopeless(name string) bool { return a.files[name].refusals >= maxRefusals }
+
+// Failing reports whether an attempt has failed lately.
+func (a *Attempts) Failing(now time.Time) bool { return now.Sub(a.failed) < failingFor }
+
+// Forget drops the files that nobody needs to send any more.
+func (a *Attempts) Forget(settled func(name string) bool) {
+	maps.DeleteFunc(a.files, func(name string, _ attempt) bool { return settled(name) })
+}

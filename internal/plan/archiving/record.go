@@ -1,0 +1,67 @@
+package archiving
+
+import (
+	"cmp"
+	"encoding/json"
+	"slices"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+// Record is what a node knows about the archive of one database. Nodes store and exchange it as JSON.
+type Record struct {
+	System string `json:"system,omitempty"` // the identifier of the database
+	// Since is the first timeline whose primary was seen to archive, or 0. Nothing is known of earlier ones.
+	Since protocol.Epoch `json:"since,omitempty"`
+	// Horizon is the timeline below which the record has been forgotten, so that it stays small.
+	Horizon protocol.Epoch `json:"horizon,omitempty"`
+	// Files has what nobody needs to send any more: the archive has accepted it, or a node has given it up.
+	Files  Set    `json:"files,omitempty"`
+	Backup Backup `json:"backup,omitzero"` // the latest
+	// Upgraded means that a major upgrade has made this database, so that no backup of its predecessor leads here.
+	Upgraded bool `json:"upgraded,omitempty"`
+}
+
+// Backup is a finished base backup.
+type Backup struct {
+	Start protocol.Position `json:"start"`
+	Stop  protocol.LSN      `json:"stop"`
+	At    time.Time         `json:"at"`
+}
+
+// Merge returns what two records know together. It ignores a record of another database.
+func (r Record) Merge(other Record) Record {
+	if other.System != r.System {
+		return r
+	}
+	r.Since = min(cmp.Or(r.Since, other.Since), cmp.Or(other.Since, r.Since))
+	r.Horizon, r.Upgraded = max(r.Horizon, other.Horizon), r.Upgraded || other.Upgraded
+	r.Files = slices.DeleteFunc(r.Files.With(other.Files...), func(s Span) bool {
+		return s.Timeline != 0 && s.Timeline < r.Horizon
+	})
+	// Of two times for one backup, the later is that of a copy of its file.
+	if cmp.Or(other.Backup.Start.Compare(r.Backup.Start), r.Backup.At.Compare(other.Backup.At)) > 0 {
+		r.Backup = other.Backup
+	}
+	return r
+}
+
+// Note is what a node tells the others.
+type Note struct {
+	Record
+	// Epoch is that of the primary to which the other fields refer.
+	Epoch   protocol.Epoch `json:"epoch,omitempty"`
+	Offers  Set            `json:"offers,omitempty"`  // see Plan
+	Refused Set            `json:"refused,omitempty"` // see View
+	Failing bool           `json:"failing,omitempty"` // see Attempts.Failing
+}
+
+// ParseNote decodes a note, and brings its sets into order.
+func ParseNote(text []byte) (n Note, _ error) {
+	if err := json.Unmarshal(text, &n); err != nil {
+		return Note{}, err
+	}
+	n.Files, n.Offers, n.Refused = n.Files.With(), n.Offers.With(), n.Refused.With()
+	return n, nil
+}
