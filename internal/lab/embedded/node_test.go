@@ -287,7 +287,7 @@ func TestOpenRefuses(t *testing.T) {
 	c := Start(t)
 	c.Primary(protocol.NoNode)
 	stranger := c.Config(2)
-	stranger.Secret = ha.NewSecret(bytes.Repeat([]byte("x"), 32))
+	stranger.Credentials.Secret = ha.NewSecret(bytes.Repeat([]byte("x"), 32))
 	stranger.BindAddr, stranger.DataDir = freeport.Addr(t), filepath.Join(t.TempDir(), "new")
 	taken := c.Config(1)
 	taken.DataDir = filepath.Join(t.TempDir(), "new")
@@ -323,7 +323,7 @@ func TestBlockedByAnotherSecret(t *testing.T) {
 	c.start(1)
 	defer c.Stop(1)
 	other := c.Config(2)
-	other.Secret = ha.NewSecret(bytes.Repeat([]byte("x"), 32))
+	other.Credentials.Secret = ha.NewSecret(bytes.Repeat([]byte("x"), 32))
 	if _, err := ha.Open(c.Context(), other, &Database{}); !errors.Is(err, ha.ErrWrongSecret) {
 		t.Errorf("with another secret: %v", err)
 	}
