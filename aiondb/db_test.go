@@ -323,6 +323,9 @@ func TestDrainLetsAHeldTransactionThrough(t *testing.T) {
 	g := newGroup(t, 1)
 	open, other := g.begin(1), g.connect()
 	open.Do("BEGIN", "SELECT n FROM t")
+	if a, _ := g.DBs[1].ClientActivity(t.Context(), time.Hour); a.Open == 0 || a.Open+a.Recent < 2 {
+		t.Errorf("%#v, want an open transaction and another session", a)
+	}
 	drained := make(chan struct{})
 	go func() {
 		defer close(drained)
@@ -334,6 +337,9 @@ func TestDrainLetsAHeldTransactionThrough(t *testing.T) {
 	other.Do(insert(1, 1))
 	open.Do("COMMIT")
 	<-drained
+	if a, _ := g.DBs[1].ClientActivity(t.Context(), 0); !a.Quiet() {
+		t.Errorf("%#v after the drain", a)
+	}
 	held := inBackground(other, insert(2, 1))
 	g.DBs[1].ResumeWrites()
 	g.Must(<-held)

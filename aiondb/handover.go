@@ -7,6 +7,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -49,6 +50,16 @@ func (db *DB) Drain(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+var _ ops.Observable = (*DB)(nil)
+
+// ClientActivity tells whether a handover would disturb clients. Only the node calls it.
+func (db *DB) ClientActivity(_ context.Context, within time.Duration) (ops.Activity, error) {
+	if t := db.tenure.Load(); t != nil {
+		return t.gate.ClientActivity(within), nil
+	}
+	return ops.Activity{}, nil
 }
 
 // UseRoundTrips implements failover.DistanceAware.

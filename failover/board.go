@@ -17,11 +17,12 @@ import (
 // board shows the state of this node to the other parts of the driver, to its callers and to proxies. It decides
 // nothing, and is safe for concurrent use.
 type board struct {
-	cfg      *DriverConfig
-	started  time.Time // of the process, for the time stamps of heartbeats
-	position atomic.Pointer[protocol.Position]
-	lastRead atomic.Pointer[positionRead]  // of the position, by pollPosition
-	changed  atomic.Pointer[chan struct{}] // closed and replaced by change
+	cfg       *DriverConfig
+	started   time.Time // of the process, for the time stamps of heartbeats
+	position  atomic.Pointer[protocol.Position]
+	lastRead  atomic.Pointer[positionRead]  // of the position, by pollPosition
+	changed   atomic.Pointer[chan struct{}] // closed and replaced by change
+	postponed atomic.Pointer[postponement]
 
 	mu        sync.Mutex
 	status    DriverStatus      // as far as the machine knows it
@@ -64,6 +65,9 @@ func (b *board) read() DriverStatus {
 			status.State, status.Primary, status.PrimaryAddress = machine.ElectionInProgress, protocol.NoNode, ""
 			status.Blocked = "the guard of this node has just closed"
 		}
+	}
+	if p := b.postponed.Load(); p != nil && status.primaryOf(p.epoch) && time.Since(p.at) < postponedMemory {
+		status.Postponed = p.text
 	}
 	return status
 }
@@ -198,4 +202,10 @@ func (b *board) parked(DriverStatus) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return !slices.Contains(slices.Collect(maps.Values(b.proxies)), true)
+}
+
+func (b *board) hasProxies() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return len(b.proxies) > 0
 }

@@ -16,7 +16,8 @@ type Drainer interface {
 	// take until ctx ends. After an error the database serves on, unless the node shuts down or its quorum has changed.
 	PrepareHandover(ctx context.Context, h Handover) error
 	// Drain returns when the transactions that are open now have ended, or at the deadline of ctx. It may hold back
-	// new transactions. Proxies have parked their sessions before the call.
+	// new transactions. Proxies have parked their sessions before the call. If the deadline passes, a handover for a
+	// priority, a distance or a timeout is taken back, and tried again later.
 	Drain(ctx context.Context)
 }
 

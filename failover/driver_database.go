@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -224,7 +225,8 @@ func (w *databaseWorker) tryPromote(ctx context.Context, a machine.Promote) {
 		Acknowledging: sync.OnceFunc(func() { d.post(machine.Acknowledging{Epoch: a.Epoch}) }),
 		Failed:        func(err error) { d.GiveUp(a.Epoch, fmt.Errorf("the database has failed: %w", err)) },
 		Restart: func(ctx context.Context) error {
-			return d.Interrupt(ctx, "a restart of the database", func(context.Context) error { return nil })
+			return d.handovers.interrupt(ctx, handover{why: "a restart of the database", kind: ops.ServerRestart,
+				act: func(context.Context) error { return nil }})
 		}}
 	d.calls.Go(func() {
 		for {

@@ -38,6 +38,8 @@ type DriverStatus struct {
 	Handover string
 	// Resigned is when this node last gave up a primacy that could not commit, zero if it has not since its start.
 	Resigned time.Time
+	// Postponed describes the handover of this primary that waits for a quiet moment. It is empty if there is none.
+	Postponed string
 }
 
 // Status returns the current status. It does not block.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -47,6 +48,10 @@ type handovers struct {
 	leaving context.Context // ends with Resign
 	leave   context.CancelFunc
 	turn    chan struct{} // semaphore: one handover at a time
+
+	// Owned by the holder of the turn:
+	attempts  ops.Attempts
+	attempted protocol.Epoch // that of attempts
 }
 
 // handover is a planned end of the primary's sessions. It has four steps: prepare, drain, switch, and resume.
@@ -59,6 +64,10 @@ type handover struct {
 	// final means that the node shuts down. Timeouts.Resign then bounds the preparation.
 	final bool
 
+	kind    ops.Kind // its row in the table of operations; "": no operation holds it up
+	spares  ops.Spares
+	purpose string // of one that spares something, for operators
+
 	// act is the switch. It runs when the database has stopped its writes.
 	act func(context.Context) error
 }
@@ -69,8 +78,16 @@ type handover struct {
 //
 // The error is that of act, or else act has not run: a *NotPrimaryError, ErrBusy, or why an earlier step has failed.
 func (d *Driver) Interrupt(ctx context.Context, why string, act func(context.Context) error) error {
-	return d.handovers.inTurn(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
-		return d.handovers.carryOut(ctx, handover{epoch: epoch, why: why, act: act})
+	return d.handovers.interrupt(ctx, handover{why: why, act: act})
+}
+
+func (s *handovers) interrupt(ctx context.Context, h handover) error {
+	return s.inTurn(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
+		h.epoch = epoch
+		if err := s.admit(ctx, &h); err != nil {
+			return err
+		}
+		return s.carryOut(ctx, h)
 	})
 }
 
@@ -110,12 +127,15 @@ func (s *handovers) settled(ctx context.Context) DriverStatus {
 
 // carryOut takes the four steps. The caller has the turn.
 func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
-	defer s.reportProgress(h, "")
+	defer func() { s.noteAttempt(h, err); s.reportProgress(h, "") }()
 	serving, stop := cancelAfter(ctx, errPrimacyEnded, func(ctx context.Context) {
 		s.board.await(ctx, func(now DriverStatus) bool { return !now.primaryOf(h.epoch) })
 	})
 	defer stop()
 	if err := s.prepare(serving, h); err != nil {
+		return err
+	}
+	if err := s.checkMoment(serving, h); err != nil {
 		return err
 	}
 
@@ -135,6 +155,9 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 		}
 	}()
 	if err := s.drainSessions(serving, h, ends); err != nil {
+		return err
+	}
+	if err := s.mayStep(h); err != nil {
 		return err
 	}
 
@@ -213,33 +236,56 @@ func (s *handovers) prepareDatabase(ctx context.Context, h handover) error {
 // drainSessions waits until the proxies have parked their sessions, and then until the open transactions have ended.
 // The database comes second, because it may hold back requests that a proxy needs to park.
 func (s *handovers) drainSessions(ctx context.Context, h handover, ends time.Time) error {
-	began, commits := time.Now(), drainTrips*s.times.far().trip
+	began, commits := time.Now(), s.commitTime()
 	if !began.Before(ends) {
 		return context.Cause(ctx)
 	}
 	request := ctx
 	ctx, stop := s.whileCallerWaits(request, h)
 	defer stop()
-	s.reportProgress(h, "draining: waiting for proxies to park their sessions")
-	parking, cancel := context.WithDeadline(ctx, ends)
-	defer cancel()
-	if parked := s.board.await(parking, s.board.parked); ctx.Err() != nil {
-		return context.Cause(ctx)
-	} else if !parked {
-		s.noteLate(h, "a proxy has not parked its sessions")
+	if err := s.awaitProxies(ctx, h, ends); err != nil {
+		return err
 	}
+	late := false
 	if drainer, drains := s.cfg.Database.(Drainer); drains {
 		s.reportProgress(h, "draining: waiting for open transactions")
 		limited, cancel := context.WithTimeout(ctx, max(time.Until(ends), minDrain+commits))
 		defer cancel()
-		if drainer.Drain(limited); limited.Err() != nil && ctx.Err() == nil {
+		drainer.Drain(limited)
+		if late = limited.Err() != nil && ctx.Err() == nil; late {
 			s.noteLate(h, "transactions are still open")
 		}
 	}
-	if ctx.Err() == nil && time.Since(began) > handoverPoll+commits { // clients wait for the check too
-		return s.checkTarget(request, h)
+	err := context.Cause(ctx)
+	if err == nil && time.Since(began) > handoverPoll+commits { // clients wait for the check too
+		err = s.checkTarget(request, h)
 	}
-	return context.Cause(ctx)
+	if err != nil {
+		return err
+	}
+	return s.checkDrained(request, h, late)
+}
+
+// awaitProxies waits until the proxies have parked their sessions. A handover that spares work does not hold their
+// clients back for a long transaction.
+func (s *handovers) awaitProxies(ctx context.Context, h handover, ends time.Time) error {
+	s.reportProgress(h, "draining: waiting for proxies to park their sessions")
+	parks := func(limit time.Duration) bool {
+		parking, cancel := context.WithTimeout(ctx, min(limit, time.Until(ends)))
+		defer cancel()
+		return s.board.await(parking, s.board.parked)
+	}
+	if h.spares == ops.Work && !parks(ops.ShortTransaction+s.commitTime()) {
+		if err := s.checkParked(ctx, h); err != nil {
+			return err
+		}
+	}
+	if parked := parks(time.Until(ends)); ctx.Err() != nil {
+		return context.Cause(ctx)
+	} else if !parked {
+		s.noteLate(h, "a proxy has not parked its sessions")
+	}
+	return s.checkParked(ctx, h)
 }
 
 // whileCallerWaits returns the context of a drain. It is canceled when the caller has no time left for the switch, so

@@ -79,13 +79,16 @@ func (b *drainBench) answerAsReplica(_ context.Context, to protocol.NodeID,
 	return protocol.Ack{}, nil
 }
 
-func withDrainBench(t *testing.T, f func(b *drainBench)) {
+func withDrainBench(t *testing.T, f func(b *drainBench), beforeStart ...func(*drainBench)) {
 	t.Helper()
 	withBench(t, func(inner *bench) {
 		b := &drainBench{bench: inner}
 		b.voters.Store(new(b.raft.Voters()))
 		b.driver.cfg.Database, b.driver.cfg.Raft, b.call = b, changingRaft{b.raft, b}, b.answerAsReplica
 		b.driver.cfg.Timeouts.Resign, b.driver.cfg.Readiness = 3*time.Second, preferring{of: b}
+		for _, change := range beforeStart {
+			change(b)
+		}
 		b.start()
 		b.lead()
 		b.mu.Lock()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -40,19 +41,24 @@ var errOverdue = fmt.Errorf("%w: %s", context.DeadlineExceeded, lookAtTarget)
 // The error is a *NotPrimaryError, ErrBusy, ErrClosed, ErrNoSuccessor with the cause, or the reason
 // why the target could not take over.
 func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
-	return d.handovers.switchover(ctx, to, func(protocol.NodeID) {})
+	return d.handovers.switchover(ctx, handover{to: to, kind: ops.Switchover}, func(protocol.NodeID) {})
 }
 
 // switchover is Switchover. It calls begun with the target of each attempt.
-func (s *handovers) switchover(ctx context.Context, to protocol.NodeID, begun func(protocol.NodeID)) error {
+func (s *handovers) switchover(ctx context.Context, wanted handover, begun func(protocol.NodeID)) error {
 	for end, waited := time.Now().Add(s.share(ctx, s.times.far().Handover)), false; ; waited = true {
 		err := s.inTurn(ctx, func(ctx context.Context, epoch protocol.Epoch) error {
-			target, err := s.surveyor.target(ctx, to)
+			h := wanted
+			h.epoch = epoch
+			err := s.admit(ctx, &h)
+			if err == nil {
+				h.to, err = s.surveyor.target(ctx, h.to)
+			}
 			if err != nil {
 				return err
 			}
-			begun(target)
-			return s.switchTo(ctx, handover{epoch: epoch, to: target}, func() {})
+			begun(h.to)
+			return s.switchTo(ctx, h, func() {})
 		})
 		if refusal, _ := errors.AsType[noSuccessorError](err); !refusal.answered || time.Until(end) < handoverPoll {
 			return err
@@ -75,13 +81,22 @@ func (s *handovers) unasked(step succession.Step) {
 		})
 	})
 	defer stop()
-	if step.Do == succession.Prefer && step.Why != "" {
-		s.cfg.Logger.Info("handing over to a node that would serve better", "to", step.To, "reason", step.Why)
-	} else if step.Do == succession.Prefer {
-		s.cfg.Logger.Info("handing over to a node with a higher priority", "to", step.To)
-	}
 	blamed := step.To
-	switch err := s.switchover(ctx, step.To, func(target protocol.NodeID) { blamed = target }); {
+	begun := func(target protocol.NodeID) {
+		if blamed = target; step.Do == succession.Prefer && step.Why != "" {
+			s.cfg.Logger.Info("handing over to a node that would serve better", "to", step.To, "reason", step.Why)
+		} else if step.Do == succession.Prefer {
+			s.cfg.Logger.Info("handing over to a node with a higher priority", "to", step.To)
+		}
+	}
+	h := handover{to: step.To, kind: ops.Switchover, spares: step.Spares, purpose: step.Purpose()}
+	if step.Do == succession.Prefer {
+		h.kind = ops.Handover
+	}
+	switch err := s.switchover(ctx, h, begun); {
+	case errors.Is(err, ops.ErrPostponed):
+		s.surveyor.plan((*succession.Planner).Postponed)
+		return
 	case err == nil || ctx.Err() != nil || errors.Is(err, ErrBusy) || errors.Is(err, ErrNotPrimary):
 		return
 	case blamed != protocol.NoNode && s.leaving.Err() == nil:
@@ -112,10 +127,11 @@ func (s *handovers) switchTo(ctx context.Context, h handover, stopped func()) (e
 	return nil
 }
 
-// checkTarget asks the target again, because much can happen during a preparation or a drain.
+// checkTarget asks the table of operations and the target again, because much can happen during a preparation or a
+// drain.
 func (s *handovers) checkTarget(ctx context.Context, h handover) error {
-	if h.to == protocol.NoNode {
-		return nil
+	if err := s.mayStep(h); err != nil || h.to == protocol.NoNode {
+		return err
 	}
 	if !h.final {
 		if _, err := s.surveyor.target(ctx, h.to); err != nil {

@@ -137,6 +137,13 @@ func (db *DB) PrepareHandover(ctx context.Context, h failover.Handover) error {
 // Drain implements failover.Drainer. PostgreSQL cannot hold back new transactions, so clients go on meanwhile.
 func (db *DB) Drain(ctx context.Context) { db.handover.Drain(ctx) }
 
+var _ ops.Observable = (*DB)(nil)
+
+// ClientActivity tells whether a handover would disturb clients. Only the node calls it.
+func (db *DB) ClientActivity(ctx context.Context, within time.Duration) (ops.Activity, error) {
+	return db.handover.Activity(ctx, within)
+}
+
 // StopWrites implements failover.WriteStopper. It shuts the server down, which sends all WAL to the replicas.
 func (db *DB) StopWrites(ctx context.Context) error { return db.handover.StopWrites(ctx) }
 

@@ -98,6 +98,7 @@ func TestHandover(t *testing.T) {
 		name string
 		run  func(*cluster)
 	}{
+		{"the work of clients is seen", workOfClientsIsSeen},
 		{"commits get their answers", commitsGetTheirAnswers},
 		{"an open transaction ends", openTransactionEnds},
 		{"a forgotten transaction is rolled back", forgottenTransactionIsRolledBack},
@@ -167,6 +168,30 @@ func openTransactionEnds(c *cluster) {
 	steps.Wait()
 	c.resume()
 	c.untilRows(1, "3")
+}
+
+func workOfClientsIsSeen(c *cluster) {
+	sees := func(within time.Duration, open, recent int) {
+		c.t.Helper()
+		c.until("the activity", func() error {
+			a, err := c.nodes[0].ClientActivity(c.within(), within)
+			if err == nil && (a.Open != open || a.Recent != recent || a.Oldest > 0 != (open > 0)) {
+				err = fmt.Errorf("%#v, want %d open and %d recent", a, open, recent)
+			}
+			return err
+		})
+	}
+	sees(time.Hour, 0, 0)
+	session := c.client()
+	sees(time.Hour, 0, 1)
+	for i, statement := range []string{"SELECT 1", "BEGIN", "COMMIT", "SELECT pg_backup_start('b', true)",
+		"SELECT pg_backup_stop(false)", "SET track_activities = off; COMMIT; BEGIN", "COMMIT"} {
+		_, err := session.Query(c.within(), statement)
+		check(c.t, err)
+		sees(time.Millisecond, i%2, 0)
+	}
+	c.stallBackup()
+	sees(time.Millisecond, 1, 0)
 }
 
 func forgottenTransactionIsRolledBack(c *cluster) {

@@ -21,6 +21,7 @@ const (
 	NodeWarning           = "node_warning"
 	RaftLogBehind         = "raft_log_behind"
 	PrimaryFar            = "primary_far"
+	HandoverWaiting       = "handover_waiting"
 	LinkClosed            = "link_closed"
 	MTUBlackHole          = "mtu_black_hole"
 	NodeDown              = "node_down"
@@ -99,6 +100,8 @@ var kinds = []kind{
 		next: "if that lasts, check its link and its disk"},
 	{code: PrimaryFar, severity: warning, begins: []string{"the primary is far from a write quorum"},
 		next: "run `aiondb-ha switchover` to the nearer node"},
+	{code: HandoverWaiting, severity: info, begins: []string{"a handover waits for a quiet moment"},
+		next: "wait, or run `aiondb-ha switchover` when the sessions may end"},
 	{code: LinkClosed, severity: warning, begins: []string{"node … accepts no new connection from node …"},
 		next: "check the firewalls of the HA port, and the secrets and certificates of both"},
 	{code: MTUBlackHole, severity: warning,

@@ -41,6 +41,16 @@ func (s Snapshot) detour() []Finding {
 	return nil
 }
 
+// postponed says which handover of the primary waits for its clients.
+func (s Snapshot) postponed() []Finding {
+	for _, r := range s.Reports {
+		if r.Node == s.Primary && r.Postponed != "" {
+			return []Finding{advised(HandoverWaiting, r.Node, "a handover waits for a quiet moment: "+r.Postponed)}
+		}
+	}
+	return nil
+}
+
 // links names the links that drop large packets, and the other voters that live but accept no new connection.
 func (s Snapshot) links() (all []Finding) {
 	for _, r := range s.Reports {

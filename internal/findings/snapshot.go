@@ -39,6 +39,7 @@ type Report struct {
 	At, Since                       time.Time
 	Primary, CannotCommit, Resigned bool
 	Storage, Restart, Detour        string
+	Postponed                       string
 	Findings                        []Finding // about its program and its credentials
 	Behind                          uint64
 	Peers, Closed, Narrow           []protocol.NodeID
@@ -65,7 +66,7 @@ type Replica struct {
 func (s Snapshot) Tell() api.Status {
 	all := slices.Concat(s.databases(), s.serverVersions(), s.resignations(), s.reported(), s.detour(), s.links(),
 		s.silent(), s.Noted, OfCredentials(s.NodeID, s.Credentials, s.Now), s.timing(), s.sites(), s.permit(),
-		s.lostDirectories(), s.rules())
+		s.postponed(), s.lostDirectories(), s.rules())
 	told := s.Status
 	told.Warnings = append([]string{}, Texts(all)...) // in JSON an empty list, not null
 	told.RestartRisk, told.RestartRiskOf = s.restartRisk()

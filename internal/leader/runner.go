@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -182,6 +183,11 @@ func (r *Runner) run(c *call, token uint64) (interrupted bool, err error) {
 
 // PrepareHandover implements failover.Drainer. There is nothing to prepare.
 func (r *Runner) PrepareHandover(context.Context, failover.Handover) error { return nil }
+
+// ClientActivity implements ops.Observable. A job never ends by itself, so no handover waits for that.
+func (r *Runner) ClientActivity(context.Context, time.Duration) (ops.Activity, error) {
+	return ops.Activity{}, nil
+}
 
 // Drain implements failover.Drainer. It ends the job's context, and waits for the job while the node keeps its lease.
 func (r *Runner) Drain(ctx context.Context) {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/election"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -201,7 +202,8 @@ func TestModelOfPriorities(t *testing.T) {
 				r.never(due, "the preferred node is not asked in time")
 				continue
 			}
-			r.never(step != succession.Step{Do: succession.Prefer, To: best}, "it hands over to the wrong node")
+			r.never(step != succession.Step{Do: succession.Prefer, To: best, Spares: ops.Work},
+				"it hands over to the wrong node")
 			r.never(!due, "it hands over too early")
 			if wanted = protocol.NoNode; result != "fail" { // node 1 is elected again at once
 				epoch++

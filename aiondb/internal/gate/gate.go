@@ -17,6 +17,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -104,7 +105,7 @@ func (g *Gate) admit(ctx context.Context, conn net.Conn) *session {
 	if len(g.sessions) >= MaxConnections {
 		return nil
 	}
-	s := &session{gate: g, client: conn, readOnly: g.readOnly}
+	s := &session{gate: g, client: conn, readOnly: g.readOnly, since: time.Now()}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	s.answers.forgets, s.answers.status, s.answers.arrived = g.cfg.Forgets, 'I', make(chan struct{}, 1)
 	if g.cfg.Scheduler != nil {
@@ -149,6 +150,16 @@ func (g *Gate) SetReadOnly(on bool) {
 // a transaction.
 func (g *Gate) Activity() (answers uint64, busy bool) {
 	return g.answered.Load(), g.busy.zero() != nil
+}
+
+// ClientActivity counts the sessions that are busy, or have been within some time.
+func (g *Gate) ClientActivity(within time.Duration) (a ops.Activity) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	for s := range g.sessions {
+		a.Add(s.busy, time.Since(s.since), within)
+	}
+	return a
 }
 
 // Hold delays new transactions until release is called. Open ones continue.
@@ -230,7 +241,7 @@ func (g *Gate) work(s *session) bool {
 		g.mu.Lock()
 	}
 	if !s.busy && s.ctx.Err() == nil {
-		s.busy = true
+		s.busy, s.since = true, time.Now()
 		g.busy.add(1)
 	}
 	return s.busy
@@ -243,6 +254,6 @@ func (g *Gate) rest(s *session, idle func() bool) {
 	if !s.busy || !idle() {
 		return
 	}
-	s.busy = false
+	s.busy, s.since = false, time.Now()
 	g.busy.add(-1)
 }

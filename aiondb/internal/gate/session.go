@@ -45,8 +45,9 @@ type session struct {
 	interrupted  chan struct{} // closed when the end of ctx has interrupted the connection to the server
 
 	// Under Gate.mu.
-	busy bool
-	key  []byte // with which the client cancels
+	busy  bool
+	since time.Time // of the last change of busy
+	key   []byte    // with which the client cancels
 }
 
 func (s *session) serve(gateEnded <-chan struct{}) {

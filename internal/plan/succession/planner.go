@@ -28,6 +28,7 @@ import (
 type Planner struct {
 	Memory
 	stalled, preferred streak
+	proposed           streak // what preferred was at the last Prefer
 }
 
 // Best returns the first of some nodes in the order of succession, NoNode if there are none. Nodes that have not taken

@@ -2,6 +2,7 @@ package succession
 
 import (
 	"cmp"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -43,6 +44,23 @@ type Step struct {
 	Do  Action
 	To  protocol.NodeID // of a switchover; NoNode: Target chooses
 	Why string          // of a resignation, and of a switchover that is not for a priority
+	// Spares is what a switchover waits for. One that cures a fault, or that an operator has caused, spares nothing.
+	Spares ops.Spares
+}
+
+// Purpose tells operators what a switchover that waits is for.
+func (s Step) Purpose() string {
+	if s.Why == "" {
+		return fmt.Sprintf("the priority of node %d", s.To)
+	}
+	return fmt.Sprintf("faster commits on node %d", s.To)
+}
+
+// Postponed takes the last Prefer back. It is due again at once if its reason has lasted, so no quiet moment is missed.
+func (p *Planner) Postponed() {
+	if p.preferred == (streak{}) || p.preferred.epoch == p.proposed.epoch && p.preferred.node == p.proposed.node {
+		p.preferred = p.proposed
+	}
 }
 
 // streak measures for how long something has been true of one node in one epoch.
@@ -104,7 +122,7 @@ func (p *Planner) handover(t Table) Step {
 	case t.Nodes[t.Local].Maintenance && len(ready) > 0:
 		return Step{Do: Vacate, To: p.Best(t, ready)}
 	case due && slices.Contains(rested, preferred) && !p.backsOff(t.Now, preferred, Lapse):
-		p.preferred = streak{}
+		p.proposed, p.preferred = p.preferred, streak{}
 		return step
 	}
 	return Step{}
@@ -124,12 +142,12 @@ func (p *Planner) better(t Table, fit []protocol.NodeID) (step Step, delay time.
 	}
 	switch lead := t.Nodes[top[0]].Priority - t.Nodes[t.Local].Priority; {
 	case lead > 0:
-		return Step{Do: Prefer, To: t.nearest(top)}, priorityDelay
+		return Step{Do: Prefer, To: t.nearest(top), Spares: ops.Work}, priorityDelay
 	case lead < 0 || t.Chosen:
 		return Step{}, 0
 	}
 	if to := t.nearest(t.nearer(own, top)); to != protocol.NoNode {
-		return Step{Do: Prefer, To: to, Why: t.gain(to)}, delay
+		return Step{Do: Prefer, To: to, Why: t.gain(to), Spares: ops.Work}, delay
 	}
 	return Step{}, 0
 }

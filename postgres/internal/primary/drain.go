@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -106,6 +107,25 @@ func openTransactions(clients []backend) transactions {
 
 // has reports whether a backend is still in the same transaction.
 func (t transactions) has(b backend) bool { return b.began != "" && t[b.pid] == b.began }
+
+// askActivity has a row for each session of a client and each base backup: whether it is busy, and for how many
+// milliseconds it has been so or idle. A backup by pg_backup_start ends with its session, which is idle meanwhile.
+// Without track_activities a session has no times, and only the lock on its virtual ID shows a transaction.
+const askActivity = `SELECT xact_start IS NOT NULL OR backend_type = 'walsender'
+		OR application_name LIKE 'pgBackRest [backup]%' OR query ~* 'pg_(backup_start|start_backup)\s*\('
+		OR state = 'disabled' AND pid IN (SELECT pid FROM pg_lock_status() WHERE locktype = 'virtualxid'),
+	(1000 * extract(epoch FROM clock_timestamp() - coalesce(xact_start, state_change, backend_start)))::bigint
+	FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend' AND application_name <> 'aiondb-ha'
+		OR pid IN (SELECT pid FROM pg_stat_get_wal_senders() WHERE state = 'backup')`
+
+// Activity counts the sessions that are busy, or have been within some time.
+func (h *Handover) Activity(ctx context.Context, within time.Duration) (a ops.Activity, _ error) {
+	rows, err := h.Quick.Query(ctx, session.Forever, askActivity)
+	for _, r := range rows {
+		a.Add(r[0] == "t", time.Duration(process.Number(r[1]))*time.Millisecond, within)
+	}
+	return a, err
+}
 
 // Drain waits for the open transactions. PostgreSQL cannot hold back new transactions, so clients go on meanwhile.
 // StopWrites gives their new transactions the rest of the time.
