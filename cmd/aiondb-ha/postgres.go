@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/findings"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -113,13 +114,17 @@ func takersOfOrders(all []api.NodeInfo) (nodes []api.NodeInfo, absent []string) 
 	return nodes, absent
 }
 
-// sortForOrders puts the replicas that need a restart first, and the primary last.
+// sortForOrders puts the replicas that need a restart first, and the primary last. A delayed replica comes after the
+// others, because it confirms no commit until it has replayed the WAL that it has.
 func sortForOrders(nodes []api.NodeInfo) {
 	rank := func(n api.NodeInfo) int {
-		if n.Primary {
-			return 1
-		} else if needsRestart(n) {
+		switch {
+		case n.Primary:
+			return 2
+		case needsRestart(n):
 			return -1
+		case delayed(n):
+			return 1
 		}
 		return 0
 	}
@@ -129,17 +134,27 @@ func sortForOrders(nodes []api.NodeInfo) {
 // needsRestart reports whether a replica has a fault while it awaits the restart after an update. The update may be the
 // cause, because an old server can fail to load a new library.
 func needsRestart(n api.NodeInfo) bool {
-	return n.Alive && !n.Primary && n.Condition != nil && n.Condition.Fault != "" &&
-		slices.ContainsFunc(findings.OfDatabase(n.Condition),
-			func(f findings.Finding) bool { return f.Code == findings.DatabaseUpdated })
+	return n.Alive && !n.Primary && n.Condition != nil && n.Condition.Fault != "" && reports(n, findings.DatabaseUpdated)
+}
+
+// delayed reports whether a replica replays late on purpose.
+func delayed(n api.NodeInfo) bool {
+	return n.Alive && !n.Primary && n.Condition != nil && reports(n, codes.PostgresReplayDelayed)
+}
+
+func reports(n api.NodeInfo, code string) bool {
+	_, found := findings.Find(findings.OfDatabase(n.Condition), code)
+	return found
 }
 
 // holdsUpRestart returns the index of a voter that does not work, or -1. Replicas that need a restart do not wait for
-// each other. One that still confirms commits gets its turn from the primary.
+// each other. One that still confirms commits gets its turn from the primary. Nobody waits for a delayed replica, whose
+// stream may be away for hours: the primary gives no turn to a replica that commits need meanwhile.
 func holdsUpRestart(nodes []api.NodeInfo, next protocol.NodeID) int {
 	repairs := slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == next && needsRestart(n) })
 	return slices.IndexFunc(nodes, func(n api.NodeInfo) bool {
-		return n.Voter && (!n.Alive || n.Condition != nil && n.Condition.Fault != "") && (!repairs || !needsRestart(n))
+		return n.Voter && !delayed(n) && (!n.Alive || n.Condition != nil && n.Condition.Fault != "") &&
+			(!repairs || !needsRestart(n))
 	})
 }
 

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -40,5 +41,14 @@ func TestAbsentReplicaWithoutAVoteHoldsUpNoOrder(t *testing.T) {
 		{NodeID: 4, Voter: true, Witness: true}})
 	if len(nodes) != 2 || nodes[0].NodeID != 1 || nodes[1].NodeID != 2 || !slices.Equal(absent, []string{"3"}) {
 		t.Errorf("orders go to %+v, and not to %q", nodes, absent)
+	}
+}
+
+func TestDelayedVoterRestartsLastAndHoldsUpNobody(t *testing.T) {
+	late := &api.Condition{Fault: "no stream", Findings: []protocol.Finding{{Code: codes.PostgresReplayDelayed}}}
+	nodes := []api.NodeInfo{{NodeID: 1, Voter: true, Alive: true, Primary: true},
+		{NodeID: 2, Voter: true, Alive: true, Condition: late}, {NodeID: 3, Voter: true, Alive: true}}
+	if sortForOrders(nodes); nodes[0].NodeID != 3 || nodes[1].NodeID != 2 || holdsUpRestart(nodes, 1) >= 0 {
+		t.Errorf("the order is %+v, and the primary waits for index %d", nodes, holdsUpRestart(nodes, 1))
 	}
 }

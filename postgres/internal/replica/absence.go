@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
@@ -62,6 +63,9 @@ func (f *Follower) Restart(ctx context.Context) error {
 	if f.Role.Look().Primacy != nil {
 		return errors.New("this node has become primary meanwhile: try again")
 	}
+	if err := f.Role.Look().Running().Start(ops.ServerRestart); err != nil { // the preparation can take minutes
+		return err
+	}
 	f.Server.Stop(process.FastShutdown, process.ShutdownLimit)
 	f.Role.Wake.Ring()
 	return nil
@@ -69,6 +73,11 @@ func (f *Follower) Restart(ctx context.Context) error {
 
 // prepareRestart returns nil if the server may restart now. A replica with a stream that works needs the turn for that.
 func (f *Follower) prepareRestart(ctx context.Context) error {
+	if q := f.Role.Look().Quorum; f.Delayed.Load() && f.Relay.Progress().Working &&
+		slices.Contains(q.Nodes, f.Server.Node) && decide.ToLeave(q) == decide.Insist {
+		return errors.New("PostgreSQL was not restarted: each commit needs this replica, and it would confirm none until " +
+			"its delay is over. Unset recovery_min_apply_delay on it for the restart")
+	}
 	defer time.AfterFunc(pace.Patience, f.Server.Continue).Stop()
 	_, _ = f.Chores.Query(ctx, session.Forever, "CHECKPOINT") // so that the one of the shutdown is short
 	for began, now := time.Now(), f.Role.Look(); now.Target.Named() && f.Relay.Progress().Working; now = f.Role.Look() {
