@@ -40,8 +40,7 @@ func (n *Node) rules() (r fsm.Rules) {
 // primary. When the primary is gone, the cluster has none until that node returns, or until
 // Resume or PermitFailover.
 func (n *Node) Pause(ctx context.Context, reason string) error {
-	c, err := fsm.PauseCommand(n.mark(ctx, reason))
-	return n.core.CommitRule(ctx, c, err)
+	return n.core.Pause(ctx, n.mark(ctx, reason))
 }
 
 // Resume allows automatic failover again.

@@ -8,6 +8,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -52,7 +53,7 @@ func (db *DB) Drain(ctx context.Context) {
 	}
 }
 
-var _ ops.Observable = (*DB)(nil)
+var _ engine.Observable = (*DB)(nil)
 
 // ClientActivity tells whether a handover would disturb clients. Only the node calls it.
 func (db *DB) ClientActivity(_ context.Context, within time.Duration) (ops.Activity, error) {

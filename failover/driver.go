@@ -72,7 +72,7 @@ func NewDriver(cfg DriverConfig) (*Driver, error) {
 	d.times.Store(&times{d.cfg.Timing, d.cfg.Timeouts.Stall, d.cfg.PollInterval})
 	d.board = newBoard(&d.cfg)
 	d.surveyor = &surveyor{cfg: &d.cfg, times: &d.times, board: d.board}
-	if reports, knows := cfg.Readiness.(describer); knows {
+	if reports, knows := cfg.Readiness.(tableUser); knows {
 		reports.UseTable(d.surveyor.table)
 	}
 	d.handovers = &handovers{cfg: &d.cfg, times: &d.times, board: d.board, surveyor: d.surveyor, life: d.ctx,

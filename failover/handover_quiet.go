@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -26,11 +27,12 @@ type postponement struct {
 	text  string
 }
 
-// Housekeep is Switchover or Interrupt for a handover that can wait. Only the node calls it. If the clients are in the
-// way, it disturbs none of them, DriverStatus.Postponed says so, and the caller asks again.
-func (d *Driver) Housekeep(ctx context.Context, k ops.Housekeeping) error {
-	h := handover{to: k.To, why: k.For, purpose: k.For, kind: k.Kind, spares: k.Spares, act: k.InPlace}
+// Housekeep is Switchover, or Interrupt if act is not nil, for a handover that can wait. Only the node calls it. If
+// clients are in the way, DriverStatus.Postponed says so, and the caller asks again.
+func (d *Driver) Housekeep(ctx context.Context, k ops.Housekeeping, act func(context.Context) error) error {
+	h := handover{to: k.To, why: k.For, purpose: k.For, kind: k.Kind, spares: k.Spares, act: act}
 	if h.act != nil {
+		h.inevitable = true // it is the last resort, so a failed preparation does not stop it
 		return d.handovers.interrupt(ctx, h)
 	}
 	return d.handovers.switchover(ctx, h, func(protocol.NodeID) {})
@@ -67,7 +69,9 @@ func (s *handovers) mayStep(h handover) error {
 	if h.kind == "" {
 		return nil
 	}
-	if holder, held := s.surveyor.table().Running.Holder(h.kind); held {
+	if holder, held := s.surveyor.table().Running.Holder(h.kind); held && h.spares != ops.Nothing {
+		return s.postpone(h, holder.String())
+	} else if held {
 		return fmt.Errorf("%w while %v: see `aiondb-ha status`", ops.ErrPostponed, holder)
 	}
 	return nil
@@ -78,7 +82,7 @@ func (s *handovers) checkMoment(ctx context.Context, h handover) error {
 	if h.spares == ops.Nothing {
 		return nil
 	}
-	_, observable := s.cfg.Database.(ops.Observable)
+	_, observable := engine.As[engine.Observable](s.cfg.Database)
 	switch a, err := s.activity(ctx, h, ops.QuietTime); {
 	case err != nil:
 		return err
@@ -110,7 +114,7 @@ func (s *handovers) checkDrained(ctx context.Context, h handover, late bool) err
 	if h.spares == ops.Nothing || h.spares == ops.Transactions && !late {
 		return nil
 	}
-	_, observable := s.cfg.Database.(ops.Observable)
+	_, observable := engine.As[engine.Observable](s.cfg.Database)
 	a, err := s.activity(ctx, h, ops.ParkedQuietTime)
 	if err == nil && (!a.Quiet() || late && !observable) {
 		return s.postpone(h, a.String())
@@ -120,7 +124,7 @@ func (s *handovers) checkDrained(ctx context.Context, h handover, late bool) err
 
 // activity returns zero for a database that cannot tell. Only its drain shows whether a transaction is in the way.
 func (s *handovers) activity(ctx context.Context, h handover, within time.Duration) (ops.Activity, error) {
-	db, observable := s.cfg.Database.(ops.Observable)
+	db, observable := engine.As[engine.Observable](s.cfg.Database)
 	if !observable {
 		return ops.Activity{}, nil
 	}

@@ -127,7 +127,7 @@ func TestHousekeepingLooksAgainBeforeEachStep(t *testing.T) {
 				b.checkpoint, b.transaction = 2*time.Second, 2*time.Second
 				time.AfterFunc(c.after, func() { c.event(b) })
 				k := ops.Housekeeping{Kind: ops.Timing, Spares: ops.Work, To: 2}
-				if err := b.driver.Housekeep(b.t.Context(), k); !errors.Is(err, ops.ErrPostponed) {
+				if err := b.driver.Housekeep(b.t.Context(), k, nil); !errors.Is(err, ops.ErrPostponed) {
 					b.t.Errorf("it ends with %v", err)
 				}
 				b.steps(c.steps)
@@ -135,7 +135,7 @@ func TestHousekeepingLooksAgainBeforeEachStep(t *testing.T) {
 					b.t.Error("the status shows a handover that nobody wants any more")
 				}
 				b.stuck.Store(true)
-				if err := b.driver.Housekeep(b.t.Context(), k); err != nil {
+				if err := b.driver.Housekeep(b.t.Context(), k, nil); err != nil {
 					b.t.Errorf("a primary that cannot commit stays: %v", err)
 				}
 			})

@@ -26,8 +26,10 @@ type surveyor struct {
 }
 
 // describer is a Readiness that knows more of the nodes, such as which of them hear each other.
-type describer interface {
-	Describe(*succession.Table)
+type describer interface{ Describe(*succession.Table) }
+
+// tableUser is a Readiness that reads the table too.
+type tableUser interface {
 	// UseTable receives the function that builds the whole table. It may be called once Raft runs.
 	UseTable(func() succession.Table)
 }

@@ -227,13 +227,13 @@ func TestRestartWaitsForAnUpgradeAndNotForADelay(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
 	db := c.nodes[1]
 	c.untilRows(2, "1")
-	db.UseOperations(func() ops.Running { return ops.Running{{Kind: ops.Upgrade}} })
+	db.operations.UseOperations(func() ops.Running { return ops.Running{{Kind: ops.Upgrade}} })
 	for _, err := range []error{db.restartServer(c.within()), db.follower.OrderCopy()} {
 		if err == nil || !strings.Contains(err.Error(), "an upgrade") {
 			t.Fatalf("an order during an upgrade ends with %v", err)
 		}
 	}
-	db.UseOperations(nil)
+	db.operations.UseOperations(nil)
 	c.configure(2, "recovery_min_apply_delay = '1h'")
 	c.until("a commit that is delayed", func() error {
 		if c.must(1, "INSERT INTO t SELECT count(*) + 1 FROM t"); !db.follower.AwaitsDelay(t.Context()) {

@@ -11,7 +11,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
-	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -37,13 +36,6 @@ func (db *DB) UseRoundTrips(trips failover.RoundTrips) {
 func (db *DB) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LSN) {
 	db.role.Update(func(cur *role.Standing) { cur.KeptFor = replicas })
 }
-
-// UseOperations tells the engine what a restart or a new copy could disturb. Only the node calls it.
-func (db *DB) UseOperations(running func() ops.Running) {
-	db.role.Update(func(cur *role.Standing) { cur.Operations = running })
-}
-
-var _ ops.Engine = (*DB)(nil)
 
 // Fence implements failover.Database.
 func (db *DB) Fence(ctx context.Context, epoch protocol.Epoch) error {
@@ -136,13 +128,6 @@ func (db *DB) PrepareHandover(ctx context.Context, h failover.Handover) error {
 
 // Drain implements failover.Drainer. PostgreSQL cannot hold back new transactions, so clients go on meanwhile.
 func (db *DB) Drain(ctx context.Context) { db.handover.Drain(ctx) }
-
-var _ ops.Observable = (*DB)(nil)
-
-// ClientActivity tells whether a handover would disturb clients. Only the node calls it.
-func (db *DB) ClientActivity(ctx context.Context, within time.Duration) (ops.Activity, error) {
-	return db.handover.Activity(ctx, within)
-}
 
 // StopWrites implements failover.WriteStopper. It shuts the server down, which sends all WAL to the replicas.
 func (db *DB) StopWrites(ctx context.Context) error { return db.handover.StopWrites(ctx) }

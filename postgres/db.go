@@ -70,6 +70,7 @@ type DB struct {
 	owner      *primary.Owner
 	handover   *primary.Handover
 	gate       *primary.Gate
+	operations operations
 	upgrader   *major.Upgrader
 	forwarder  *process.Forwarder // nil without Config.ForwardLog
 
@@ -199,6 +200,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
 		Slots: slots}
+	db.operations = operations{r, db.reviewer, db.handover}
 	db.upgrader = &major.Upgrader{Role: r, Server: s, Store: store, Archive: db.archive, Owner: db.owner, Peers: peers,
 		Chores: chores}
 

@@ -174,7 +174,7 @@ func workOfClientsIsSeen(c *cluster) {
 	sees := func(within time.Duration, open, recent int) {
 		c.t.Helper()
 		c.until("the activity", func() error {
-			a, err := c.nodes[0].ClientActivity(c.within(), within)
+			a, err := c.nodes[0].operations.ClientActivity(c.within(), within)
 			if err == nil && (a.Open != open || a.Recent != recent || a.Oldest > 0 != (open > 0)) {
 				err = fmt.Errorf("%#v, want %d open and %d recent", a, open, recent)
 			}

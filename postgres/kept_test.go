@@ -99,5 +99,10 @@ func TestAddedNodesOutgrowTheWALSenders(t *testing.T) {
 		return map[protocol.NodeID]protocol.LSN{4: 0, 5: 0, 6: 0, 7: 0, 8: 0, 9: 0}
 	})
 	c.untilWarning(1, "postgres set max_wal_senders=11")
+	for nodes, fits := range map[int]bool{8: true, 9: false} {
+		if why, err := c.nodes[0].operations.LimitFor(c.within(), nodes); err != nil || (why == "") != fits {
+			t.Errorf("%d nodes: %q, %v", nodes, why, err)
+		}
+	}
 	check(t, c.nodes[0].CheckSetting(c.within(), set, "work_mem", new("8MB")))
 }

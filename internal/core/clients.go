@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 )
 
 // Propose commits a command to the replicated state and returns what it changed. It may
@@ -70,6 +71,15 @@ func refuseReserved(write command.KvWrite) error {
 // CommitRule commits a write of a reserved key; see proposer.commitRule.
 func (n *Node) CommitRule(ctx context.Context, c command.KvWrite, err error) error {
 	return n.proposer.CommitRule(ctx, c, err)
+}
+
+// Pause stops automatic failover. ha.Node.Pause has the whole contract.
+func (n *Node) Pause(ctx context.Context, mark fsm.Mark) error {
+	if err := n.operations.mayStart(ops.Pause); err != nil {
+		return err
+	}
+	write, err := fsm.PauseCommand(mark)
+	return n.CommitRule(ctx, write, err)
 }
 
 // Mark returns the origin of a rule that this node sets now, for the given reason.

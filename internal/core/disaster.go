@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -25,6 +24,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -38,22 +38,23 @@ import (
 //
 // After an interruption, the pledges hold until the operator repeats the order.
 type Recoverer struct {
-	local    protocol.NodeID
-	cfg      *Config
-	log      hclog.Logger
-	life     upkeep.Life
-	database failover.Database
-	raft     *consensus.Consensus
-	driver   *failover.Driver
-	dir      *directory.Directory
-	cluster  *metadata.Cluster
-	calls    *peers.Caller
-	peers    *peers.Tracker
-	ledger   *ledger.Ledger
-	proposer *route.Proposer
-	upgrades *Upgrades
+	local      protocol.NodeID
+	cfg        *Config
+	log        hclog.Logger
+	life       upkeep.Life
+	database   failover.Database
+	raft       *consensus.Consensus
+	driver     *failover.Driver
+	dir        *directory.Directory
+	cluster    *metadata.Cluster
+	calls      *peers.Caller
+	peers      *peers.Tracker
+	ledger     *ledger.Ledger
+	proposer   *route.Proposer
+	upgrades   *Upgrades
+	operations *operations
 
-	pledging sync.Mutex           // held while the pledge changes, and while the author relies on it
+	pledging chan struct{}        // semaphore: held while the pledge changes, and while the author relies on it
 	fault    upkeep.Shared[error] // why the last pledge is not stored
 }
 
@@ -94,6 +95,9 @@ func (r *Recoverer) Recover(ctx context.Context, o RecoveryOrder) (Recovered, er
 	if len(o.Mark.Reason) > fsm.MaxReasonLen {
 		return Recovered{}, route.Refuse("the reason has %d bytes, at most %d are possible: shorten it", len(o.Mark.Reason),
 			fsm.MaxReasonLen)
+	}
+	if err := r.operations.mayStart(ops.Recovery); err != nil {
+		return Recovered{}, err
 	}
 	nodes, err := r.survey(ctx, r.running(ctx))
 	switch author := custody.Author(nodes); {
@@ -220,8 +224,8 @@ func interrupted(cause error) error {
 
 // take pledges this node to a recovery that keeps it, and returns what it has from then on.
 func (r *Recoverer) take(ctx context.Context, step recoveryStep) (custody.Remnant, error) {
-	r.pledging.Lock()
-	defer r.pledging.Unlock()
+	r.pledging <- struct{}{}
+	defer func() { <-r.pledging }()
 	p := *step.Pledge
 	now, err := r.remnant()
 	if err := cmp.Or(err, p.Takes(step.Seen, now)); err != nil {
@@ -247,8 +251,8 @@ func (r *Recoverer) take(ctx context.Context, step recoveryStep) (custody.Remnan
 // found gives this node the state of the recovery to which nodes are pledged.
 func (r *Recoverer) found(p custody.Pledge, nodes map[protocol.NodeID]custody.Remnant, mark fsm.Mark) (
 	Recovered, error) {
-	r.pledging.Lock()
-	defer r.pledging.Unlock()
+	r.pledging <- struct{}{}
+	defer func() { <-r.pledging }()
 	if r.dir.Pledge() != p || custody.Author(nodes) != r.local {
 		return Recovered{}, errors.New("another recovery has begun meanwhile, or the log of another node has grown")
 	}

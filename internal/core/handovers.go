@@ -65,20 +65,25 @@ func (h *Handovers) resign() { h.driver.Resign(context.Background()) }
 // giveUp ends the primacy of this node in an epoch, without a successor.
 func (h *Handovers) giveUp(epoch protocol.Epoch, why error) { h.driver.GiveUp(epoch, why) }
 
-// afterDrain is like interrupt, but act does not run without a drain.
+// housekeep hands over if no client and no operation is in the way. Otherwise the error is ops.ErrPostponed.
+func (h *Handovers) housekeep(ctx context.Context, k ops.Housekeeping) error {
+	return h.driver.Housekeep(ctx, k, nil)
+}
+
+// afterDrain runs act after a drain, and not without one.
 func (h *Handovers) afterDrain(ctx context.Context, why string, act func(context.Context) error) error {
 	return h.driver.Interrupt(ctx, why, act)
 }
 
 // interrupt runs act, which ends the primacy of this node, after a drain. act also runs if there can be no drain,
-// unless another handover is in progress or ctx has ended.
-func (h *Handovers) interrupt(ctx context.Context, why string, act func(context.Context) error) error {
+// unless another handover is in progress, this one is postponed, or ctx has ended.
+func (h *Handovers) interrupt(ctx context.Context, k ops.Housekeeping, act func(context.Context) error) error {
 	ran := false
-	err := h.afterDrain(ctx, why, func(ctx context.Context) error {
+	err := h.driver.Housekeep(ctx, k, func(ctx context.Context) error {
 		ran = true
 		return act(ctx)
 	})
-	if ran || errors.Is(err, failover.ErrBusy) || ctx.Err() != nil {
+	if ran || errors.Is(err, ops.ErrPostponed) || errors.Is(err, failover.ErrBusy) || ctx.Err() != nil {
 		return err
 	}
 	return act(ctx)

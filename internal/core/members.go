@@ -23,6 +23,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -31,6 +32,9 @@ const MaxVoters = plan.MaxVoters
 
 // targetTrips is for how many round trips a newcomer may try to reach one position of the primary.
 const targetTrips = 4
+
+// limitTimeout is how long the local database may take to tell its limits. The order needs the rest of its time.
+const limitTimeout = time.Second
 
 // MemberOptions are the options of a change of members.
 type MemberOptions struct {
@@ -162,6 +166,10 @@ func (m *Members) order(ctx context.Context, o plan.Order) error {
 		if err := m.operations.mayStart(ops.Members); err != nil {
 			return err
 		}
+		// If this node's database cannot tell, the primary checks before its step.
+		if why, _ := m.limit(ctx, p, c, o.Witness); why != "" {
+			return route.Refuse("%s. Then repeat the command", why)
+		}
 		_, seated, newcomers := p.After(c)
 		err = p.CheckQuorum(o, c, slices.Concat(m.calls.Silent(ctx, seated, m.driver.Heartbeat()),
 			m.calls.Silent(ctx, newcomers, protocol.ForwardRequest{Kind: protocol.ForwardIntroduce})))
@@ -179,6 +187,24 @@ func (m *Members) order(ctx context.Context, o plan.Order) error {
 		return route.Refuse("somebody else changes node %s at the same time: try again", c.NodeID)
 	}
 	return err
+}
+
+// limit returns why the settings of the database leave no room for a new node, or "". Nodes that are down do not count,
+// because the remedy takes a restart, which waits until they are replaced.
+func (m *Members) limit(ctx context.Context, p plan.Members, c fsm.MemberChange, witness bool) (string, error) {
+	db, limited := engine.As[engine.Limited](m.cfg.Database)
+	if !limited || witness || c.Identity == "" || slices.Contains(slices.Concat(p.Listed, p.Registered), c.NodeID) {
+		return "", nil
+	}
+	others, nodes := m.peers.Snapshot(), 1
+	for _, id := range p.Listed {
+		if !slices.Contains(p.Rules.Witnesses, id) && !others.Of(id).Silent {
+			nodes++
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, limitTimeout)
+	defer cancel()
+	return db.LimitFor(ctx, nodes)
 }
 
 // commitChange stores a change, unless there was another one of the same node since it was read.
@@ -238,6 +264,11 @@ func (m *Members) step(c fsm.MemberChange, e plan.Evidence) error {
 			return errors.Join(err, m.proposer.CommitRule(ctx, fsm.NoWitnessCommand(c.NodeID), nil),
 				m.proposer.CommitRule(ctx, fsm.EndMaintenanceCommand(c.NodeID), nil))
 		case plan.List:
+			if why, err := m.limit(ctx, p, c, m.peers.Snapshot().Of(c.NodeID).Introduction.Witness); err != nil {
+				return fmt.Errorf("ask the database for its limits: %w", err)
+			} else if why != "" {
+				return errors.New(why)
+			}
 			return m.raft.Raft().AddNonvoter(id, address, 0, route.DefaultRequestTimeout).Error()
 		case plan.GiveVote:
 			return m.giveVote(ctx, c.NodeID, c.Address)

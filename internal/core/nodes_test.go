@@ -57,6 +57,7 @@ type host struct {
 	reports  upkeep.Shared[failover.Condition]
 	promoted upkeep.Shared[func(failover.Promotion)] // called with each promotion; nil: nothing
 	demotion upkeep.Shared[time.Duration]            // how long Demote takes
+	maxNodes upkeep.Shared[int]                      // that the settings of the database allow; 0: any number
 	hangs    atomic.Bool                             // messages to the node get no answer
 	walled   atomic.Bool                             // the node accepts no new connections
 	narrow   atomic.Bool                             // its links drop large packets

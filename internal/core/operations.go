@@ -6,6 +6,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
@@ -15,6 +16,7 @@ import (
 type operations struct {
 	raft    *consensus.Consensus
 	cluster *metadata.Cluster
+	peers   *peers.Tracker
 	times   *atomic.Pointer[times]
 }
 
@@ -37,6 +39,12 @@ func (e *operations) runningIn(s *fsm.State) (all ops.Running) {
 	add(upgradeKind(o), !o.Ended())
 	add(ops.Timing, e.times.Load().revision < timing)
 	add(ops.Pause, members.Rules.Paused)
+	others := e.peers.Snapshot()
+	for _, id := range members.Listed {
+		if r, known := others.Report(id); known && r.Database != nil && r.Database.Copy != nil {
+			all = append(all, ops.Operation{Kind: ops.Recopy, Node: id})
+		}
+	}
 	return append(all, members.Running()...)
 }
 

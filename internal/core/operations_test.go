@@ -1,12 +1,19 @@
 package core
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core/metadata"
+	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
@@ -48,5 +55,64 @@ func TestNothingPlannedAbortsAnUpgrade(t *testing.T) {
 		r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Phase: upgrade.WentBack}))
 		r.must(p.Members.order(ctx, plan.Order{Change: fsm.MemberChange{NodeID: r.third.id}, Removes: true,
 			AcceptRisk: true}))
+	})
+}
+
+func TestChosenTimingWaitsAndAllNodesSaySo(t *testing.T) {
+	for why, begin := range map[string]func(*rig){
+		"failover is paused":  func(r *rig) { r.commit(fsm.PauseCommand(fsm.Mark{})) },
+		"copies the database": func(r *rig) { r.third.reports.Store(failover.Condition{Copy: &failover.CopyProgress{}}) },
+	} {
+		inRig(t, func(r *rig) {
+			p := r.primary
+			begin(r)
+			r.commit(fsm.TimingCommand(fsm.Timing{CheckInterval: time.Second / 5, CheckTimeout: time.Second,
+				ElectionTimeout: 3 * time.Second, Automatic: true, Gentle: true}))
+			_, err := p.peers.Ask(r.Context(), r.third.id)
+			r.must(err)
+			r.refused(p.Timing.take(plan.TimingStep{Do: plan.HandOver}, p.times.Load(), 0), why)
+			_, err = r.replica.peers.Ask(r.Context(), p.id)
+			r.must(err)
+			seen := findings.Snapshot{Voters: p.Consensus.Voters()}
+			seen.Primary = p.id
+			r.replica.Observe(&seen)
+			if f, _ := findings.Find(seen.Tell().Findings, findings.HandoverWaiting); !strings.Contains(f.Text, why) {
+				t.Errorf("a replica says %q, want %q", f.Text, why)
+			}
+		})
+	}
+}
+
+// LimitFor implements engine.Limited.
+func (h *host) LimitFor(_ context.Context, nodes int) (string, error) {
+	if most := h.maxNodes.Load(); most > 0 && nodes > most {
+		return fmt.Sprintf("raise the limit to %d", nodes), nil
+	}
+	return "", nil
+}
+
+func TestNodeBeyondTheLimitIsRefusedOrWaits(t *testing.T) {
+	inRig(t, func(r *rig) {
+		p := r.primary
+		listed := func() bool { return slices.Contains(p.cluster.Listed(), r.blank.id) }
+		p.maxNodes.Store(3)
+		r.refused(p.Members.Add(r.Context(), r.blank.id, MemberOptions{}), "raise the limit to 4")
+		r.must(r.replica.Members.Add(r.Context(), r.blank.id, MemberOptions{}))
+		r.must(p.Members.advance())
+		if r.refused(p.Members.advance(), "raise the limit to 4"); listed() {
+			t.Error("the node is a member")
+		}
+		p.maxNodes.Store(4)
+		if r.must(p.Members.advance()); !listed() {
+			t.Error("the node is no member after the remedy")
+		}
+	})
+}
+
+func TestNewcomerOfARecoveredClusterDismissesNobody(t *testing.T) {
+	inRig(t, func(r *rig) {
+		var newcomer peers.Introduction
+		newcomer.Since, newcomer.Recovery = 2000, custody.Recovery{Node: 2, Epoch: 1000, Index: 1000}
+		r.must(r.third.membership.dismissed(map[protocol.NodeID]peers.Introduction{r.blank.id: newcomer}))
 	})
 }

@@ -77,8 +77,8 @@ func (r *Recoverer) storePledge(p custody.Pledge) error {
 // comeBack pledges this node to the recovery that has given it up. It returns an error if this directory can never
 // return. After any other fault the node stays out of its old cluster, and the next call tries again.
 func (r *Recoverer) comeBack(p custody.Pledge) error {
-	r.pledging.Lock()
-	defer r.pledging.Unlock()
+	r.pledging <- struct{}{}
+	defer func() { <-r.pledging }()
 	if own := r.dir.Own(); p.Epoch <= max(own.Pledged.Epoch, own.Recovery.Epoch) {
 		return nil
 	}

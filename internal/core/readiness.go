@@ -120,7 +120,7 @@ func (r *Reports) own() peers.Readiness {
 
 	others.Publish(&own, r.times.Load().Heartbeat/2)
 	if status.Role == protocol.RolePrimary {
-		own.Detour = r.table().Detour()
+		own.Detour, own.Postponed = r.table().Detour(), status.Postponed
 	}
 	if ago := now.Sub(status.Resigned); ago < succession.Window {
 		own.Resigned = []time.Duration{ago}

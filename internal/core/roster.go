@@ -96,6 +96,7 @@ func (r *Roster) hear(others map[protocol.NodeID]peers.Introduction) (own Identi
 		case !other.Side().Supersedes(own.Side()):
 		case offered.Lost.Epoch > own.Recovery.Epoch, own.Pledged.Epoch != 0 && offered.Identity == own.ID:
 			r.heard[r.local] = offered
+		case other.Since > 0 && len(other.Seats) == 0: // it has just joined, and does not know yet who may return
 		default: // whatever its revisions are, and even if it has never known this node
 			r.heard[r.local] = directory.Seat{Revision: max(r.heard[r.local].Revision, own.Since+1)}
 		}

@@ -246,8 +246,13 @@ func (k *Timekeeper) spread() {
 		v, own := k.cluster.View(k.driver), k.times.Load()
 		committed, revision := k.cluster.State().Timing()
 		leader, _ := k.raft.Leader()
+		var members uint64
+		for _, c := range k.cluster.State().MemberChanges() {
+			members = max(members, c.Revision)
+		}
 		rollout.Begin(v, plan.Timings{Own: own.basisAt(committed, revision), Revision: revision,
 			HasLeader: leader != protocol.NoNode,
+			Members:   members,
 			Same:      k.uses(own),
 			Shorter:   committed.CheckTimeout < own.settings.CheckTimeout,
 			Automatic: committed.Automatic, Gentle: committed.Gentle, Danger: k.choice.Load().Danger,
@@ -264,9 +269,12 @@ func (k *Timekeeper) spread() {
 		k.raft.Endure(latest)
 		wait = pace.Next(k.local, pace.Poll)
 		for step, due := rollout.Next(); due; step, due = rollout.Next() {
-			if !k.life.Delayed(fmt.Sprintf("the timing of node %s", step.Node), k.take(step, own, revision)) {
+			switch err := k.take(step, own, revision); {
+			case !k.life.Delayed(fmt.Sprintf("the timing of node %s", step.Node), err):
 				rollout.Done(step)
-			} else if step.Do != plan.CommitReset {
+			case errors.Is(err, ops.ErrPostponed):
+				rollout.Postponed()
+			case step.Do != plan.CommitReset:
 				wait = pace.RetrySlow.First // most nodes that do not adopt a timing are down
 			}
 		}
@@ -281,10 +289,11 @@ func (k *Timekeeper) uses(own *times) bool {
 
 // take carries out a step that was planned with this node's timing and the revision of the committed one.
 func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) error {
-	endsEpoch := step.Do == plan.HandOver || step.Do == plan.Adopt && step.Node == k.local && !k.uses(own)
-	switch held := k.operations.running().Step(ops.Timing); {
-	case endsEpoch && held != nil && leased(k.guard, k.driver.Status().Epoch):
-		return held // without a lease, the timing may be the cure
+	handover := ops.Housekeeping{Kind: ops.Timing, For: "a change of the timing", Spares: ops.Transactions}
+	if committed, _ := k.cluster.State().Timing(); committed.Gentle {
+		handover.Kind, handover.Spares = ops.Handover, ops.Work
+	}
+	switch {
 	case step.Do == plan.CommitSettings:
 		first := own.timing()
 		first.Mark = k.cluster.Mark(cmp.Or(first.Reason, "the settings of the first primary"))
@@ -292,11 +301,10 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 	case step.Do == plan.CommitReset:
 		return k.commit(*own.reset, revision)
 	case step.Do == plan.HandOver:
-		return k.handovers.start(k.life, step.Node)
-	case endsEpoch:
-		return k.handovers.interrupt(k.life, "a change of the timing", func(ctx context.Context) error {
-			return k.adopt(ctx, revision)
-		})
+		handover.To = step.Node
+		return k.handovers.housekeep(k.life, handover)
+	case step.Node == k.local && !k.uses(own):
+		return k.handovers.interrupt(k.life, handover, func(ctx context.Context) error { return k.adopt(ctx, revision) })
 	case step.Node == k.local:
 		return k.adopt(k.life, revision)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -117,6 +118,9 @@ func (k *Timekeeper) Set(ctx context.Context, t fsm.Timing) error {
 	}
 	ctx, cancel := k.calls.Bounded(ctx)
 	defer cancel()
+	if err := k.operations.mayStart(ops.Timing); err != nil {
+		return err
+	}
 	change, _ := k.measureFor(ctx, t)
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return route.Abandoned(ctx, "set the timing", false)
@@ -150,6 +154,9 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	}
 	ctx, cancel := k.calls.Bounded(ctx)
 	defer cancel()
+	if err := k.operations.mayStart(ops.TimingReset); err != nil {
+		return nil, err
+	}
 	change, revision := k.measureFor(ctx, t)
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return nil, route.Abandoned(ctx, "reset the timing", false)

@@ -171,7 +171,9 @@ func (u *Upgrades) view(s *fsm.State, patience time.Duration) upgrade.View {
 		if v.Members = append(v.Members, id); id == v.Local {
 			continue
 		}
-		if c := others.Of(id); c.Silent && time.Since(c.Answered) >= patience {
+		c := others.Of(id)
+		emptied := c.Introduction.ID != "" && !c.Introduction.Joined // it answers, but learns of no order
+		if emptied || c.Silent && time.Since(c.Answered) >= patience {
 			v.Silent = append(v.Silent, id)
 		}
 		if r, known := others.Report(id); !known || r.Obstacle != "" && !r.CoolsDown {

@@ -21,6 +21,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -118,7 +119,7 @@ func (n *Node) buildRooms() *consensus.Transport {
 // buildAdvisers makes the owners that the driver asks, and those that they need. Connect gives them the driver.
 func (n *Node) buildAdvisers() {
 	cfg := n.cfg
-	n.operations = &operations{raft: n.Consensus, cluster: n.cluster, times: &n.times}
+	n.operations = &operations{raft: n.Consensus, cluster: n.cluster, peers: n.peers, times: &n.times}
 	n.exit = &exit{log: cfg.Logger, raft: n.Consensus, dir: n.dir}
 	n.Roster = &Roster{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, database: cfg.Database,
 		raft: n.Consensus, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers, health: n.Health,
@@ -158,7 +159,8 @@ func (n *Node) buildActors() {
 		calls: n.calls, peers: n.peers, ledger: n.ledger}
 	n.Recoverer = &Recoverer{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, database: cfg.Database,
 		raft: n.Consensus, driver: n.Driver, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers,
-		ledger: n.ledger, proposer: n.proposer, upgrades: n.Upgrades}
+		ledger: n.ledger, proposer: n.proposer, upgrades: n.Upgrades, operations: n.operations,
+		pledging: make(chan struct{}, 1)}
 	n.membership = &membership{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, database: cfg.Database,
 		fsm: n.FSM, raft: n.Consensus, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers, ledger: n.ledger,
 		times: &n.times, exit: n.exit, roster: n.Roster, timing: n.Timing, recoverer: n.Recoverer}
@@ -190,7 +192,7 @@ func (p *Parts) Connect() (*Node, error) {
 	if db, keeps := n.cfg.Database.(failover.LogKeeper); keeps { // last, because the database may ask at once
 		db.KeepLogFor(n.Replicas.needs)
 	}
-	if db, asks := n.cfg.Database.(ops.Engine); asks {
+	if db, asks := engine.As[ops.Engine](n.cfg.Database); asks {
 		db.UseOperations(n.operations.running)
 	}
 	return n, nil

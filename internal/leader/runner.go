@@ -184,7 +184,7 @@ func (r *Runner) run(c *call, token uint64) (interrupted bool, err error) {
 // PrepareHandover implements failover.Drainer. There is nothing to prepare.
 func (r *Runner) PrepareHandover(context.Context, failover.Handover) error { return nil }
 
-// ClientActivity implements ops.Observable. A job never ends by itself, so no handover waits for that.
+// ClientActivity implements engine.Observable. A job never ends by itself, so no handover waits for that.
 func (r *Runner) ClientActivity(context.Context, time.Duration) (ops.Activity, error) {
 	return ops.Activity{}, nil
 }

@@ -27,6 +27,7 @@ const handOverTries = 3
 type Rollout struct {
 	epoch   protocol.Epoch
 	adopted map[protocol.NodeID]uint64 // the revision that each node has adopted, by its answer in this epoch
+	members uint64                     // see Timings.Members
 	tries   int                        // to hand over
 
 	revision uint64       // of this round
@@ -40,6 +41,8 @@ type Timings struct {
 	Same      bool   // all its durations are those of this node
 	Shorter   bool   // its health check timeout is shorter
 	HasLeader bool
+	// Members is the revision of the last change of a member. A new directory lacks what its predecessor has adopted.
+	Members uint64
 
 	Automatic bool // the cluster has chosen it
 	Gentle    bool // and nobody has asked for that
@@ -67,8 +70,8 @@ type TimingStep struct {
 
 // Begin plans a round, whose steps Next returns.
 func (r *Rollout) Begin(v View, t Timings) {
-	if v.Epoch != r.epoch || r.adopted == nil { // a node that has just started is in epoch 0
-		r.epoch, r.adopted = v.Epoch, map[protocol.NodeID]uint64{}
+	if v.Epoch != r.epoch || t.Members != r.members || r.adopted == nil { // a node that has just started is in epoch 0
+		r.epoch, r.members, r.adopted = v.Epoch, t.Members, map[protocol.NodeID]uint64{}
 	}
 	if t.Revision != r.revision { // not with each epoch, because a handover that fails can begin one
 		r.tries = 0
@@ -92,7 +95,7 @@ func (r *Rollout) Begin(v View, t Timings) {
 		add(CommitSettings, v.Local)
 	case t.Same && t.Own.Revision != t.Revision:
 		add(Adopt, v.Local)
-	case t.Same, t.Gentle && (t.Shorter || !t.Danger || v.Rules.Paused && !t.Lapsed):
+	case t.Same, t.Gentle && (t.Shorter || !t.Danger):
 		add(Adopt, others...)
 		add(Adopt, without(v.Listed, v.Voters...)...) // they come last, because they cause no election
 	case t.Automatic && !t.Shorter && t.Danger:
@@ -137,6 +140,9 @@ func (r *Rollout) Next() (s TimingStep, due bool) {
 	}
 	return s, due
 }
+
+// Postponed ends a round whose handover waits for clients or for another operation. That is no failed try.
+func (r *Rollout) Postponed() { r.steps, r.tries = nil, max(r.tries-1, 0) }
 
 // Done notes that a step has succeeded.
 func (r *Rollout) Done(s TimingStep) {

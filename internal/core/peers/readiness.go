@@ -22,7 +22,8 @@ func (r Readiness) ForFindings(id protocol.NodeID) findings.Report {
 	return findings.Report{Node: id, At: r.At, Since: r.Since, Primary: r.Heartbeat.Role == protocol.RolePrimary,
 		CannotCommit: r.Database != nil && r.Database.CannotCommit, Resigned: len(r.Resigned) > 0,
 		Storage: r.Storage, Restart: r.Restart, Detour: r.Detour, Findings: findings.Received(r.Findings, id, r.Warnings...),
-		Behind: r.Behind, Peers: r.Peers, Closed: r.Closed, Narrow: r.Narrow, CheckTimeout: r.CheckTimeout,
+		Postponed: r.Postponed,
+		Behind:    r.Behind, Peers: r.Peers, Closed: r.Closed, Narrow: r.Narrow, CheckTimeout: r.CheckTimeout,
 		RoundTrips: r.RoundTrips, Links: r.Links}
 }
 
@@ -55,6 +56,8 @@ type Readiness struct {
 	Narrow []protocol.NodeID `json:"narrow,omitempty"`
 	// Detour is why this primary's commits are slow, if another node is nearer to a write quorum.
 	Detour string `json:"detour,omitempty"`
+	// Postponed is the handover of this primary that waits for a quiet moment.
+	Postponed string `json:"postponed,omitempty"`
 	// Ordered is the last switchover that an operator has asked of it as primary.
 	Ordered Switchover `json:"ordered,omitzero"`
 	// MoveStep is what a move waits for, if this node is primary.

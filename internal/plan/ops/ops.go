@@ -9,6 +9,7 @@ package ops
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -17,7 +18,7 @@ import (
 // Kind is a kind of operation.
 type Kind string
 
-// The operations that are stored, so that every node knows of them. They are the columns of the table.
+// The operations that are stored or reported, so that every node knows of them. They are the columns of the table.
 const (
 	Members  Kind = "members" // a node is added, replaced or removed
 	Vote     Kind = "vote"    // the rest of an addition: the node is a member, and catches up for its vote
@@ -27,6 +28,7 @@ const (
 	Timing   Kind = "timing"   // the nodes adopt a committed timing
 	Recovery Kind = "recovery"
 	Pause    Kind = "pause"
+	Recopy   Kind = "recopy" // a replica gets a whole copy of the data, and begins again if the primary changes
 )
 
 // The operations that store nothing. The driver lets one handover run at a time, and the primary's engine lets one
@@ -37,7 +39,6 @@ const (
 	TimingReset   Kind = "timing reset"
 	NodeRestart   Kind = "node restart" // nobody asks for it, so the answer is the restart risk in the status
 	ServerRestart Kind = "server restart"
-	Recopy        Kind = "recopy"
 )
 
 // answer is what an operation does while another one runs.
@@ -51,33 +52,36 @@ const (
 	override                   // it runs, and may replace or end the other one
 )
 
-var columns = [...]Kind{Members, Vote, Move, Upgrade, Switched, Timing, Recovery, Pause}
+var columns = [...]Kind{Members, Vote, Move, Upgrade, Switched, Timing, Recovery, Pause, Recopy}
 
 // table has a row for each operation that wants to run.
 //
 // A recovery, a pause and a reset of the timing are ways out of an outage, so nothing holds them up. An upgrade that
 // cannot be canceled holds up no repair either.
 var table = map[Kind][len(columns)]answer{
-	Members:       {allow, allow, override, refuse, allow, allow, refuse, allow},
-	Vote:          {allow, allow, allow, wait, allow, allow, wait, allow},
-	Move:          {finish, override, override, refuse, refuse, allow, refuse, allow},
-	Upgrade:       {finish, finish, finish, finish, finish, allow, refuse, allow},
-	Switched:      {allow, allow, allow, allow, allow, allow, wait, allow},
-	Timing:        {allow, allow, allow, wait, allow, override, allow, allow},
-	Recovery:      {override, override, override, override, override, allow, override, allow},
-	Pause:         {allow, allow, allow, allow, allow, allow, allow, override},
-	Switchover:    {allow, allow, allow, refuse, allow, allow, refuse, allow},
-	Handover:      {allow, allow, allow, wait, wait, allow, wait, wait},
-	TimingReset:   {allow, allow, allow, override, allow, override, allow, allow},
-	NodeRestart:   {allow, allow, refuse, refuse, refuse, allow, refuse, allow},
-	ServerRestart: {allow, allow, allow, refuse, allow, allow, allow, allow},
-	Recopy:        {allow, allow, allow, refuse, allow, allow, refuse, allow},
+	Members:       {allow, allow, override, refuse, allow, allow, refuse, allow, allow},
+	Vote:          {allow, allow, allow, wait, allow, allow, wait, allow, allow},
+	Move:          {finish, override, override, refuse, refuse, allow, refuse, allow, allow},
+	Upgrade:       {finish, finish, finish, finish, finish, allow, refuse, allow, finish},
+	Switched:      {allow, allow, allow, allow, allow, allow, wait, allow, allow},
+	Timing:        {allow, allow, allow, wait, allow, override, allow, allow, wait},
+	Recovery:      {override, override, override, override, override, allow, override, allow, allow},
+	Pause:         {allow, allow, allow, allow, allow, allow, allow, override, allow},
+	Switchover:    {allow, allow, allow, refuse, allow, allow, refuse, allow, allow},
+	Handover:      {allow, allow, allow, wait, wait, allow, wait, wait, wait},
+	TimingReset:   {allow, allow, allow, override, allow, override, allow, allow, allow},
+	NodeRestart:   {allow, allow, refuse, refuse, refuse, allow, refuse, allow, allow},
+	ServerRestart: {allow, allow, allow, refuse, allow, allow, allow, allow, allow},
+	Recopy:        {allow, allow, allow, refuse, allow, allow, refuse, allow, allow},
 }
+
+// Kinds returns all kinds.
+func Kinds() []Kind { return slices.Sorted(maps.Keys(table)) }
 
 // Operation is one that runs.
 type Operation struct {
 	Kind Kind
-	Node protocol.NodeID // of Members and Vote
+	Node protocol.NodeID // of Members, Vote and Recopy
 }
 
 // String says what runs.
@@ -87,6 +91,8 @@ func (o Operation) String() string {
 		return fmt.Sprintf("node %s is being added, replaced or removed", o.Node)
 	case Vote:
 		return fmt.Sprintf("node %s has no vote yet", o.Node)
+	case Recopy:
+		return fmt.Sprintf("node %s copies the database", o.Node)
 	case Move:
 		return "the cluster moves to other nodes"
 	case Upgrade, Switched:

@@ -46,11 +46,12 @@ func TestAnswersNameWhatIsInTheWay(t *testing.T) {
 	}
 }
 
-// Their owners rely on this, and do not ask.
+// Their owners rely on this, and do not ask before their steps.
 func TestNothingHoldsUpAWayOut(t *testing.T) {
 	for _, k := range columns {
 		r := Running{{Kind: k}}
-		if err := errors.Join(r.Step(Recovery), r.Step(Pause), r.Step(TimingReset), r.Start(Timing)); err != nil {
+		if err := errors.Join(r.Step(Recovery), r.Step(Pause), r.Step(TimingReset), r.Start(Timing),
+			r.Start(Recovery), r.Start(Pause), r.Start(TimingReset)); err != nil {
 			t.Error(err)
 		}
 	}

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -29,8 +28,6 @@ type Housekeeping struct {
 	For    string // for operators, such as "a change of the timing"
 	Spares Spares
 	To     protocol.NodeID // NoNode: the best successor
-	// InPlace ends the epoch without a successor, if it is not nil.
-	InPlace func(context.Context) error
 }
 
 // Activity is what the clients of a primary do. The zero value is a database without sessions.
@@ -38,11 +35,6 @@ type Activity struct {
 	Open   int           // statements, transactions and backups that have not ended
 	Oldest time.Duration // the age of the oldest of them
 	Recent int           // idle sessions that have worked within the time that the caller has asked about
-}
-
-// Observable is a database that can tell what its clients do, without disturbing them.
-type Observable interface {
-	ClientActivity(ctx context.Context, within time.Duration) (Activity, error)
 }
 
 // Add counts a session that has been busy or idle for some time.

@@ -148,7 +148,7 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 			warnings.Addf(c.code, c.warning, strings.Join(slices.Concat(rows...), ", "))
 		}
 	}
-	outgrown, err := r.outgrown(ctx, now.DataNodes(r.Server.Node))
+	outgrown, err := r.Outgrown(ctx, now.DataNodes(r.Server.Node))
 	if warnings = append(warnings, outgrown...); err != nil {
 		return warnings, err
 	}
@@ -179,8 +179,8 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 	return warnings, nil
 }
 
-// outgrown warns of the settings that are too low for a number of nodes with data, as after nodes were added.
-func (r *Reviewer) outgrown(ctx context.Context, nodes int) (warnings codes.List, _ error) {
+// Outgrown warns of the settings that are too low for a number of nodes with data, as after nodes were added.
+func (r *Reviewer) Outgrown(ctx context.Context, nodes int) (warnings codes.List, _ error) {
 	least := conf.LeastFor(nodes)
 	rows, err := r.Chores.Query(ctx, pace.Patience, "SELECT name, current_setting(name) FROM unnest('{"+
 		strings.Join(slices.Sorted(maps.Keys(least)), ",")+"}'::text[]) name")

@@ -1,0 +1,32 @@
+// Package engine has the questions that a node asks its database before a disruptive operation.
+package engine
+
+import (
+	"context"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+)
+
+// Observable is a database that can tell what its clients do, without disturbing them.
+type Observable interface {
+	ClientActivity(ctx context.Context, within time.Duration) (ops.Activity, error)
+}
+
+// Limited is a database whose settings limit the number of nodes.
+type Limited interface {
+	// LimitFor returns why the settings are too low for so many nodes with data, with the remedy, or "".
+	LimitFor(ctx context.Context, nodes int) (string, error)
+}
+
+// Delegating is a database in which one part answers these questions, and implements ops.Engine.
+type Delegating interface{ Operations() ops.Engine }
+
+// As returns a database, or the part to which it delegates, as a T.
+func As[T any](db any) (T, bool) {
+	if whole, delegates := db.(Delegating); delegates {
+		db = whole.Operations()
+	}
+	part, is := db.(T)
+	return part, is
+}

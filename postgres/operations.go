@@ -1,0 +1,49 @@
+package postgres
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
+	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+)
+
+// operations is the engine's part in the admission of disruptive operations.
+type operations struct {
+	state    *role.State
+	limits   *health.Reviewer
+	sessions *primary.Handover
+}
+
+var (
+	_ engine.Delegating = (*DB)(nil)
+	_ engine.Limited    = operations{}
+	_ engine.Observable = operations{}
+)
+
+// Operations returns the part that takes the node's questions about disruptive operations. Only the node calls it.
+func (db *DB) Operations() ops.Engine { return db.operations }
+
+// UseOperations tells the engine what a restart or a new copy could disturb.
+func (o operations) UseOperations(running func() ops.Running) {
+	o.state.Update(func(cur *role.Standing) { cur.Operations = running })
+}
+
+// LimitFor returns which settings are too low for so many nodes with data, or "".
+func (o operations) LimitFor(ctx context.Context, nodes int) (string, error) {
+	low, err := o.limits.Outgrown(ctx, nodes)
+	var texts []string
+	for _, f := range low {
+		texts = append(texts, f.Text)
+	}
+	return strings.Join(texts, "; "), err
+}
+
+// ClientActivity tells whether a handover would disturb clients.
+func (o operations) ClientActivity(ctx context.Context, within time.Duration) (ops.Activity, error) {
+	return o.sessions.Activity(ctx, within)
+}
