@@ -27,8 +27,6 @@ const (
 	write = "UPDATE bench SET n = n + 1 WHERE id = #"
 
 	connectTimeout = time.Minute
-	// notRun is the SQLSTATE with which a node ends a session between two statements.
-	notRun = "57P01"
 )
 
 // connect waits for a server.
@@ -53,29 +51,11 @@ func run(ctx context.Context, conn *pgconn.PgConn, statements string, key int) e
 
 // once runs statements in a new session.
 func once(ctx context.Context, connString, statements string) error {
-	return inOrder(ctx, connString, strings.Split(statements, "; "), func(int) {})
-}
-
-// inOrder runs statements in a new session, and calls done after each. It goes on in another session after a planned
-// handover, such as that with which a busy cluster lengthens its timeout.
-func inOrder(ctx context.Context, connString string, statements []string, done func(index int)) error {
-	for next := 0; next < len(statements); {
-		conn, err := connect(ctx, connString)
-		if err != nil {
-			return err
-		}
-		for next < len(statements) && err == nil {
-			if err = run(ctx, conn, statements[next], 0); err == nil {
-				done(next)
-				next++
-			}
-		}
-		_ = conn.Close(ctx) // every statement has had its answer
-		if refusal := (*pgconn.PgError)(nil); err != nil && (!errors.As(err, &refusal) || refusal.Code != notRun) {
-			return err
-		}
+	conn, err := connect(ctx, connString)
+	if err != nil {
+		return err
 	}
-	return nil
+	return errors.Join(run(ctx, conn, statements, 0), conn.Close(ctx))
 }
 
 // rate returns how often the clients complete statements in a second. No two use the same row.

@@ -48,19 +48,22 @@ func (c *cluster) growth(ctx context.Context, out io.Writer) error {
 
 // update rewrites some megabytes of rows, and returns the disk use of a node towards the end.
 func (c *cluster) update(ctx context.Context, megabytes int) (diskMB float64, err error) {
-	const perMB = 1_000_000 / (batchRows * rowBytes)
-	batches := make([]string, megabytes*perMB)
-	for i := range batches {
-		id := i * batchRows % rows
-		batches[i] = fmt.Sprintf("UPDATE bench SET n = n + 1 WHERE id >= %d AND id < %d", id, id+batchRows)
+	conn, err := connect(ctx, c.hosts())
+	if err != nil {
+		return 0, err
 	}
+	defer conn.Conn().Close()
+	const perMB = 1_000_000 / (batchRows * rowBytes)
 	var samples []float64
-	if err := inOrder(ctx, c.hosts(), batches, func(i int) {
+	for i := range megabytes * perMB {
+		id := i * batchRows % rows
+		batch := fmt.Sprint("UPDATE bench SET n = n + 1 WHERE id >= # AND id < ", id+batchRows)
+		if err := run(ctx, conn, batch, id); err != nil {
+			return 0, err
+		}
 		if i%perMB == 0 && megabytes-i/perMB <= windowMB {
 			samples = append(samples, c.diskMB())
 		}
-	}); err != nil {
-		return 0, err
 	}
 	return turns.Median(samples), nil
 }
