@@ -260,6 +260,11 @@ sim-operator: ## simulate the mistakes of an operator with 10,000 seeds (SEEDS=n
 	$(GO) test $(REPLAY) -count=1 -timeout 3h -v -run '^TestOperator' ./internal/lab/sim $(TESTFLAGS) \
 		-sim.operators=$(SEEDS)
 
+.PHONY: sim-pairs
+sim-pairs: ## simulate every pair of operations with 20 seeds (ROUNDS=n); takes about ten minutes
+	$(GO) test $(REPLAY) -count=1 -timeout 3h -run '^TestPairs' ./internal/lab/sim $(TESTFLAGS) \
+		-sim.pairs=$(or $(ROUNDS),20)
+
 # A replayed test uses one processor, so two processes share the seeds. Rarer collections save a tenth of the time.
 .PHONY: sim-liveness
 sim-liveness: FIRST = 1

@@ -56,7 +56,7 @@ func withClusterFor(t *testing.T, head Script, o Options, f func(t *testing.T, s
 				t.Log(repeatTest(t))
 			}
 		}()
-		for _, m := range s.machines {
+		for _, m := range s.machines[:len(s.machines)-o.unstarted] {
 			s.tasks.Go(func() { s.begin(m) })
 		}
 		s.tasks.Go(func() { s.look(done) })

@@ -44,6 +44,7 @@ type database struct {
 	log       wal
 	flushed   int
 	fence     protocol.Epoch
+	sealed    protocol.Epoch // in which an upgrade has stopped this primary; 0: none has
 	following failover.Demotion
 	promotion *failover.Promotion // nil: replica
 	begun     int                 // LSN of the first record of the own epoch
@@ -168,6 +169,9 @@ func (db *database) Position(context.Context) (protocol.Position, error) {
 	}
 	db.mu.Lock()
 	defer db.mu.Unlock()
+	if db.sealed != 0 && db.fence > db.sealed {
+		return protocol.Position{}, failover.ErrStarting
+	}
 	return db.log.position(db.flushed), nil
 }
 
@@ -222,7 +226,7 @@ func (db *database) Promote(ctx context.Context, p failover.Promotion) error {
 		return context.Cause(ctx)
 	case db.bad != nil:
 		return db.bad
-	case p.Epoch < db.fence || db.unfenced:
+	case p.Epoch < db.fence || db.unfenced || db.sealed != 0:
 		return errFenced
 	}
 	if fork := p.Lineage[:len(p.Lineage)-1]; !slices.Equal(fork, db.log.lineage) {
@@ -349,7 +353,7 @@ func (db *database) pull() {
 
 // follows reports whether this replica may accept the stream of d. The caller holds mu.
 func (db *database) follows(d failover.Demotion) bool {
-	return db.promotion == nil && d.Primary != protocol.NoNode &&
+	return db.promotion == nil && db.sealed == 0 && d.Primary != protocol.NoNode &&
 		(!db.unfenced && d.Epoch >= db.fence || db.p.c.broken.fenceIgnored) &&
 		d.Primary == db.following.Primary && d.Epoch == db.following.Epoch
 }
@@ -388,6 +392,9 @@ func (db *database) pullOnce(d failover.Demotion) error {
 	if !db.follows(d) || db.cuts != cuts || db.log.end() != w.have || len(news) == 0 {
 		return nil
 	}
+	if w.have == 0 { // a copy has the version of its source
+		db.p.m.version.Store(db.p.c.machine(d.Primary).version.Load())
+	}
 	db.p.c.ledger.received(db.p, d.Epoch)
 	for _, r := range news {
 		db.log.take(r)
@@ -410,6 +417,10 @@ func (db *database) serve(w want) ([]record, error) {
 	if db.promotion == nil || db.promotion.Epoch != w.epoch {
 		db.mu.Unlock()
 		return nil, errNotPrimary
+	}
+	if w.have > 0 && db.p.c.machine(w.node).version.Load() != db.p.m.version.Load() {
+		db.mu.Unlock()
+		return nil, errOtherVersion
 	}
 	if !db.log.has(w.have, w.sum) {
 		db.p.c.ledger.violated("history", "the log of node %d, %d records, is not a prefix of that of its primary %d "+

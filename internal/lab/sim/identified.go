@@ -18,10 +18,15 @@ var (
 func (db identified) Contents() failover.Contents {
 	db.mu.Lock()
 	defer db.mu.Unlock()
+	return failover.Contents{ID: db.identity(db.p.m.version.Load())}
+}
+
+// identity returns that of the log in a major version. The caller holds mu.
+func (db identified) identity(version int64) string {
 	if db.log.end() == 0 {
-		return failover.Contents{}
+		return ""
 	}
-	return failover.Contents{ID: strconv.FormatUint(db.log.sum(1), 16)}
+	return strconv.FormatUint(db.log.sum(1)+uint64(version), 16)
 }
 
 func (db identified) Discard(context.Context) error {

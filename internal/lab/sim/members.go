@@ -129,6 +129,7 @@ func (c *cluster) copyDisk(id protocol.NodeID) contents {
 
 // wipe empties the disk of a node that is down.
 func (c *cluster) wipe(id protocol.NodeID) (before contents) {
+	c.machine(id).converted.Store(0)
 	return c.swap(id, contents{logs: logstore.NewMemory(), floor: memfs.New(), identity: core.NewIdentity()})
 }
 
