@@ -9,7 +9,7 @@ import (
 const maxRootEntries = 65
 
 func TestRootStaysSmall(t *testing.T) {
-	entries := map[string]bool{".git": true, "bin": true, "dist": true} // a checkout has these too
+	entries := map[string]bool{".git": true, ".cargo": true, "bin": true, "dist": true} // files leaves these out
 	for _, file := range files(t) {
 		top, _, _ := strings.Cut(file, "/")
 		entries[top] = true
