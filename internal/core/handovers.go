@@ -98,14 +98,14 @@ func (h *Handovers) obey(ctx context.Context, to protocol.NodeID) error {
 	if s.Role != protocol.RolePrimary {
 		return h.start(ctx, to)
 	}
-	h.ordered.Store(peers.Switchover{s.Epoch, to})
+	h.ordered.Store(peers.Switchover{Epoch: s.Epoch, To: to})
 	err := h.start(ctx, to)
 	switch {
 	case err == nil:
 	case h.driver.Status().Role == protocol.RolePrimary:
 		h.ordered.Store(before) // that of a switchover that is under way, if this one was refused for it
 	case to == protocol.NoNode: // an election has chosen the successor, or will
-		h.ordered.Store(peers.Switchover{s.Epoch, h.local})
+		h.ordered.Store(peers.Switchover{Epoch: s.Epoch, To: h.local})
 	}
 	return err
 }
