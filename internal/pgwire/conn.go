@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/rawio"
 )
 
 const (
@@ -54,6 +56,8 @@ type Conn struct {
 	conn   net.Conn
 	in     *bufio.Reader
 	broken bool
+
+	prepared []string // the statements of QueryPrepared, whose names are their indexes
 }
 
 // Connect opens a connection to the server whose socket is in dir. settings has names and values
@@ -68,6 +72,7 @@ func Connect(ctx context.Context, dir string, port int, user, database string, s
 
 // Start is Connect for an open connection, which it closes after an error.
 func Start(ctx context.Context, conn net.Conn, user, database string, settings ...string) (_ *Conn, err error) {
+	conn = rawio.Wrap(conn)
 	c := &Conn{conn: conn, in: bufio.NewReader(conn)}
 	defer c.until(ctx)()
 	body := binary.BigEndian.AppendUint32(nil, protocolVersion)
@@ -132,9 +137,6 @@ func (c *Conn) exchange(ctx context.Context, messages []byte) ([][]string, error
 }
 
 func (c *Conn) send(message []byte) error {
-	if local, is := c.conn.(*net.UnixConn); is {
-		return send(local, message)
-	}
 	_, err := c.conn.Write(message)
 	return err
 }

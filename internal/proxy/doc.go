@@ -27,7 +27,6 @@
 //	liveness.go           ends dead connections to servers
 //	requests.go           passes the client's messages on, or holds them
 //	answers.go, link.go   pass the server's messages on, and ask the proxy's own questions
-//	socket_linux.go       reads and writes with less work for the scheduler
 //	flow.go               knows what is in flight, without I/O
 //	drift.go, sqltext.go  know whether prepared statements would mean the same if they were parsed now, without I/O
 //	chores.go             decides when a session gets a probe, a snapshot or a move

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/rawio"
 )
 
 const (
@@ -77,7 +79,7 @@ func (c liveness) dial(ctx context.Context, network, address string) (net.Conn, 
 		return nil, err
 	}
 	setUserTimeout(conn, c.userTimeout)
-	return quicken(conn), nil
+	return rawio.Wrap(conn), nil
 }
 
 // spareBusyServers lifts the user timeout of a link while its server is alive and does not read, until ctx ends. Linux

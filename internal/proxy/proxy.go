@@ -15,6 +15,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
+	"github.com/aiondb/aiondb-ha/internal/rawio"
 )
 
 // The defaults of Config.
@@ -178,7 +179,7 @@ func (p *Proxy) accept(ctx context.Context, l net.Listener) {
 		}
 		clients.Go(func() {
 			defer p.connections.Add(-1)
-			s := newSession(p, quicken(conn))
+			s := newSession(p, rawio.Wrap(conn))
 			if p.reads != nil && p == p.reads.front {
 				s.reader = new(demand)
 			}

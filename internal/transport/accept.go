@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/rawio"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -62,7 +63,7 @@ func (m *Mux) acceptLoop(l *net.TCPListener) {
 			continue
 		}
 		pause = pace.RetryUrgent.First
-		raw := &muteConn{quietConn: quiet(tcp)}
+		raw := &muteConn{Conn: rawio.Wrap(tcp), tcp: tcp}
 		v, out := m.gate.call(raw, sourceOf(raw.RemoteAddr()), time.Now())
 		if out != nil {
 			_ = out.conn.Close() // its handshake fails and logs the reason
@@ -132,13 +133,13 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 	if err := conn.Handshake(); err != nil {
 		switch {
 		case errors.Is(err, errOnlyKnock):
-			_, _ = raw.TCPConn.Write(noRenegotiation)
+			_, _ = raw.Conn.Write(noRenegotiation)
 			hangUp()
 			return
 		case errors.Is(err, errOtherSecret):
-			_, _ = raw.TCPConn.Write(accessDenied)
+			_, _ = raw.Conn.Write(accessDenied)
 		case errors.Is(err, errOtherNode), errors.Is(err, errOtherCluster):
-			_, _ = raw.TCPConn.Write(unrecognizedName)
+			_, _ = raw.Conn.Write(unrecognizedName)
 		case errors.Is(err, ErrWrongSecret), errors.Is(err, ErrCertificate):
 			m.letRead(raw)
 		}
@@ -184,7 +185,7 @@ func (m *Mux) handshake(raw *muteConn, v *visitor) {
 // socket with unread data resets the connection, and the peer would not see our
 // alert. Use it only for a peer that has sent a certificate.
 func (m *Mux) letRead(raw *muteConn) {
-	_ = raw.CloseWrite()
+	_ = raw.tcp.CloseWrite()
 	_ = raw.SetReadDeadline(time.Now().Add(pace.PatienceBrief))
 	_, _ = io.CopyN(io.Discard, raw, lingerBytes)
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/rawio"
 )
 
 const (
@@ -31,6 +32,7 @@ const (
 // memberlist encrypts, and streams over TLS.
 type gossipTransport struct {
 	mux     *Mux
+	udp     net.PacketConn
 	streams net.Listener
 	packets chan *memberlist.Packet
 	conns   chan net.Conn
@@ -45,6 +47,7 @@ var _ memberlist.NodeAwareTransport = (*gossipTransport)(nil)
 func newGossipTransport(m *Mux) *gossipTransport {
 	t := &gossipTransport{
 		mux:     m,
+		udp:     rawio.WrapPackets(m.udp),
 		streams: m.Stream(ALPNGossip),
 		packets: make(chan *memberlist.Packet, packetQueue),
 		conns:   make(chan net.Conn),
@@ -99,7 +102,7 @@ func (t *gossipTransport) WriteToAddress(b []byte, addr memberlist.Address) (tim
 	if err != nil {
 		return time.Time{}, err
 	}
-	_, err = t.mux.udp.WriteTo(b, to)
+	_, err = t.udp.WriteTo(b, to)
 	return time.Now(), err
 }
 
@@ -144,7 +147,7 @@ func (t *gossipTransport) Shutdown() error {
 func (t *gossipTransport) readPackets() {
 	buf, scratch := make([]byte, maxPacket), make([]byte, maxPacket)
 	for {
-		n, from, err := t.mux.udp.ReadFrom(buf)
+		n, from, err := t.udp.ReadFrom(buf)
 		at := time.Now()
 		if t.closed.Load() || t.mux.ctx.Err() != nil {
 			return

@@ -8,9 +8,11 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -133,7 +135,8 @@ const maxBeforeKnock = 8 << 10
 // knocked, so that TLS errors do not reach unknown clients. It also reads only a
 // limited amount before that.
 type muteConn struct {
-	quietConn
+	net.Conn
+	tcp  *net.TCPConn
 	open atomic.Bool
 	read int // bytes before the knock
 }
@@ -141,12 +144,12 @@ type muteConn struct {
 // Read reads at most maxBeforeKnock bytes before the knock.
 func (c *muteConn) Read(p []byte) (int, error) {
 	if c.open.Load() {
-		return c.quietConn.Read(p)
+		return c.Conn.Read(p)
 	}
 	if c.read >= maxBeforeKnock {
 		return 0, errStranger
 	}
-	n, err := c.quietConn.Read(p[:min(len(p), maxBeforeKnock-c.read)])
+	n, err := c.Conn.Read(p[:min(len(p), maxBeforeKnock-c.read)])
 	c.read += n
 	return n, err
 }
@@ -156,8 +159,11 @@ func (c *muteConn) Write(p []byte) (int, error) {
 	if !c.open.Load() {
 		return len(p), nil
 	}
-	return c.quietConn.Write(p)
+	return c.Conn.Write(p)
 }
+
+// SyscallConn implements syscall.Conn; see onSocket.
+func (c *muteConn) SyscallConn() (syscall.RawConn, error) { return c.tcp.SyscallConn() }
 
 // Fatal TLS alerts (RFC 8446, section 6), which are sent unencrypted.
 var (

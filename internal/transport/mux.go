@@ -22,6 +22,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/hosts"
 	"github.com/aiondb/aiondb-ha/internal/logonce"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/rawio"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -437,7 +438,7 @@ func (m *Mux) dialOnce(ctx context.Context, want protocol.NodeID, addr, endpoint
 	if err != nil {
 		return nil, m.dialError(err)
 	}
-	raw := quiet(tcp.(*net.TCPConn))
+	raw := rawio.Wrap(tcp)
 	knocks := proto == alpnKnock
 	if knocks {
 		proto = ALPNMessage

@@ -1,0 +1,6 @@
+//go:build !race
+
+package rawio
+
+func noteSend([]byte)    {}
+func noteReceive([]byte) {}
