@@ -28,6 +28,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/logonce"
 	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/priority"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -445,6 +446,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		Quick:          clock.Quick,
 		Settings:       p.settings,
 		Automatic:      p.automatic,
+		LowCPUPriority: priority.Ordinary(),
 		Priority:       n.config.Priority,
 		DrainTimeout:   n.config.DrainTimeout,
 		MaxFailoverLag: n.config.MaxFailoverLag,

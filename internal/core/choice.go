@@ -208,6 +208,9 @@ func (k *Timekeeper) founding(others map[protocol.NodeID]peers.Introduction, rou
 		}
 	}
 	need, known := m.Founding(rounds)
+	if k.cfg.LowCPUPriority {
+		need = need.WithLowCPUPriority()
+	}
 	timeout := need.From(plan.Shortest)
 	return cmp.Or(begun, &directory.AdoptedTiming{Timing: k.chosen(timeout, need.Reason(timeout))}), known || begun != nil
 }

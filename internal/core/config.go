@@ -20,7 +20,7 @@ import (
 )
 
 // Config holds what a node needs. All fields are required, except Quick, Derive, DiskUse, Fitness, KeepState,
-// Locate, Meter, Automatic, DrainTimeout and MaxFailoverLag.
+// Locate, Meter, Automatic, LowCPUPriority, DrainTimeout and MaxFailoverLag.
 // The caller has validated the settings. It closes what it passes here after the node; the
 // node closes only Wire.
 type Config struct {
@@ -70,6 +70,8 @@ type Config struct {
 	Settings Settings
 	// Automatic means that nobody has set them. A cluster that this node begins then chooses its timeout.
 	Automatic bool
+	// LowCPUPriority means that this node competes with the processes of its server; see plan.Need.WithLowCPUPriority.
+	LowCPUPriority bool
 	// Derive returns what follows from settings. nil: TimingFor.
 	Derive func(Settings) Timing
 	// Priority is how much this node should be primary, compared with the others.

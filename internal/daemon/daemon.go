@@ -125,10 +125,11 @@ func (p Process) Serve(ctx context.Context, s settings.Settings, flags *settings
 			srv.node.Status()
 		}
 	})
+	defer srv.economize(ctx)()
 	var failure error
 	for running := true; running; {
 		select {
-		case <-time.After(2 * pace.PollSlow):
+		case <-time.After(pace.Next(srv.node.ID(), 2*pace.PollSlow)):
 			srv.node.SetUpdateWarning(p.Program.updateWarning(p.Version))
 		case <-reload:
 			srv.reload(flags, p.Environ, fixed)

@@ -86,6 +86,10 @@ func TestFoundersWaitOnlyForLongRoundTrips(t *testing.T) {
 		t.Error("a pair that is not measured counts as near")
 	}
 	far := onALine(0, 1, 240).with(Strain{Disk: time.Second}, 1, 2, 3)
+	if near, far := (Need{}).WithLowCPUPriority(), far.Trips().WithLowCPUPriority(); near.From(Shortest) != 3*Shortest ||
+		far.Cause != ByRoundTrip {
+		t.Errorf("without a raised priority, near nodes need %+v, and far ones %+v", near, far)
+	}
 	if _, known := far.Founding(1); known {
 		t.Error("the first answer is believed")
 	}

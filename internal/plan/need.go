@@ -41,6 +41,7 @@ const (
 	ByDelays    Cause = "heartbeats are often %v late"
 	ByStalls    Cause = "all links keep stalling for %v"
 	ByLoad      Cause = "busy machines or links keep delaying heartbeats by %v"
+	ByPriority  Cause = "without a raised CPU priority, a burst of sessions can delay a node by %v"
 )
 
 // Need is the health check timeout that a measurement calls for. The zero value needs none.
@@ -51,6 +52,15 @@ type Need struct {
 }
 
 func tripNeed(trip time.Duration) Need { return Need{chosenTrips * trip, ByRoundTrip, trip} }
+
+// burstDelay is how long a node without a raised priority can wait for a core when 16 busy sessions a core begin.
+const burstDelay = 300 * time.Millisecond
+
+// WithLowCPUPriority returns the need of a new cluster of such nodes. Their first delay can cost the primary, long
+// before delays count as recurring. So they begin with a longer timeout, which a calm day lowers.
+func (n Need) WithLowCPUPriority() Need {
+	return n.or(Need{stallsPerTimeout * burstDelay, ByPriority, burstDelay})
+}
 
 func (n Need) or(other Need) Need {
 	if other.Timeout > n.Timeout {

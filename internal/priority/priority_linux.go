@@ -17,9 +17,19 @@ const nice = -15
 // raised means that the threads of this process have a priority that the programs it starts must not keep.
 var raised atomic.Bool
 
+// ordinary is the result of Ordinary.
+var ordinary atomic.Bool
+
+// Ordinary reports whether Raise was called, and this process still has no higher priority than others.
+func Ordinary() bool { return ordinary.Load() }
+
 // Raise gives this process its priority, unless the operator has chosen a nice value. It takes root, CAP_SYS_NICE or
 // RLIMIT_NICE. Programs inherit the priority, unless a thread of LockOrdinaryThread starts them.
 func Raise() error {
+	defer func() {
+		own, err := niceOf(os.Getpid())
+		ordinary.Store(err != nil || own >= 0)
+	}()
 	if own, err := niceOf(os.Getpid()); err != nil || own != 0 {
 		return err
 	}

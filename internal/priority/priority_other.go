@@ -12,3 +12,6 @@ func Raised() bool { return false }
 
 // LockOrdinaryThread binds the calling goroutine to its thread for good.
 func LockOrdinaryThread() { runtime.LockOSThread() }
+
+// Ordinary returns false.
+func Ordinary() bool { return false }
