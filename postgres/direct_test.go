@@ -277,3 +277,30 @@ func TestServicesOfTheUserAreKept(t *testing.T) {
 		t.Errorf("the file has:\n%s", contentOf(service.Path))
 	}
 }
+
+// Idle servers get fewer queries, and prepared ones.
+func TestIdleServersNoticeALockOnLogins(t *testing.T) {
+	c := directCluster(t, "")
+	conn := c.hold(1, "SELECT 1")
+	for _, second := range []string{"SELECT 2", "SELECT nonsense", "SELECT 1/0", "SELECT 1+1", "SELECT 1+1", "SELECT 2"} {
+		want, refusal := conn.Query(c.within(), "SELECT 1; "+second)
+		got, err := conn.QueryPrepared(c.within(), "SELECT 1", second)
+		if fmt.Sprint(got, err) != fmt.Sprint(want, refusal) {
+			t.Errorf("%s: got %v and %v, want %v and %v", second, got, err, want, refusal)
+		}
+	}
+	// A request that waits for its lock writes no WAL.
+	reader, locked := c.hold(1, "BEGIN; SELECT FROM pg_authid"), make(chan error, 1)
+	go func() {
+		_, err := conn.Query(t.Context(), "BEGIN; LOCK pg_authid; SELECT pg_switch_wal()")
+		locked <- err
+	}()
+	c.untilFault(1, "a lock on a system catalog")
+	check(t, reader.Close())
+	check(t, <-locked)
+	c.untilFault(2, "a lock on a system catalog")
+	check(t, conn.Close())
+	c.untilFault(1, "")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.untilFault(2, "")
+}

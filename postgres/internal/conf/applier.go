@@ -119,7 +119,7 @@ func (a *Applier) write(ctx context.Context, p *process.Postmaster) (*failover.S
 
 // askUnused returns the rows of that query. They are costly, and change only with the files or a reload.
 func (a *Applier) askUnused(ctx context.Context) ([][]string, error) {
-	loaded, err := a.Chores.Query(ctx, pace.Patience, "SELECT pg_conf_load_time()")
+	loaded, err := a.Chores.Poll(ctx, pace.Patience, "SELECT pg_conf_load_time()")
 	if err != nil {
 		return nil, err
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
@@ -88,12 +89,13 @@ func (l *Locator) walEnd(ctx context.Context, now role.Standing) (wal.End, error
 		if !p.Direct {
 			return l.Store.ReceivedEnd(p)
 		}
-		if end, _ := l.askEnd(ctx, p.Epoch, "SELECT pg_last_wal_receive_lsn()"); end.LSN != 0 { // else the files say it
+		end, _ := l.askEnd(ctx, p.Epoch, 2*pace.Poll, "SELECT pg_last_wal_receive_lsn()")
+		if end.LSN != 0 { // else the files say it
 			return end, nil
 		}
 		return l.Store.WAL.End()
 	}
-	end, err := l.askEnd(ctx, now.Primacy.Epoch, "SELECT pg_current_wal_flush_lsn()")
+	end, err := l.askEnd(ctx, now.Primacy.Epoch, pace.Poll, "SELECT pg_current_wal_flush_lsn()")
 	if err == nil {
 		return end, nil
 	} else if errors.Is(err, context.DeadlineExceeded) && l.Server.Ready() {
@@ -105,14 +107,15 @@ func (l *Locator) walEnd(ctx context.Context, now role.Standing) (wal.End, error
 }
 
 // askEnd returns the end of the WAL that the server has flushed in an epoch. It sends no query while the files have
-// nothing new, and the server answers those of the monitor.
-func (l *Locator) askEnd(ctx context.Context, epoch protocol.Epoch, query string) (wal.End, error) {
-	if l.Quick.AnsweredWithin(pace.Poll + session.QuickPatience) {
+// nothing new, and the server answers those of the monitor, which are up to sampled apart.
+func (l *Locator) askEnd(ctx context.Context, epoch protocol.Epoch, sampled time.Duration,
+	query string) (wal.End, error) {
+	if l.Quick.AnsweredWithin(sampled + session.QuickPatience) {
 		if end, same := l.Store.WAL.Unchanged(epoch); same {
 			return end, nil
 		}
 	}
-	rows, err := l.Quick.Query(ctx, session.QuickPatience, query)
+	rows, err := l.Quick.Poll(ctx, session.QuickPatience, query)
 	if err != nil {
 		return wal.End{}, err
 	}

@@ -91,3 +91,26 @@ func ReadableByAll(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.Mode()&0o004 != 0
 }
+
+// OpenPolled opens a regular file that the node reads several times a second. It saves the four system calls with which
+// os.Open tries to add a file to Go's poller.
+func OpenPolled(path string) (*os.File, error) {
+	return os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+}
+
+// ReadPolled returns the first 8 kB of such a file, or "" after an error. It makes three system calls, and os.ReadFile
+// ten.
+func ReadPolled(path string) string {
+	var buf [8 << 10]byte
+	for {
+		n := 0
+		fd, err := syscall.Open(path, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
+		if err == nil {
+			n, err = syscall.Read(fd, buf[:])
+			_ = syscall.Close(fd)
+		}
+		if !errors.Is(err, syscall.EINTR) {
+			return string(buf[:max(n, 0)])
+		}
+	}
+}

@@ -83,6 +83,9 @@ type Monitor struct {
 	flush     flushWatch
 	advance   advanceWatch
 	replay    ReplayWatch
+	// unlocked is where the replay stood when logins last needed no wait, or 0. On a replica, only WAL brings such locks.
+	unlocked protocol.LSN
+	locked   bool // the last TryLoginLocks has failed
 
 	pings   int                              // owned by Ping
 	full    role.Shared[string]              // a directory of the server whose disk is full
@@ -221,6 +224,8 @@ func (m *Monitor) Sample(ctx context.Context) {
 	var flows bool
 	var fed time.Time
 	var err error
+	// After an answer, the next sample asks less. The fault is timed from that answer, so it comes no later.
+	rests := time.Since(m.answered) < pace.Poll*3/2
 	if now.Primacy != nil {
 		flows, err = m.sampleCommits(ctx, now.Primacy.Quorum, &v)
 		v.walHangs, v.distance = m.flush.hangs(), m.Server.Distances.To(now.Primacy.Quorum.Nodes...)
@@ -230,12 +235,18 @@ func (m *Monitor) Sample(ctx context.Context) {
 	} else {
 		m.flush, m.advance, v.distance = flushWatch{}, advanceWatch{}, m.Server.Distances.To(now.Target.Primary)
 		flows = !now.Target.Named() && !elected
-		fed, err = m.sampleReplay(ctx, &v)
+		fed, err = m.sampleReplay(ctx, &v, rests)
 	}
-	// After an answer, the next sample leaves this out. The fault is timed from that answer, so it comes no later.
-	rests := err == nil && time.Since(m.answered) < pace.Poll*3/2
-	if err == nil && !rests {
+	if err != nil || elected || v.replayLag > 0 || v.Replayed != m.unlocked {
+		m.unlocked = 0
+	}
+	// On a primary, a transaction gets an ID before it asks for a lock that holds up logins.
+	unlocked := m.unlocked != 0 || v.Idle && v.Senders[0].NoWriters && !m.locked
+	if rests = rests && err == nil; err == nil && !rests && !unlocked {
 		_, err = m.Quick.Query(ctx, pace.Poll, TryLoginLocks)
+		if m.locked = err != nil; !m.locked {
+			m.unlocked = v.Replayed
+		}
 	}
 	m.breakLockout(now.Primacy, flows || fed.After(m.flowed), err, v.distance)
 	at := time.Now()
@@ -286,7 +297,7 @@ func (m *Monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum, v *
 		m.Usher.Tell(all.Beat)
 		v.Senders, v.Idle = all, all.Own() == m.flush.flushed
 		m.flush.observe(all.Own(), func() bool {
-			rows, err := m.Quick.Query(ctx, pace.Poll, walWriters)
+			rows, err := m.Quick.Poll(ctx, pace.Poll, walWriters)
 			return err == nil && len(rows) > 0
 		})
 	}
@@ -298,17 +309,23 @@ func (m *Monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum, v *
 	return m.confirmed > before || m.confirmed >= all.Own(), nil
 }
 
-// sampleReplay returns when a working stream last got through in both directions, or the zero time.
-func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals) (time.Time, error) {
+// sampleReplay returns when a working stream last got through in both directions, or the zero time. With rests, it
+// does not ask a server that has replayed all of a direct stream.
+func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ time.Time, err error) {
 	before, end := m.received, m.Store.WAL.Known()
 	if m.received = end; end != before {
 		m.Relay.NoteArrival()
 	}
-	rows, err := m.Quick.Query(ctx, pace.Poll,
-		"SELECT pg_last_wal_replay_lsn(), current_setting('"+decide.WaySetting+"', true)")
 	p := m.Relay.Progress()
-	if err == nil {
-		p.Replayed, m.way = wal.LSNOrZero(rows[0][0]), rows[0][1]
+	if rests && p.Direct && end != 0 && end == m.unlocked {
+		p.Replayed = end
+	} else {
+		var rows [][]string
+		rows, err = m.Quick.Poll(ctx, pace.Poll,
+			"SELECT pg_last_wal_replay_lsn(), current_setting('"+decide.WaySetting+"', true)")
+		if p = m.Relay.Progress(); err == nil {
+			p.Replayed, m.way = wal.LSNOrZero(rows[0][0]), rows[0][1]
+		}
 	}
 	if v.refusal, v.Way = p.Refusal, m.way; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
@@ -330,11 +347,14 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals) (time.Time, error
 // Ping ends the primacy if the postmaster hangs. The follower restarts a replica.
 func (m *Monitor) Ping(ctx context.Context) {
 	s, p := m.Server, m.Server.Current()
-	if !p.Ready() {
+	if p == nil {
 		return
 	}
 	// Each attempt makes the postmaster start a process, so one that sleeps as usual is asked less often.
 	if m.pings++; m.pings%pingsAtRest != 0 && p.Missed.Load() == 0 && process.State(p.Cmd.Process.Pid) == process.Asleep {
+		return
+	}
+	if !p.Ready() {
 		return
 	}
 	attempt, cancel := context.WithTimeout(ctx, faultAfter)

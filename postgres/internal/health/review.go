@@ -137,7 +137,7 @@ func (r *Reviewer) Review(ctx context.Context) {
 
 func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launch) (warnings codes.List, _ error) {
 	for _, c := range checks {
-		rows, err := r.Chores.Query(ctx, pace.Patience, c.query)
+		rows, err := r.Chores.Poll(ctx, pace.Patience, c.query)
 		if err != nil {
 			return warnings, err
 		}
@@ -182,7 +182,7 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 // Outgrown warns of the settings that are too low for a number of nodes with data, as after nodes were added.
 func (r *Reviewer) Outgrown(ctx context.Context, nodes int) (warnings codes.List, _ error) {
 	least := conf.LeastFor(nodes)
-	rows, err := r.Chores.Query(ctx, pace.Patience, "SELECT name, current_setting(name) FROM unnest('{"+
+	rows, err := r.Chores.Poll(ctx, pace.Patience, "SELECT name, current_setting(name) FROM unnest('{"+
 		strings.Join(slices.Sorted(maps.Keys(least)), ",")+"}'::text[]) name")
 	for _, row := range rows {
 		if name, has := row[0], process.Number(row[1]); has < least[name] {

@@ -165,11 +165,11 @@ func askSlots(ctx context.Context, chores *session.Session, v *slotView) error {
 	if chores.Server.Programs().Major < 17 {
 		synchronized = "false, false, wal_status = 'lost' AND restart_lsn IS NULL"
 	}
-	rows, err := chores.Query(ctx, pace.Patience, `SELECT
+	rows, err := chores.Poll(ctx, pace.Patience, `SELECT
 		CASE WHEN pg_is_in_recovery() THEN pg_last_wal_replay_lsn() ELSE pg_current_wal_flush_lsn() END,
 		current_setting('max_replication_slots'),
-		pg_size_bytes(nullif(current_setting('aiondb_ha.slot_limit', true), ''));
-		SELECT slot_name, slot_type = 'logical', active, `+synchronized+`, coalesce(xmin, catalog_xmin), restart_lsn,
+		pg_size_bytes(nullif(current_setting('aiondb_ha.slot_limit', true), ''))`,
+		`SELECT slot_name, slot_type = 'logical', active, `+synchronized+`, coalesce(xmin, catalog_xmin), restart_lsn,
 		temporary FROM pg_replication_slots ORDER BY 1`)
 	if err != nil {
 		return err

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/priority"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
@@ -75,6 +76,7 @@ func (c *versionCache) ask(program string) ([]byte, error) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), pace.Patience)
 	defer cancel()
+	priority.ExpectWork()
 	answer, err := exec.CommandContext(ctx, program, "--version").Output()
 	if err == nil {
 		c.file, c.at, c.answer = file, time.Now(), answer

@@ -7,7 +7,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
+
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
 // matching returns the processes of this machine that meet a condition. A system without Linux's /proc has none.
@@ -98,16 +99,9 @@ func titled(dir string, title *regexp.Regexp) []int {
 
 func hasTitle(pid int, title *regexp.Regexp) bool { return title.MatchString(procFile(pid, "cmdline")) }
 
-// procFile returns up to 8 kB of a file in /proc/PID, or "" if the process has ended. os.ReadFile takes twice as long.
+// procFile returns up to 8 kB of a file in /proc/PID, or "" if the process has ended.
 func procFile(pid int, name string) string {
-	fd, err := syscall.Open("/proc/"+strconv.Itoa(pid)+"/"+name, syscall.O_RDONLY|syscall.O_CLOEXEC, 0)
-	if err != nil {
-		return ""
-	}
-	defer func() { _ = syscall.Close(fd) }()
-	var text [8 << 10]byte
-	n, _ := syscall.Read(fd, text[:])
-	return string(text[:max(n, 0)])
+	return files.ReadPolled("/proc/" + strconv.Itoa(pid) + "/" + name)
 }
 
 func isChild(pid, parent int) bool {

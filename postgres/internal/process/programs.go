@@ -11,6 +11,7 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/aiondb/aiondb-ha/internal/priority"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
 
@@ -24,6 +25,7 @@ type Programs struct {
 
 // Command returns a program of PostgreSQL that runs as the server's user.
 func (in Programs) Command(ctx context.Context, name string, args ...string) *exec.Cmd {
+	priority.ExpectWork()
 	cmd := exec.CommandContext(ctx, filepath.Join(in.Bin, name), args...)
 	cmd.Dir = "/" // the user may not be able to enter the directory of this process
 	cmd.Env = environment(os.Environ(), in.Account)

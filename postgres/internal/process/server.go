@@ -19,6 +19,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/internal/priority"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
@@ -105,6 +106,7 @@ func (s *Server) Spawn(l Launch, args, env []string) error {
 func (s *Server) reap(p *Postmaster) {
 	err := cmp.Or(p.Cmd.Wait(), errors.New("it was shut down"))
 	p.Ended.Store(true)
+	priority.ExpectWork()
 	s.mu.Lock()
 	expected := p.expected
 	s.mu.Unlock()
@@ -135,8 +137,7 @@ func (p *Postmaster) status() string {
 	if p == nil {
 		return ""
 	}
-	text, _ := os.ReadFile(filepath.Join(p.data, PIDFile)) // it may not exist yet
-	lines := strings.Split(string(text), "\n")
+	lines := strings.Split(files.ReadPolled(filepath.Join(p.data, PIDFile)), "\n") // it may not exist yet
 	if len(lines) <= statusLine || lines[0] != strconv.Itoa(p.Cmd.Process.Pid) {
 		return ""
 	}

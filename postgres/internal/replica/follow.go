@@ -91,13 +91,33 @@ func (f *Follower) Run() {
 			pause, backoff = backoff, pace.Retry.After(backoff)
 		case next == decide.Rest || next == decide.Keep:
 			f.Role.Update(func(cur *role.Standing) { cur.Trouble = nil })
-			pause, backoff, logged = pace.Next(f.Server.Node, pace.Poll), pace.Retry.First, ""
+			backoff, logged = pace.Retry.First, ""
+			f.rest()
+			continue
 		case next == decide.Await && !f.Relay.Progress().Open: // each look searches the files for the end of the WAL
 			pause = pace.Next(f.Server.Node, 2*pace.Tick)
 		case next == decide.Await || next == decide.Unblock:
 			pause = pace.PollBusy
 		}
 		_ = f.Role.Wake.Wait(f.Role.Life, pause)
+	}
+}
+
+// rest waits for the next round. A round reads several files, so there is only one a second while a direct stream
+// works.
+func (f *Follower) rest() {
+	for due := time.Now().Add(pace.Next(f.Server.Node, pace.PollSlow) - pace.Poll/2); ; {
+		select {
+		case <-f.Role.Life.Done():
+			return
+		case <-f.Role.Wake:
+			return
+		case <-time.After(pace.Next(f.Server.Node, pace.Poll)):
+		}
+		if p := f.Relay.Progress(); !p.Direct || !p.Working || time.Now().After(due) {
+			return
+		}
+		f.worked = time.Now()
 	}
 }
 

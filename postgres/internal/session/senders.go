@@ -13,11 +13,12 @@ import (
 const (
 	// AskConfirmed returns how far a write quorum has had the WAL of a primary, or NULL without the guard.
 	AskConfirmed = "current_setting('aiondb_guard.confirmed', true)"
-	// askSenders has a row for the primary and one for each WAL sender: the name, whether it counts, and how far the
-	// WAL is written, flushed and replayed. The view pg_stat_replication would wait for a lock on pg_authid.
-	askSenders = `SELECT '', true, l, l, l, ` + AskConfirmed + ` FROM pg_current_wal_flush_lsn() l;
-	SELECT a.application_name, s.state IN ('streaming', 'stopping'), s.write_lsn, s.flush_lsn, s.replay_lsn, NULL
-	FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a`
+	// askOwn has a row for the primary, and askSenders one for each WAL sender: the name, whether it counts, and how far
+	// the WAL is written, flushed and replayed. The view pg_stat_replication would wait for a lock on pg_authid.
+	askOwn = `SELECT '', true, l, l, l, ` + AskConfirmed + `,
+	age(xid(pg_snapshot_xmin(pg_current_snapshot()))) = 0 FROM pg_current_wal_flush_lsn() l`
+	askSenders = `SELECT a.application_name, s.state IN ('streaming', 'stopping'), s.write_lsn, s.flush_lsn,
+	s.replay_lsn, NULL, false FROM pg_stat_get_wal_senders() s, pg_stat_get_activity(s.pid) a`
 )
 
 // Sender is a WAL sender of a primary.
@@ -27,6 +28,7 @@ type Sender struct {
 	Member                     protocol.NodeID // like Node, but also while it catches up
 	Written, Flushed, Replayed protocol.LSN
 	Confirmed                  protocol.LSN // only of the primary: see AskConfirmed
+	NoWriters                  bool         // only of the primary: no running or prepared transaction has an ID
 }
 
 // Senders is how far a primary and its replicas have got. The first one stands for the primary.
@@ -34,14 +36,14 @@ type Senders []Sender
 
 // Senders asks a primary how far it and its replicas have got.
 func (s *Session) Senders(ctx context.Context, q protocol.WriteQuorum) (all Senders, _ error) {
-	rows, err := s.Query(ctx, pace.Poll, askSenders)
+	rows, err := s.Poll(ctx, pace.Poll, askOwn, askSenders)
 	if err != nil {
 		return nil, err
 	}
 	names := s.Server.Names()
 	for _, r := range rows {
 		one := Sender{Name: r[0], Written: wal.LSNOrZero(r[2]), Flushed: wal.LSNOrZero(r[3]), Replayed: wal.LSNOrZero(r[4]),
-			Confirmed: wal.LSNOrZero(r[5])}
+			Confirmed: wal.LSNOrZero(r[5]), NoWriters: r[6] == "t"}
 		if one.Member = names.Node(q, one.Name); r[1] == "t" {
 			one.Node = one.Member
 		}

@@ -56,6 +56,18 @@ func (s *Session) Connect(ctx context.Context, more ...string) (*pgwire.Conn, er
 
 // Query runs statements, and waits for their rows at most for patience.
 func (s *Session) Query(ctx context.Context, patience time.Duration, query string) ([][]string, error) {
+	return s.await(ctx, patience, func() ([][]string, error) { return s.conn.Query(s.life, query) })
+}
+
+// Poll is Query for constant statements that the node repeats. Planning them would cost more than running them.
+func (s *Session) Poll(ctx context.Context, patience time.Duration, statements ...string) ([][]string, error) {
+	return s.await(ctx, patience, func() ([][]string, error) { return s.conn.QueryPrepared(s.life, statements...) })
+}
+
+// request uses the open connection of a session.
+type request func() ([][]string, error)
+
+func (s *Session) await(ctx context.Context, patience time.Duration, query request) ([][]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	select {
@@ -79,7 +91,7 @@ func (s *Session) Query(ctx context.Context, patience time.Duration, query strin
 	}
 }
 
-func (s *Session) run(query string) ([][]string, error) {
+func (s *Session) run(query request) ([][]string, error) {
 	if p := s.Server.Current(); p != s.process {
 		s.disconnect()
 		s.process, s.refusal = p, nil
@@ -96,7 +108,7 @@ func (s *Session) run(query string) ([][]string, error) {
 			return nil, s.refusal
 		}
 	}
-	rows, err := s.conn.Query(s.life, query)
+	rows, err := query()
 	if s.conn.Broken() {
 		s.disconnect()
 	} else {

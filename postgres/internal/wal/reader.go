@@ -8,6 +8,7 @@ import (
 	"os"
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -90,7 +91,7 @@ func (r *walReader) segmentAt(lsn protocol.LSN) segment {
 		if i > 0 && start < r.dir.segmentStart(r.lineage[i-1].End) {
 			continue
 		}
-		f, err := os.Open(r.dir.File(s.Epoch, start))
+		f, err := files.OpenPolled(r.dir.File(s.Epoch, start))
 		if err == nil {
 			found = segment{f, s.End}
 			break
