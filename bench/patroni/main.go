@@ -30,10 +30,11 @@ type options struct {
 	balancer              string
 	startTimeoutS         int
 	scale, rounds         int
-	length                time.Duration
+	length, idle          time.Duration
 	switchovers           int
 	examples              io.Writer // gets an error of each switchover in which a write has failed
 	onlyErrors, onlyRates bool
+	onlyTLS               bool
 	release               string
 	rateRounds            int
 	layout                layout.Layout
@@ -66,6 +67,8 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	flags.BoolVar(&o.onlyErrors, "only-errors", false, "count those errors, and leave out the other faults and pgbench")
 	flags.IntVar(&o.rateRounds, "rate-rounds", 9, "measure pgbench and the idle cluster in this many new clusters of each")
 	flags.BoolVar(&o.onlyRates, "only-rates", false, "measure pgbench and the idle clusters, and leave out the faults")
+	flags.BoolVar(&o.onlyTLS, "only-tls", false, "leave out Patroni without TLS for those")
+	flags.DurationVar(&o.idle, "idle", 10*time.Second, "how long the CPU time of an idle cluster is measured")
 	flags.StringVar(&o.release, "release", "",
 		"an earlier `program` aiondb-ha with direct streams, as one more contestant for those")
 	flags.Func("layout", "place the machines in a `layout` such as regions, and measure a commit, a killed machine and "+
@@ -84,6 +87,9 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) error 
 	if min(o.rounds, o.rateRounds) < 1 || o.length < time.Second || o.scale < 1 {
 		return fmt.Errorf("%d rounds of %v with scale %d: want at least 1 round of 1s with scale 1", o.rounds, o.length,
 			o.scale)
+	}
+	if o.idle < time.Second {
+		return fmt.Errorf("-idle %v: want at least 1s", o.idle)
 	}
 	if o.switchovers < 1 {
 		return fmt.Errorf("%d switchovers: want at least 1", o.switchovers)

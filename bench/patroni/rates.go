@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// idleFor is how long the use of an idle cluster is measured, and restFor how long it has been idle before.
-	idleFor, restFor = 4 * time.Second, 2 * time.Second
+	// restFor is how long a cluster has been idle before its use is measured.
+	restFor = 2 * time.Second
 	// ticksPerSecond is the unit of CPU time in /proc.
 	ticksPerSecond = 100
 )
@@ -39,8 +39,10 @@ var figures = []row{{"idle CPU, cores", 3}, {"idle memory, MB", 0}, {"pgbench -c
 // at a time, so each pays for its own idle work.
 func compareRates(ctx context.Context, o options, out, progress io.Writer) error {
 	all := []contestant{{names[0], newOurs, 2},
-		{"Patroni with TLS", func(o options) (*cluster, error) { return newPatroni(o, true) }, 2},
-		{"Patroni without", starters[1], 0}}
+		{"Patroni with TLS", func(o options) (*cluster, error) { return newPatroni(o, true) }, 2}}
+	if !o.onlyTLS {
+		all = append(all, contestant{"Patroni without", starters[1], 0})
+	}
 	if o.release != "" {
 		all = append(all, contestant{"the release", func(o options) (*cluster, error) {
 			o.binary = o.release
@@ -85,7 +87,7 @@ func measureRates(ctx context.Context, o options, c *cluster, tls int) ([]float6
 	}
 	before, _ := c.use()
 	began := time.Now()
-	if err := sleep(ctx, idleFor); err != nil {
+	if err := sleep(ctx, o.idle); err != nil {
 		return nil, err
 	}
 	after, megabytes := c.use()

@@ -40,8 +40,9 @@ type options struct {
 	rounds  int
 	length  time.Duration
 
-	proxy    bool
-	balancer string
+	onlyFaults bool
+	proxy      bool
+	balancer   string
 }
 
 func main() { turns.Main("bench/postgres", execute) }
@@ -52,6 +53,7 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	flags.SetOutput(progress)
 	flags.StringVar(&o.binary, "binary", "../bin/aiondb-ha", "the `program` aiondb-ha")
 	flags.StringVar(&o.release, "release", "", "compare with this `program` of an earlier release, also in failovers")
+	flags.BoolVar(&o.onlyFaults, "only-faults", false, "with -release, leave out pgbench")
 	flags.BoolVar(&o.proxy, "proxy", false, "compare the proxy with HAProxy in pgbench -S, and measure its memory")
 	flags.StringVar(&o.balancer, "haproxy-config", "../deploy/haproxy/haproxy.cfg", "the example `file` for HAProxy")
 	flags.StringVar(&o.dir, "dir", "", "`directory` for the data of both, on the disk to measure "+

@@ -42,7 +42,7 @@ func compareRelease(ctx context.Context, o options, out, progress io.Writer) err
 		pause("switchover, ms", func(ctx context.Context, c cluster, id protocol.NodeID) error {
 			return c.Switchover(ctx, id, protocol.NoNode)
 		}))
-	if err != nil {
+	if err != nil || o.onlyFaults {
 		return err
 	}
 	filled := map[cluster]bool{}
