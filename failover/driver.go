@@ -153,7 +153,7 @@ func (d *Driver) Close() error {
 
 // run owns the state machine.
 func (d *Driver) run() {
-	poll := time.NewTimer(d.nextPoll())
+	poll := time.NewTimer(d.nextPoll(false))
 	defer poll.Stop()
 	due := time.NewTimer(math.MaxInt64)
 	defer due.Stop()
@@ -170,13 +170,13 @@ func (d *Driver) run() {
 				change.Campaign.LastContact = d.lastContact(change.Term)
 			}
 			d.step(change, due)
-			poll.Reset(d.nextPoll()) // a leader polls more often
+			poll.Reset(d.nextPoll(false)) // a leader polls more often
 		case <-d.wake:
 			d.drain(due)
 		case <-due.C:
 			d.step(machine.Tick{}, due)
 		case <-poll.C:
-			poll.Reset(d.nextPoll())
+			poll.Reset(d.nextPoll(false))
 			d.poll(due)
 		}
 	}

@@ -100,11 +100,13 @@ func (d *Driver) Journal(after uint64) []Record { return d.journal.after(after) 
 // is set back.
 func (d *Driver) Heartbeat() protocol.Heartbeat { return d.board.heartbeat() }
 
-// pollPosition reads the position of the database at every poll interval.
+// pollPosition reads the position of the database at every poll interval, and less often while it stands still.
+// pollDatabase counts from the last answer, so it notices a database that hangs no later.
 func (d *Driver) pollPosition() {
+	var before protocol.Position
 	for {
 		ctx, cancel := context.WithTimeout(d.ctx, d.cfg.Timeouts.Database)
-		_, err := d.board.readPosition(ctx)
+		position, err := d.board.readPosition(ctx)
 		if last := d.board.lastRead.Swap(&positionRead{err}); err == nil && last.err != nil {
 			d.databaseCalls.again()
 		}
@@ -112,9 +114,10 @@ func (d *Driver) pollPosition() {
 			d.cfg.Logger.Debug("cannot read the position of the database", "error", err)
 		}
 		cancel()
-		if !pause(d.ctx, d.nextPoll()) {
+		if !pause(d.ctx, d.nextPoll(err == nil && position == before)) {
 			return
 		}
+		before = position
 	}
 }
 

@@ -57,10 +57,13 @@ const maxPollInterval = pace.PatienceBrief / 2
 
 func (d *Driver) pollInterval() time.Duration { return min(d.times.Load().poll, maxPollInterval) }
 
-// nextPoll returns the time until the next poll. No failover waits for the polls of a node that follows a primary.
-func (d *Driver) nextPoll() time.Duration {
+// nextPoll returns the time until the next poll. No failover waits for the polls of a node that follows a primary, or
+// for those of a primary whose position is idle.
+func (d *Driver) nextPoll(idle bool) time.Duration {
 	interval := d.pollInterval()
-	if s := d.Status(); !s.Leading && s.Primary != protocol.NoNode && interval < pace.Poll {
+	s := d.Status()
+	follows := !s.Leading && s.Primary != protocol.NoNode
+	if (follows || idle && s.Role == protocol.RolePrimary) && interval < pace.Poll {
 		interval = min(interval*(pace.Poll/pace.Tick), pace.Poll)
 	}
 	return pace.Next(d.cfg.Local, interval)

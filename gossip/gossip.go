@@ -258,6 +258,9 @@ func (g *Gossip) startAt(endpoint netip.AddrPort) error {
 	d, reach := &delegate{g: g}, g.distance()
 	conf, inward := g.memberlistConfig(endpoint, d, reach), newGate(g.config.Transport)
 	conf.Transport = inward
+	if wait := pace.Align(min(g.config.Interval, pace.Poll)); g.list.Load() == nil { // a restart must leave no gap
+		time.Sleep(wait) // so that the tickers of memberlist meet the other tasks
+	}
 	list, err := memberlist.Create(conf)
 	// memberlist has started its ticker. From now on it takes the interval only for the wait for an answer, and it
 	// reads that only when it knows another node.
@@ -266,7 +269,6 @@ func (g *Gossip) startAt(endpoint netip.AddrPort) error {
 	if err != nil {
 		return fmt.Errorf("gossip: %w", err)
 	}
-	pace.Align() // with the tickers of memberlist
 	g.list.Store(list)
 	g.reach.Store(int64(reach))
 	g.endpoint, g.member, g.retired, g.needed = endpoint, true, &d.retired, time.Now()

@@ -25,6 +25,8 @@ const (
 	fileName = "failovers.json"
 	// observeEvery is the resolution of the timeline.
 	observeEvery = pace.Poll
+	// calmSamples is at which of its samples a node looks at a cluster without events. The chart needs one look a second.
+	calmSamples = 4
 	// After the last of a series of changes, a node asks its peers so often and so far apart. So it leaves the
 	// processors to a failover that is under way. A quiet cluster that nobody watches sends nothing.
 	exchangesPerChange = 2
@@ -49,6 +51,11 @@ type Config struct {
 type Recorder struct {
 	cfg   Config
 	saved []failover.Failover // used only by Run
+
+	// Used only by sample:
+	samples int
+	sampled uint64    // the last record of the journal
+	stirred time.Time // when that was new
 
 	mu        sync.Mutex
 	history   *history
@@ -77,7 +84,7 @@ func New(cfg Config) *Recorder {
 func (r *Recorder) Run(ctx context.Context) {
 	var observing sync.WaitGroup
 	defer observing.Wait()
-	observing.Go(func() { r.every(ctx, observeEvery, func() { r.observe() }) }) // it must not wait for disk or peers
+	observing.Go(func() { r.every(ctx, observeEvery, r.sample) }) // it must not wait for disk or peers
 	r.every(ctx, 2*pace.Poll, func() {
 		r.mu.Lock()
 		due := r.due > 0 && !time.Now().Before(r.next)
@@ -101,6 +108,24 @@ func (r *Recorder) every(ctx context.Context, interval time.Duration, do func())
 		case <-ctx.Done():
 			return
 		}
+	}
+}
+
+// sample observes, but leaves out most looks at a cluster in which nothing has happened lately.
+func (r *Recorder) sample() {
+	now := time.Now()
+	if news := r.cfg.Journal(r.sampled); len(news) > 0 {
+		r.sampled, r.stirred = news[len(news)-1].Seq, now
+	}
+	r.mu.Lock()
+	skips := r.samples%calmSamples != 0 && r.due == 0 && now.Sub(r.stirred) > pace.PatienceShort &&
+		now.Sub(r.history.observed) <= frozenAfter
+	if skips {
+		r.history.observed = now
+	}
+	r.mu.Unlock()
+	if r.samples++; !skips {
+		r.observe()
 	}
 }
 

@@ -24,15 +24,20 @@ func Next(node protocol.NodeID, interval time.Duration) time.Duration {
 	}
 	const nodes = 1000 // bounds the product
 	shift := time.Duration(node%nodes) * stagger
-	if at := origin.Load(); at != 0 {
-		shift = interval - time.Duration(at)%interval
+	if aligned.Load() {
+		shift = 0
 	}
 	return interval - (time.Duration(time.Now().UnixNano())+shift)%interval
 }
 
-// Align makes all tasks of this process meet now, whatever their node is. It is for a library whose ticker has just
-// started, and cannot be moved.
-func Align() { origin.Store(time.Now().UnixNano()) }
+// Align makes all tasks of this process meet at the multiples of their intervals on the wall clock, whatever their node
+// is. The messages of near peers then arrive while the process is awake anyway. Clocks that differ only cost wakeups.
+//
+// It returns how long to wait before the start of a library's ticker with an interval, so that it meets them too.
+func Align(interval time.Duration) time.Duration {
+	aligned.Store(true)
+	return Next(protocol.NoNode, interval) - time.Millisecond // a sleep ends that much too late
+}
 
-// origin is the time of the last Align in nanoseconds since 1970, or 0.
-var origin atomic.Int64
+// aligned means that Align was called.
+var aligned atomic.Bool

@@ -23,9 +23,9 @@ func TestTasksMeet(t *testing.T) {
 func TestTasksMeetATickerAfterAlign(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		<-time.After(13 * time.Millisecond)
+		<-time.After(Align(Poll) + time.Millisecond)
+		defer aligned.Store(false)
 		foreign := time.NewTicker(Poll)
-		Align()
-		defer origin.Store(0)
 		for range 3 {
 			<-foreign.C
 			if Next(1, Tick) != Tick || Next(2, Poll) != Poll {

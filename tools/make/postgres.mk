@@ -92,7 +92,7 @@ bench-postgres: build ## measure with pgbench what a node costs PostgreSQL; BENC
 bench-postgres-release: build ## compare failover, switchover and pgbench with the last release (OLD=commit)
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
 		CGO_ENABLED=0 $(GO) -C $$dir build ./cmd/aiondb-ha && \
-		GOWORK=off $(GO) -C bench run ./postgres -release $$dir/aiondb-ha -rounds 21 -length 1s
+		GOWORK=off $(GO) -C bench run ./postgres -release $$dir/aiondb-ha -rounds 21 -length 1s $(BENCHFLAGS)
 
 SWITCHOVERS ?= 50
 CRASHES     ?= 20

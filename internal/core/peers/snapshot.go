@@ -85,7 +85,11 @@ func (s Snapshot) Waits() map[protocol.NodeID]time.Duration {
 func (s Snapshot) SilentSince() map[protocol.NodeID]time.Time {
 	since := map[protocol.NodeID]time.Time{}
 	for id, r := range s.records {
-		if due := r.Answered.Add(Interval); !r.Answered.IsZero() && s.now.After(due) {
+		due := r.Answered.Add(Interval)
+		if r.skipped {
+			due = due.Add(Interval)
+		}
+		if !r.Answered.IsZero() && s.now.After(due) {
 			since[id] = due
 		}
 	}
