@@ -144,7 +144,7 @@ func (t tokens) evaluate() (sql string, known bool) {
 // closing returns the place of the bracket that closes the one at a place; for another token, its own.
 func (t tokens) closing(i int) int {
 	for depth := 0; i < len(t); i++ {
-		switch t[i] {
+		switch t.at(i) {
 		case "(", "[", "{":
 			depth++
 		case ")", "]", "}":

@@ -32,6 +32,8 @@ type footprint struct {
 
 	scope schedule.Scope
 	mode  schedule.Mode // to ask for outside a transaction, unless the scope is empty
+	// insertion is nil unless the text is one plain INSERT, whose keys may let it overlap others.
+	insertion *insertion
 
 	changes      bool // it changes rows, even if in a way that has no races
 	batches      bool // it inserts several rows, whose constraints the server checks only in a transaction
@@ -46,7 +48,7 @@ var unclassified = footprint{scope: schedule.Scope{All: true}, mode: schedule.Wr
 
 // with returns the footprint of a text that has the statements of another after its own.
 func (f footprint) with(next footprint) footprint {
-	f.scope, f.mode = f.scope.With(next.scope), schedule.Wrapped
+	f.scope, f.mode, f.insertion = f.scope.With(next.scope), schedule.Wrapped, nil
 	f.changes, f.defines, f.locks = f.changes || next.changes, f.defines || next.defines, f.locks || next.locks
 	f.serializable = f.serializable || next.serializable
 	return f
@@ -283,7 +285,10 @@ func (t tokens) traceWrite(f *footprint, catalog *reach.Snapshot, at int) {
 	if adds || rekeys {
 		f.scope.Tables = []string{name}
 	}
-	f.batches = t[0] == "insert" && table.Constrained() && t.severalRows() && !t.distinctKeys(table)
+	if t[0] == "insert" {
+		f.insertion = t.insertion(table)
+	}
+	f.batches = t[0] == "insert" && table.Constrained() && t.severalRows() && f.insertion.keys(arguments{}) == nil
 	if t[0] == "insert" && !f.scope.All && !f.batches {
 		f.mode = t.insertMode(table, catalog)
 	}

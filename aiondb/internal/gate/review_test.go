@@ -29,6 +29,7 @@ var reviewed = []string{
 	"MATCH (a) SET a.v = 1; CREATE (:gone {k: 1}), (:loose); UPDATE t SET t.k = 1; SET app.k = 1",
 	"COPY t (k) FROM STDIN; COPY t (k, v) FROM STDIN; COPY t (v) TO STDOUT; COPY heap (v) FROM STDIN; COPY t FROM STDIN",
 	"ALTER TABLE t DROP COLUMN k; COPY t (v) FROM STDIN",
+	"CREATE TABLE n (UNIQUE)",
 	"!MATCH (a) SET a.k = 1", "!CREATE (:item {k: '1'})", "!CREATE (:item)", "!CREATE (a:counted {v: 1})",
 	"!CREATE TABLE n (id UUID PRIMARY KEY); CREATE NODE LABEL l ON n; CREATE (:l {id: 'a'})",
 	"!COPY public.numbered (v) FROM STDIN", "!COPY t (v) FROM STDIN", "!COPY heap (v, k) FROM STDIN",

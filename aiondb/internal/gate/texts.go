@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/jackc/pgx/v5/pgproto3"
+
 	"github.com/aiondb/aiondb-ha/aiondb/internal/reach"
 )
 
@@ -14,6 +16,7 @@ const maxTextBytes = 4 * maxRequestBytes
 // text is SQL with its footprint under the last catalog that it has met.
 type text struct {
 	sql     string
+	types   []uint32 // the OIDs that its Parse gives to the parameters
 	catalog *reach.Snapshot
 	known   footprint
 }
@@ -117,7 +120,9 @@ func (q *requests) noteTexts(r *request, message []byte) {
 	second, _ := cut(rest)
 	switch r.kind {
 	case 'P':
-		q.bind(&q.prepared, name, &text{sql: second}, r)
+		var parse pgproto3.Parse
+		_ = parse.Decode(message[headerBytes:]) // the server refuses a malformed one
+		q.bind(&q.prepared, name, &text{sql: second, types: parse.ParameterOIDs}, r)
 	case 'B':
 		q.unbound = false
 		q.bind(&q.bound, name, q.lookUp(&q.prepared, second), r)

@@ -210,12 +210,15 @@ func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snap
 		q.send(s.request, s.message)
 		return nil
 	}
+	if mode == schedule.Direct && f.insertion != nil && !f.scope.Sequences {
+		f.scope.Keys = f.insertion.keys(q.arguments(s))
+	}
 	granted, err := q.scheduler.claim(q.session, mode, f.scope)
 	if err != nil {
 		return err
 	}
 	if mode != schedule.Commit && !f.scope.All && q.scheduler.catalog.Snapshot() != catalog {
-		if now := q.footprint(s.text, q.scheduler.catalog.Snapshot()); !f.covers(now) {
+		if now := q.footprint(s.text, q.scheduler.catalog.Snapshot()); !f.covers(now) || f.scope.Keys != nil {
 			return errRedefined
 		}
 	}

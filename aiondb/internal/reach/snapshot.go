@@ -29,6 +29,9 @@ var builtIn = map[string]Level{"nextval": Sequences, "setval": Sequences, "pg_sl
 // serial matches a default that is nothing but the next value of a sequence.
 var serial = regexp.MustCompile(`^nextval\([^()]*\)$`)
 
+var verbatim = regexp.MustCompile(
+	`(?i)^((small|big)?(int|serial)[248]?|integer|uuid|text|(varchar|character varying) ?(\(\d+\))?)?$`)
+
 // verbs has the words with which the body of a function writes.
 var verbs = map[string]Level{"insert": AnyTable, "update": AnyTable, "delete": AnyTable, "merge": AnyTable,
 	"copy": AnyTable, "lock": AnyTable, "truncate": AnyTable, "execute": Definitions, "call": Definitions,
@@ -47,6 +50,9 @@ type Column struct {
 	Type string
 	// Key means that it is part of a unique index, and Required that it must not be NULL.
 	Serial, Key, Required bool
+	// Verbatim means that its type is an integer, a UUID or plain text. The server stores types such as inet as text too,
+	// and may normalize their values.
+	Verbatim bool
 }
 
 // Integer reports whether the column has an integer type.
@@ -183,6 +189,9 @@ func (c *Catalog) describeTables(s *Snapshot) {
 		if d := c.tables[index.TableID]; d != nil {
 			s.change(string(d.Name), func(t *Table) {
 				t.AnyKey = t.AnyKey || len(index.Keys) == 0
+				// Beside another key than the primary one, the two protocols take tuple IDs in different ways.
+				t.Checked = t.Checked ||
+					!slices.EqualFunc(index.Keys, d.PrimaryKey, func(key column, id uint64) bool { return key.ID == id })
 				for _, key := range index.Keys {
 					t.addKey(d, key.ID)
 				}
@@ -216,6 +225,7 @@ func (d *descriptor) columns(keys []column) (all []Column) {
 		stored, _ := c.Stored.(string)
 		primary, numbered := slices.Contains(d.PrimaryKey, c.ID), serial.MatchString(c.Default)
 		all = append(all, Column{Name: Fold(c.Name), Type: stored, Serial: numbered,
+			Verbatim: verbatim.MatchString(c.Type),
 			Key:      primary || slices.ContainsFunc(keys, func(key column) bool { return key.ID == c.ID }),
 			Required: primary || numbered || c.Nullable != nil && !*c.Nullable})
 	}

@@ -5,6 +5,7 @@
 //  1. A statement that runs outside a transaction never overlaps another session's open transaction that has written to
 //     its tables. It would take a tuple ID that the transaction has reserved.
 //  2. Two commits that share a table, or that both use sequences, never overlap. Both would pass their checks.
+//     Plain inserts whose keys are known to differ are exempt.
 //
 // What may take long or wait for a lock of the server runs in a transaction, and excludes others only while it commits.
 package schedule
@@ -53,6 +54,8 @@ type Scope struct {
 	All       bool // every table, and the sequences
 	Sequences bool // the server has one version number for all of them
 	Tables    []string
+	// Keys has the sorted hashes of all unique keys that a Direct statement checks; nil if it checks anything else.
+	Keys []uint64
 }
 
 // Empty reports whether the scope has nothing.
@@ -60,7 +63,7 @@ func (s Scope) Empty() bool { return !s.Sequences && !s.hasTables() }
 
 // With returns the union of two scopes, and changes neither.
 func (s Scope) With(other Scope) Scope {
-	s.All, s.Sequences = s.All || other.All, s.Sequences || other.Sequences
+	s.All, s.Sequences, s.Keys = s.All || other.All, s.Sequences || other.Sequences, nil
 	for _, table := range other.Tables {
 		if !slices.Contains(s.Tables, table) {
 			s.Tables = append(slices.Clip(s.Tables), table)
@@ -80,6 +83,13 @@ func (s Scope) overlaps(other Scope) bool {
 	return s.sharesTable(other) || (s.All || s.Sequences) && (other.All || other.Sequences)
 }
 
+func (s Scope) keysDiffer(other Scope) bool {
+	return s.Keys != nil && other.Keys != nil && !slices.ContainsFunc(s.Keys, func(key uint64) bool {
+		_, shared := slices.BinarySearch(other.Keys, key)
+		return shared
+	})
+}
+
 // claim is a request that waits, or a turn that was granted.
 type claim[K comparable] struct {
 	owner K
@@ -92,6 +102,8 @@ type claim[K comparable] struct {
 func (turn claim[K]) excludes(c claim[K]) bool {
 	switch {
 	case turn.owner == c.owner, turn.mode == Append && c.mode == Append:
+		return false
+	case turn.mode == Direct && c.mode == Direct && turn.scope.keysDiffer(c.scope):
 		return false
 	case turn.mode == Write:
 		return c.mode.bare() && turn.scope.sharesTable(c.scope)

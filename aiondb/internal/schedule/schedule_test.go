@@ -64,6 +64,16 @@ func TestWrappedInsertsDoNotKeepEachOtherWrapped(t *testing.T) {
 	s.after(0, granted{2, Append}, granted{3, Append})
 }
 
+func TestInsertsOfDifferentKeysOverlap(t *testing.T) {
+	s, with := newStory(t), func(keys ...uint64) Scope { return Scope{Tables: onA.Tables, Keys: keys} }
+	s.gets(1, Direct, with(1, 3), Direct)
+	s.gets(2, Direct, with(2), Direct)
+	s.waits(3, Direct, with(3, 4))
+	s.waits(4, Direct, onA)
+	s.Leave(1)
+	s.after(0, granted{3, Direct})
+}
+
 func TestLongStatementLosesItsTurn(t *testing.T) {
 	s := newStory(t)
 	s.gets(1, Wrapped, onAll, Wrapped)
@@ -222,6 +232,9 @@ func (s *simulation) plan(i, key int) {
 	r, serial, scope := s.insert(key)
 	if mode == Direct && r.table == 0 && !serial && !scope.All {
 		mode = Append
+	} else if mode == Direct && !serial && !scope.All && s.random.IntN(4) > 0 {
+		r.key += s.random.IntN(2)
+		scope.Keys = []uint64{uint64(r.key)}
 	}
 	c.steps = []func(){s.claim(i, mode, scope), func() {
 		if c.mode.bare() {

@@ -1,8 +1,12 @@
 package aiontest
 
 import (
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -149,6 +153,9 @@ var turnCases = map[string]func(a, b *Client){
 	"one key twice in a statement": func(a, _ *Client) {
 		a.Do("INSERT INTO t VALUES (1), (2)")
 		a.fails("23505", "INSERT INTO t VALUES (3), (3)")
+		a.Do("DROP TABLE t", "CREATE TABLE t (k INT UNIQUE)")
+		a.bothWays("23505", "INSERT INTO t VALUES (3), (1)")
+		a.Do("INSERT INTO t VALUES (2)")
 	},
 	"the unnamed statement": func(a, b *Client) {
 		a.Do("BEGIN", "INSERT INTO t VALUES (9)")
@@ -204,5 +211,52 @@ func TestTurnsOnTheRealServer(t *testing.T) {
 			a.Want("SELECT k + 0 FROM t", "1", "2")
 			b.Want("SELECT k FROM t WHERE k = 1; SELECT k FROM t WHERE k = 2", "1", "2")
 		})
+	}
+}
+
+// Two clients insert each key at once, as a literal or as a parameter in either format.
+func TestOneOfTwoInsertsOfAKeySucceeds(t *testing.T) {
+	needRealServer(t, false)
+	c := newCluster(t, false)
+	c.env = []string{"AIONDB_HA_CLUSTER_NODES=" + c.Node(1).Addr}
+	c.must(c.Start(1))
+	for _, columns := range []string{"k INT PRIMARY KEY, s TEXT", "k INT PRIMARY KEY, s TEXT UNIQUE",
+		"k INT UNIQUE, s TEXT"} {
+		t.Run(columns, func(t *testing.T) { c.insertEachKeyTwice(t, columns) })
+	}
+}
+
+func (c *cluster) insertEachKeyTwice(t *testing.T, columns string) {
+	const clients, keys = 6, 300
+	first := Connect(t, c.hosts())
+	first.Do("DROP TABLE IF EXISTS t", "CREATE TABLE t ("+columns+")")
+	var next, stored atomic.Uint32
+	var all sync.WaitGroup
+	for i := range clients {
+		conn := Connect(t, c.hosts())
+		all.Go(func() {
+			for n := next.Add(1); n < 2*keys; n = next.Add(1) {
+				sql, value := fmt.Sprintf("INSERT INTO t VALUES ($1, 's%d')", n), fmt.Append(nil, n/2)
+				var err error
+				if i%3 == 1 {
+					value = binary.BigEndian.AppendUint32(nil, n/2)
+				}
+				if i%3 == 2 {
+					_, err = conn.Try(strings.Replace(sql, "$1", "0"+string(value), 1))
+				} else {
+					err = conn.ExecParams(t.Context(), sql, [][]byte{value}, nil, []int16{int16(i % 3)}, nil).Read().Err
+				}
+				if err == nil {
+					stored.Add(1)
+				} else if !strings.Contains(err.Error(), "23505") {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	all.Wait()
+	first.Want("SELECT count(k + 0), count(DISTINCT k + 0) FROM t", fmt.Sprint(keys, "|", stored.Load()))
+	for k := range keys {
+		first.Want(fmt.Sprint("SELECT k FROM t WHERE k = ", k), fmt.Sprint(k))
 	}
 }
