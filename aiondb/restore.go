@@ -73,5 +73,5 @@ func checkInventory(dir string, watch io.Writer) (inventory.Result, error) {
 		}
 	}
 	return found, fmt.Errorf("%w: copy it again, or use another backup. If you have changed it on purpose, or accept "+
-		"missing rows, remove %s from a copy, and adopt that", err, inventory.Pattern)
+		"missing rows, remove %s from a copy, create the directory wal/pages in it, and adopt that", err, inventory.Pattern)
 }

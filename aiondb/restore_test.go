@@ -55,12 +55,18 @@ func TestBackupWithoutItsListIsNotTakenForEmpty(t *testing.T) {
 	g.Must(err)
 	unlisted := g.copyOf(whole, "*/aiondb-ha.*")
 	for _, missing := range []string{"*wal", "[^w]*", "[^c]*", "a*", "c*", "w*", "*/*", "c*/*", "w*/*", "*/wal_*1.*",
-		"c*/wal_*1.*", "w*/wal_*1.*"} {
+		"c*/wal_*1.*", "w*/wal_*1.*", "c*/wal_*2.*", "w*/wal_*2.*"} {
 		t.Run(missing, func(t *testing.T) {
 			part := g.copyOf(unlisted, missing)
 			adopting(t, part).wantRefusal(part, part)
 		})
 	}
+	cut := g.copyOf(unlisted, "")
+	g.Must(os.Truncate(filepath.Join(cut, "wal/wal_000000000001.log"), 30))
+	adopting(t, cut).wantRefusal(cut, "wal_000000000001.log")
+	restored := adopting(t, unlisted)
+	restored.Start(1)
+	restored.promote(1).Want("SELECT n FROM t", "1")
 }
 
 func TestReleasedDatabaseIsAdoptedAfterUse(t *testing.T) {

@@ -30,8 +30,8 @@ type Result struct {
 	Used bool
 }
 
-// Check compares a directory with what a cluster has written there. It accepts a directory that no cluster has written,
-// and one that a server has continued, as after a release. It writes what it reads to watch.
+// Check compares a directory with what a cluster has written there. It accepts a directory in which a server
+// has run, as after a release. It writes what it reads to watch.
 func Check(dir string, watch io.Writer) (r Result, err error) {
 	if r.Listed = hasList(dir); !r.Listed {
 		r.Used, err = checkOrigin(dir)
@@ -112,16 +112,20 @@ func hasRecord(segment string) bool {
 
 // checkOrigin checks a directory without a list, and reports whether a server has written to it.
 func checkOrigin(dir string) (used bool, err error) {
+	// Each start of a server creates directories for its pages there.
+	entries, _ := os.ReadDir(filepath.Join(dir, format.Rows.Dir()))
+	started := slices.ContainsFunc(entries, holdsPages)
 	origin, err := os.ReadFile(filepath.Join(dir, Origin))
 	if errors.Is(err, fs.ErrNotExist) {
-		return true, nil
+		if started || exists(dir, "security") { // its audit log survives a copy that leaves out empty directories
+			return true, nil
+		}
+		return true, cmp.Or(checkEnd(dir, format.Rows), checkEnd(dir, format.Catalog))
 	}
 	now, unread := Fingerprint(dir)
 	if err = cmp.Or(err, unread); err != nil || now == string(origin) {
 		return false, err
-	}
-	// Each start of a server creates directories for its pages there.
-	if entries, _ := os.ReadDir(filepath.Join(dir, format.Rows.Dir())); slices.ContainsFunc(entries, holdsPages) {
+	} else if started {
 		return true, nil
 	}
 	return false, cmp.Or(checkEnd(dir, format.Rows), checkEnd(dir, format.Catalog),

@@ -99,6 +99,16 @@ func TestServerIsToldFromDamage(t *testing.T) {
 	}
 }
 
+func TestUnmarkedBackupNeedsItsEnd(t *testing.T) {
+	for trace, want := range map[string]error{"notes": ErrMismatch, "wal/pages/1": nil, "security/audit": nil} {
+		dir := backup(t)
+		edits{Origin: nil, listNames[0]: nil, listNames[1]: nil, format.Rows.Segment(3): nil, trace: {}}.apply(t, dir)
+		if _, err := Check(dir, io.Discard); !errors.Is(err, want) {
+			t.Errorf("%s: %v", trace, err)
+		}
+	}
+}
+
 func FuzzListStaysInItsDirectory(f *testing.F) {
 	for _, name := range []string{format.Storage, "../other"} {
 		f.Add(list{Format: listFormat, Files: map[string]content{name: {}}}.encode())

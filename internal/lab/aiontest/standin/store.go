@@ -55,6 +55,7 @@ func openStore(dir string) *store {
 	} else if !bytes.Equal(b, aionfiles.Storage("durable")) {
 		must(fmt.Errorf("cannot read %s", path))
 	}
+	must(os.MkdirAll(filepath.Join(dir, "wal", "pages"), 0o700))
 	lsn, saved := aionfiles.ReadSnapshot(dir)
 	for _, r := range saved {
 		s.rows.replay(r)
