@@ -58,6 +58,7 @@ type answers struct {
 	aborted  bool          // the server refuses all but the end of the transaction
 	unsure   bool          // begun may be false although a transaction is open
 	erred    bool          // a statement of the transaction has failed
+	denied   bool          // the gate has caused erred, perhaps by a failed Parse, which aborts no transaction
 	owed     int           // see owe
 	steered  bool          // see requests.steer
 	turn     *request      // whose end is that of the session's turn; may be nil
@@ -125,6 +126,13 @@ func (a *answers) outside() bool {
 	return len(a.open) == 0 && a.status == 'I'
 }
 
+// lastStatus returns the status of the transaction, if the server's last answer was a ReadyForQuery.
+func (a *answers) lastStatus() byte {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.status
+}
+
 // ended reports whether a request has failed or is done.
 func (a *answers) ended(r *request) bool {
 	a.mu.Lock()
@@ -171,6 +179,8 @@ func (a *answers) filter(out, b []byte) ([]byte, error) {
 			if r.failure = shifted(r.failure, r.shift); !r.held {
 				out, r.failure = append(out, r.failure...), nil
 			}
+		} else if r.hidden && a.keeper == &r.answer {
+			out = append(out, withoutOwnNotices(r.answer)...) // those of a block may come with the next statement
 		}
 		if err := a.end(a.open[0], a.head[0], body); err != nil {
 			return nil, err
@@ -189,6 +199,8 @@ func (a *answers) begin(out []byte, kind byte) []byte {
 		out = a.hold(r, out, kind)
 	}
 	switch {
+	case kind == 'N' && r.hidden:
+		a.hiding, a.keeper, r.answer = true, &r.answer, nil
 	case kind == 'N':
 	case r.hidden && kind == 'E':
 		a.hiding, a.keeper = true, &r.failure
@@ -263,7 +275,8 @@ func (a *answers) end(r *request, kind byte, body []byte) error {
 	case 'Z':
 		a.status = a.head[headerBytes]
 		a.begun, a.aborted, a.unsure = a.status != 'I', a.status == 'E', false
-		if a.erred = a.erred && a.aborted; len(a.open) > 1 { // the next request may begin a transaction
+		a.erred = a.erred && (a.aborted || a.denied && a.begun)
+		if a.denied = a.denied && a.erred; len(a.open) > 1 { // the next request may begin a transaction
 			a.status = 0
 		}
 	}
@@ -297,7 +310,8 @@ func (a *answers) complete(r *request, tag []byte) error {
 
 // fail takes an error.
 func (a *answers) fail(r *request, extended, aborted bool) {
-	r.failed, a.erred = true, a.erred || r.executes()
+	a.denied = a.denied || r.denial != nil || r.refusal != ""
+	r.failed, a.erred = true, a.erred || a.denied || r.executes()
 	if r.copying && !r.copyEnded && len(a.open) > 1 { // the server has taken the next request for data
 		a.open[1].done, a.open[1].failed = true, true
 		a.open = slices.Delete(a.open, 1, 2)

@@ -1,7 +1,6 @@
 package gate
 
 import (
-	"errors"
 	"regexp"
 	"slices"
 	"strings"
@@ -17,14 +16,11 @@ type block struct {
 	opaque  bool // it computes SQL, which may be transaction control
 	handles bool // it has an exception handler
 	nested  bool // a handler may cover only a part of it
-	fragile bool // outside a transaction, it can store a key twice, or raise an error and keep rows
+	raises  bool // it can fail in a way that leaves the transaction intact
+	fragile bool // one EXECUTE ends the transaction, and then inserts rows that need one
 }
 
 func (b block) mayEnd() bool { return b.ends || b.opaque }
-
-var errFragile = &denial{stateUnsupported, "AionDB can run this DO block only outside a transaction, because of its " +
-	"exception handler or its transaction control, and could then store a key twice or keep rows after an error: " +
-	"insert one row per statement and raise errors before the first write, or send the statements without DO"}
 
 var (
 	// leadWords are followed by a statement.
@@ -53,8 +49,9 @@ func literal(token string) (content string, ok bool) {
 // blockTracer follows the statements of a block in the order of its text.
 type blockTracer struct {
 	footprint
-	catalog        *reach.Snapshot
-	begun, written bool
+	catalog *reach.Snapshot
+	begun   bool
+	bare    bool // the text of the present EXECUTE has ended the transaction
 }
 
 // traceBlock returns the footprint of a DO block. One that has nothing but plain writes is limited to their tables.
@@ -71,11 +68,13 @@ func (t tokens) traceBlock(catalog *reach.Snapshot) footprint {
 	if b.opaque = b.opaque || !ok; !b.handles && !b.ends || b.opaque {
 		b.extend(reach.Definitions)
 	}
-	if b.handles || b.mayEnd() {
-		b.role = selfGoverned
+	if b.handles && b.changes && b.scope.Empty() { // so that it gets a transaction
+		b.scope.Tables = []string{unknownName}
 	}
-	// A commit after a handled error would roll a transaction back unnoticed.
-	if b.ends || b.opaque && b.handles {
+	if b.handles || b.mayEnd() {
+		b.role, b.body = selfGoverned, body
+	}
+	if b.mayEnd() {
 		b.mode = schedule.Alone
 	}
 	return b.footprint
@@ -90,16 +89,16 @@ func (b *blockTracer) follow(s tokens) {
 		case word == "exception" && s.at(i-1) != "raise":
 			b.handles = true
 		case word == "raise" && i+1 < len(s) && !mildLevels[s[i+1]], word == "assert":
-			b.fragile = b.fragile || b.written
+			b.raises = true
 		case controlVerbs[word] && (i == 0 || leadWords[s[i-1]]):
-			b.ends, b.written = true, false
+			b.ends = b.ends || s.at(i+1) != ":" && s.at(i+1) != "=" && b.begun
 		case word == "execute" && s.at(i+1) != "function" && s.at(i+1) != "procedure" && s.at(i+1) != "on":
 			b.followDynamic(s[i+1:])
 		case word == "insert" && s.at(i+1) == "into", word == "delete" && s.at(i+1) == "from",
 			word == "update" && s.at(i-1) != "on" && s.at(i-1) != "do" && s[i:].has("set"):
 			write := s[i:].footprint(b.catalog)
-			b.footprint, b.written = b.with(write), true
-			b.fragile = b.fragile || write.batches
+			b.footprint = b.with(write)
+			b.fragile = b.fragile || b.bare && write.batches
 		case word == "set" && s.has("update"), word == "update" && s.at(i-1) == "do":
 		case reach.IsVerb(word) || writeWords[word] && word != "into" || word == "on" && s.at(i-1) == "comment":
 			b.extend(reach.Definitions)
@@ -116,7 +115,9 @@ func (b *blockTracer) followDynamic(expression tokens) {
 		b.ends = b.ends || s[0] == "end" || s[0] == "begin"
 		b.opaque = b.opaque || s[0] == "do" || s[0] == unknownName
 		b.follow(s)
+		b.bare = b.bare || controlVerbs[s[0]] || s[0] == "end"
 	}
+	b.bare = false
 }
 
 // evaluate returns the SQL after EXECUTE. It is known if only quoted names and values are computed.
@@ -155,50 +156,4 @@ func (t tokens) closing(i int) int {
 		}
 	}
 	return i
-}
-
-// runBlock runs a block that a transaction cannot simply surround.
-func (q *requests) runBlock(s statementRequest, f footprint, inTransaction bool) error {
-	if f.fragile && (f.ends || !inTransaction && f.mode == schedule.Alone) {
-		return errFragile
-	}
-	if inTransaction { // it may commit all that the transaction has written
-		f.extend(reach.AnyTable)
-	}
-	if _, err := q.scheduler.claim(q.session, schedule.Alone, f.scope); err != nil {
-		return err
-	}
-	if !f.scope.All && !f.contains(q.footprint(s.text, q.scheduler.catalog.Snapshot())) {
-		return errRedefined
-	}
-	if _, err := q.scheduler.claim(q.session, schedule.Write, f.scope); err != nil { // if a transaction stays open
-		return err
-	}
-	if q.defined, s.ends = q.defined || f.defines, true; !inTransaction && f.mode == schedule.Wrapped {
-		return q.wrap(s, f)
-	}
-	return q.committing(func() error {
-		err := q.execute(s.request, s.message)
-		if err == nil && s.kind == 'E' && !s.failed {
-			_, err = q.sync()
-		}
-		return err
-	})
-}
-
-// afterHandler goes on after a wrapped block has handled an error, which has failed the gate's transaction. If the
-// handler covers the whole block and has run no SQL, that rollback is just what PostgreSQL does. Any other block runs
-// again without a transaction.
-func (q *requests) afterHandler(s statementRequest, f footprint, result attempt) error {
-	stale := result.overtaken && f.changes && f.scope.Sequences // the error may be due to the transaction
-	if result.undone != nil && !f.nested && !stale {
-		return q.conclude(s, attempt{answer: result.undone})
-	}
-	if s.kind == 'E' { // the rollback has closed the portal
-		if failure, err := q.exchange(q.lastBind); err != nil || failure != nil {
-			return errors.Join(err, q.conclude(s, attempt{failure: failure}))
-		}
-	}
-	f.mode = schedule.Alone
-	return q.runBlock(s, f, false)
 }

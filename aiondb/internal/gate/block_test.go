@@ -1,18 +1,25 @@
 package gate
 
-import "testing"
+import (
+	"io"
+	"net"
+	"strings"
+	"testing"
+)
 
 func TestTraceBlock(t *testing.T) {
 	for want, bodies := range map[block][]string{
-		{}: {"RAISE EXCEPTION 'commit'", "CREATE TABLE x () ON COMMIT DROP", "CREATE TRIGGER g EXECUTE FUNCTION f()",
+		{}: {"RAISE NOTICE 'commit'", "start := 1", "CREATE TABLE x () ON COMMIT DROP",
+			"CREATE TRIGGER g EXECUTE FUNCTION f()",
 			"EXECUTE format('DROP TABLE %I', f(x)) || quote_ident(y) USING z"},
 		{ends: true}: {"IF x THEN ABORT; END IF", "EXECUTE 'com' || 'mit'", "EXECUTE 'SELECT 1; END'",
-			"DELETE FROM t; COMMIT; RAISE 'x'", "FOR r IN SELECT 1 FOR UPDATE LOOP COMMIT; END LOOP"},
+			"DELETE FROM t; COMMIT", "FOR r IN SELECT 1 FOR UPDATE LOOP COMMIT; END LOOP"},
 		{opaque: true}: {"EXECUTE x", "EXECUTE 'SELECT ' || x", "EXECUTE format('SELECT %s', x)",
 			"EXECUTE quote_ident(x)", `EXECUTE E'\x63ommit'`},
 		{handles: true}:               {"INSERT INTO t VALUES (1), (2); RAISE NOTICE 'x'; EXCEPTION WHEN x THEN RAISE"},
 		{handles: true, nested: true}: {"BEGIN NULL; EXCEPTION WHEN x THEN NULL; END"},
-		{fragile: true}:               {"DELETE FROM t; RAISE 'x'", "EXECUTE 'INSERT INTO t VALUES (1), (1)'"},
+		{raises: true}:                {"RAISE 'x'", "ASSERT x"},
+		{ends: true, fragile: true}:   {"EXECUTE 'COMMIT; INSERT INTO t VALUES (1), (1)'"},
 	} {
 		for _, body := range bodies {
 			l := lexer{sql: "DO $$ BEGIN " + body + "; END $$"}
@@ -33,16 +40,86 @@ func TestBlockThatMayCommitWaitsForOtherTransactions(t *testing.T) {
 			s.start(a, way, "COMMIT")("", 'I')
 			end("", 'T')
 			s.start(a, way, plainInsert)("", 'I')
-			s.ran("BEGIN", plainInsert, "BEGIN", "COMMIT", sql, "BEGIN", plainInsert, "COMMIT")
+			s.ran("BEGIN", plainInsert, "BEGIN", "COMMIT", rewrite{}.apply(strings.Split(sql, "$$")[1]),
+				"BEGIN", plainInsert, "COMMIT")
 		})
 	}
 }
 
-func TestFragileBlockRunsOnlyInATransaction(t *testing.T) {
-	const twice = "DO $$BEGIN INSERT INTO t VALUES (1), (1);"
+func TestFragileBlockIsRefused(t *testing.T) {
 	eachWay(t, func(s *scheduled, way string) {
-		s.start(s.connect(), way, twice+"EXCEPTION$$")("", 'I')
-		s.start(s.connect(), way, twice+"COMMIT$$")(stateUnsupported, 'I')
-		s.ran("BEGIN", twice+"EXCEPTION$$", "COMMIT", refusedSQL)
+		s.start(s.connect(), way, "DO $$BEGIN EXECUTE 'END;INSERT INTO t VALUES (1), (1)';END$$")(stateUnsupported, 'I')
+		s.ran(refusedSQL)
+	})
+}
+
+func TestRehearsalIsNeverCommitted(t *testing.T) {
+	const body = "BEGIN BEGIN INSERT INTO t VALUES (1);EXCEPTION WHEN x THEN END;END"
+	eachWay(t, func(s *scheduled, way string) {
+		s.failures <- stateDuplicate
+		s.start(s.connect(), way, "DO $$"+body+"$$")("", 'I')
+		s.ran("BEGIN", probing.apply(body), "COMMIT", "BEGIN", rehearsing.apply(body), "ROLLBACK",
+			"BEGIN", stepping.apply(body), "COMMIT")
+	})
+}
+
+func TestWaitEndsWhenTheClientLeaves(t *testing.T) {
+	s := newScheduled(t)
+	s.start(s.connect(), "script", "BEGIN", plainInsert)("", 'T')
+	gone := s.connect().Conn().(*net.TCPConn)
+	gone.Write(query("DO $$BEGIN COMMIT;INSERT INTO t VALUES (2);END$$"))
+	s.awaitWaiter()
+	gone.Write([]byte("X\x00\x00\x00\x04"))
+	gone.CloseWrite()
+	io.ReadAll(gone)
+	s.ran("BEGIN", plainInsert)
+}
+
+// In these bodies, ‹, › and ! mark what enters, leaves and handles, ¶ a start, and « and » dynamic SQL.
+var rewritten = []string{
+	"DECLARE start INT; BEGIN‹ start := 1; COMMIT;¶› EXCEPTION WHEN a OR b THEN! RAISE EXCEPTION 'x'; WHEN c THEN! END",
+	"BEGIN <<l>> LOOP‹ <<b>> DECLARE n INT; BEGIN BEGIN x; END;› EXCEPTION WHEN a THEN! END b; END LOOP; END -- $ha",
+	"BEGIN‹› EXCEPTION WHEN a THEN! CASE WHEN b THEN x; WHEN c THEN ABORT;¶ END CASE; WHEN d THEN! END",
+	"BEGIN IF CASE WHEN a THEN b END THEN EXECUTE« f(a, ';')» INTO b USING c; ELSE EXECUTE« x»; END IF; END",
+}
+
+var (
+	withoutMarks = strings.NewReplacer("‹", "", "›", "", "!", "", "¶", "", "«", "", "»", "")
+	asMarks      = strings.NewReplacer(" DECLARE found BOOLEAN; BEGIN", "", "§ END; ", "",
+		" (", "«", ") || chr(10) || ';"+startSQL+"' ", "»", startSQL, "¶")
+)
+
+func marksOf(body string) string {
+	l := lexer{sql: rewrite{"‹§", "›§", "!§"}.apply(body)}
+	code, _ := literal(l.statement(nil)[1])
+	return asMarks.Replace(code)
+}
+
+func TestRewrite(t *testing.T) {
+	for _, want := range rewritten {
+		if got := marksOf(withoutMarks.Replace(want)); got != want {
+			t.Errorf("got  %s\nwant %s", got, want)
+		}
+	}
+}
+
+// A rewrite keeps all of the code, inside one pair of quotes.
+func FuzzBlock(f *testing.F) {
+	for _, body := range rewritten {
+		f.Add(withoutMarks.Replace(body))
+	}
+	catalog := labeledCatalog()
+	f.Fuzz(func(t *testing.T, body string) {
+		l := lexer{sql: rehearsing.apply(body)}
+		do := l.statement(nil)
+		code, ok := literal(do.at(1))
+		for i := 0; ok && i < len(body); i++ {
+			_, code, ok = strings.Cut(code, body[i:i+1])
+		}
+		if !ok || len(do) != 2 || l.next() != "" {
+			t.Fatal(l.sql)
+		}
+		classify("DO $$"+body+"$$", catalog)
+		new(drafts).review("DO $$"+body+"$$", catalog)
 	})
 }

@@ -9,8 +9,9 @@ import (
 )
 
 var (
-	// keyTypes has the types whose unique indexes miss a value of another type, which Cypher stores as it is.
-	keyTypes = setOf("Int BigInt Text Uuid Date Timestamp TimestampTz")
+	// keyTypes has the types whose unique indexes miss a value of another type, which Cypher stores as it is. The
+	// size of a value tells its type; 0 means any.
+	keyTypes = map[string]int{"Int": 4, "BigInt": 8, "Text": 0, "Uuid": 16, "Date": 4, "Timestamp": 8, "TimestampTz": 8}
 	// clauseWords begin the clauses of Cypher.
 	clauseWords = setOf("match optional create merge set on with return unwind delete detach remove call foreach " +
 		"where union")
@@ -93,20 +94,23 @@ func (r *review) checkMap(label string, at int) map[string]bool {
 	return given
 }
 
-// checkValue checks the value of a property, and returns the place after it. Only integers get a cast: Cypher would no
-// longer match any other value with the expression that has stored it.
+// checkValue checks the value of a property, and returns the place after it. A string is never converted: Cypher
+// would no longer match the value with the expression that has stored it.
 func (r *review) checkValue(label, property string, at int) (end int) {
 	end = r.t.valueEnd(at)
 	value := r.t[at:end]
 	for _, c := range r.labeled(label) {
+		_, typed := keyTypes[c.Type]
 		switch to := strings.ToUpper(c.Type); {
-		case c.Name != property || !c.Key || !keyTypes[c.Type] || len(value) == 0 || value.fits(c):
+		case c.Name != property || !c.Key || !typed || len(value) == 0 || value.fits(c):
+		case label == "" && (c.Serial && c.Type == "BigInt" || !c.Integer() && !value.isLiteral()):
+			r.suspect(anyTable)
 		case label == "":
 			r.refusal = fmt.Sprintf("the property %q may be a key, which AionDB's Cypher damages with a value of another "+
 				"type: give the variable a label in its pattern", property)
-		case c.Integer() && !value.isString():
+		case !value.isLiteral() || c.Integer() && !value.isString():
 			if len(r.casts) == 0 || r.casts[len(r.casts)-1].last < at {
-				r.casts = append(r.casts, cast{at, end - 1, to})
+				r.casts = append(r.casts, cast{at, end - 1, c})
 			}
 		default:
 			r.refusal = fmt.Sprintf("AionDB's Cypher would store a value of another type in the key %q of the label %q, "+
@@ -118,38 +122,34 @@ func (r *review) checkValue(label, property string, at int) (end int) {
 
 func (t tokens) isString() bool { return len(t) == 1 && (t[0][0] == '\'' || t[0][0] == '"') }
 
+func (t tokens) isNumber() bool { return len(t) == 1 && strings.Trim(t[0], "0123456789") == "" }
+
+func (t tokens) isLiteral() bool { return t.isString() || t.isNumber() }
+
 // fits reports whether an expression may be stored in a key as it is.
 func (t tokens) fits(c reach.Column) bool {
 	last := len(t) - 1
-	number := last == 0 && strings.Trim(t[0], "0123456789") == ""
-	switch {
-	case t[0] == "cast" && t.closing(1) == last && storedTypes[t.at(last-1)] == c.Type:
-		return true
-	case c.Type == "Int":
-		return false
-	case c.Type == "BigInt": // in the tables that Cypher creates, programs use this column for values of any type
-		return number || c.Serial
+	return t[0] == "cast" && t.closing(1) == last && storedTypes[t.at(last-1)] == c.Type ||
+		c.Type == "BigInt" && t.isNumber() || c.Type == "Text" && t.isString()
+}
+
+// converted returns an expression with the type of a key. For a UUID or a time, it fails for a value of another type.
+func converted(value string, c reach.Column) string {
+	to := strings.ToUpper(c.Type)
+	if !c.Integer() && c.Type != "Text" {
+		value = fmt.Sprintf("CASE WHEN pg_column_size(%s) <> %d THEN 'aiondb-ha: a value of another type would damage "+
+			"this key: write CAST(value AS %s), here and where you match it' ELSE CAST(%[1]s AS TEXT) END", value,
+			keyTypes[c.Type], to)
 	}
-	return !number && (c.Type == "Text" || !t.isString())
+	return " CAST(" + value + " AS " + to + ")"
 }
 
 // labeled returns the columns of a label; for "", those of all labels.
 func (r *review) labeled(label string) (columns []reach.Column) {
-	for name, table := range r.labels {
-		if label == name {
-			return r.columns(table)
-		} else if label == "" {
-			columns = append(columns, r.columns(table)...)
+	for _, l := range r.allLabels() {
+		if label == l.Name || label == "" {
+			columns = append(columns, l.Columns...)
 		}
-	}
-	for _, l := range r.catalog.Labels() {
-		if label != l.Name && label != "" {
-			continue
-		}
-		if drafted, changed := r.tables[l.Table]; changed {
-			l.Columns = drafted
-		}
-		columns = append(columns, l.Columns...)
 	}
 	return columns
 }

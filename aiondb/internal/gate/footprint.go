@@ -28,7 +28,7 @@ const (
 type footprint struct {
 	role role
 	name string // of the prepared statement or transaction
-	body string // what PREPARE prepares
+	body string // what PREPARE prepares, or the code of a block that is selfGoverned
 
 	scope schedule.Scope
 	mode  schedule.Mode // to ask for outside a transaction, unless the scope is empty
@@ -41,6 +41,7 @@ type footprint struct {
 	locks        bool
 	serializable bool // it chooses that isolation level, at which reads lock their tables
 	block
+	rewrite rewrite // with which a selfGoverned block runs next
 }
 
 // unclassified is the footprint of a text that the gate does not understand.

@@ -162,7 +162,7 @@ func (q *requests) pass(message []byte) error {
 			return err
 		}
 	}
-	drafted := len(q.drafts.tables)+len(q.drafts.labels) > 0
+	drafted := len(q.drafts.tables)+len(q.drafts.labels) > 0 || q.drafts.cypher
 	if (len(q.savepoints) > 0 || q.began != nil || q.defined || drafted) && q.answers.idle() {
 		q.savepoints, q.began, q.defined, q.drafts = nil, nil, false, drafts{}
 	}
@@ -308,7 +308,9 @@ func (q *requests) checkParse(message []byte) (effects, []byte) {
 	name, rest := cut(message[headerBytes:])
 	sql, _ := cut(rest)
 	e := q.divide(sql)[0].effects // the server prepares no script
+	before := q.drafts.clone()    // only an Execute defines anything
 	typed, refusal := q.review(sql, e)
+	q.drafts = before
 	if e.refusal = refusal; refusal != "" {
 		return e, encode(&pgproto3.Parse{Name: name, Query: refusedSQL})
 	}

@@ -1,6 +1,7 @@
 package gate
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -30,6 +31,10 @@ var reviewed = []string{
 	"COPY t (k) FROM STDIN; COPY t (k, v) FROM STDIN; COPY t (v) TO STDOUT; COPY heap (v) FROM STDIN; COPY t FROM STDIN",
 	"ALTER TABLE t DROP COLUMN k; COPY t (v) FROM STDIN",
 	"CREATE TABLE n (UNIQUE)",
+	"ALTER TABLE t RENAME k TO j; ALTER TABLE t RENAME TO u; CREATE (:item {j: «1», k: 1})",
+	"CREATE UNIQUE INDEX i ON heap (k); ALTER TABLE t ALTER k TYPE BIGINT; CREATE (:loose {k: «1»}), (:item {k: 1})",
+	"!ALTER TABLE heap DROP v, ADD COLUMN IF NOT EXISTS w SERIAL; COPY heap (k) FROM STDIN",
+	"!ALTER TABLE heap ALTER COLUMN v SET NOT NULL; COPY heap (k) FROM STDIN",
 	"!MATCH (a) SET a.k = 1", "!CREATE (:item {k: '1'})", "!CREATE (:item)", "!CREATE (a:counted {v: 1})",
 	"!CREATE TABLE n (id UUID PRIMARY KEY); CREATE NODE LABEL l ON n; CREATE (:l {id: 'a'})",
 	"!COPY public.numbered (v) FROM STDIN", "!COPY t (v) FROM STDIN", "!COPY heap (v, k) FROM STDIN",
@@ -49,14 +54,27 @@ func TestReview(t *testing.T) {
 	}
 }
 
+func TestFindingOfAnAuditFailsTheStatement(t *testing.T) {
+	for _, sql := range []string{"CREATE UNIQUE INDEX ON t (k)", "SELECT dynamic('CREATE (:item)')"} {
+		eachWay(t, func(s *scheduled, way string) {
+			define(s.catalog, format.CreateNodeLabel, `{"label":"item","table_id":11}`)
+			s.start(s.connect(), way, sql)(stateUnsupported, 'I')
+			s.ran("BEGIN", sql, doStatement(fmt.Sprintf(auditCode, `"public"."t"`, `pg_column_size("k") <> 4`)), "ROLLBACK")
+			s.start(s.connect(), way, "BEGIN", sql)(stateUnsupported, 'E')
+		})
+	}
+}
+
 // A review adds nothing but casts.
 func FuzzReview(f *testing.F) {
 	for _, marked := range reviewed {
 		f.Add(unmarked.Replace(marked))
 	}
-	catalog, bare := labeledCatalog(), strings.NewReplacer(" CAST(", "", " AS INT)", "", " AS BIGINT)", "")
+	catalog, bare := labeledCatalog(), strings.NewReplacer(" CAST(", "", " AS INT)", "", " AS BIGINT)", "",
+		" AS TEXT)", "")
 	f.Fuzz(func(t *testing.T, sql string) {
-		if got, _ := new(drafts).review(sql, catalog); bare.Replace(sql) == sql && bare.Replace(got) != sql {
+		if got, _ := new(drafts).review(sql, catalog); bare.Replace(sql) == sql && bare.Replace(got) != sql &&
+			!strings.Contains(got, "pg_column_size") {
 			t.Fatal(got)
 		}
 	})

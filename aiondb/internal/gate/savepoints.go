@@ -16,8 +16,9 @@ const TransactionQuery = "SELECT pg_catalog.txid_current()"
 // savepoint is a savepoint of the session. One that has ended with its transaction does no harm: the server rejects its
 // name until a later one hides it.
 type savepoint struct {
-	name string
-	mark uint64
+	name   string
+	mark   uint64
+	drafts drafts
 }
 
 // settle waits for the last statement about a savepoint, and records its effect. AionDB does not log a rollback to a
@@ -40,11 +41,11 @@ func (q *requests) settle() (err error) {
 	case r.tag == tagSavepoint:
 		var mark uint64
 		mark, err = q.gate.cfg.Mark()
-		q.savepoints = append(q.savepoints, savepoint{r.savepoint, mark})
+		q.savepoints = append(q.savepoints, savepoint{r.savepoint, mark, q.drafts.clone()})
 	case r.tag == tagRelease:
 		q.savepoints = q.savepoints[:i]
 	default:
-		q.savepoints = q.savepoints[:i+1]
+		q.savepoints, q.drafts = q.savepoints[:i+1], q.savepoints[i].drafts.clone()
 		err = q.undo(q.savepoints[i])
 	}
 	if err != nil && q.ctx.Err() == nil {

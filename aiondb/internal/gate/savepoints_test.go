@@ -93,7 +93,11 @@ func (s *server) serve() {
 		}
 		switch m := message.(type) {
 		case *pgproto3.Query:
-			for sql := range strings.SplitSeq(strings.Trim(m.String, "; "), "; ") {
+			statements := strings.Split(strings.Trim(m.String, "; "), "; ")
+			if strings.HasPrefix(m.String, "DO $ha$") {
+				statements = []string{m.String}
+			}
+			for _, sql := range statements {
 				if !s.run(sql) {
 					break
 				}

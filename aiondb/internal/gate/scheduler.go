@@ -48,8 +48,9 @@ func (s *Scheduler) update(change func(now time.Time)) {
 	}
 }
 
-// claim waits for a turn. It returns a *denial if the time runs out or the client cancels.
-func (s *Scheduler) claim(who *session, mode schedule.Mode, scope schedule.Scope) (schedule.Mode, error) {
+// claim waits for a turn. It returns a *denial if the time runs out or the client cancels. It calls watch now and
+// then.
+func (s *Scheduler) claim(who *session, mode schedule.Mode, scope schedule.Scope, watch func()) (schedule.Mode, error) {
 	o, decided := owner{session: who}, make(chan schedule.Mode, 1)
 	who.claims.Store(true)
 	s.update(func(now time.Time) {
@@ -70,6 +71,7 @@ func (s *Scheduler) claim(who *session, mode schedule.Mode, scope schedule.Scope
 			}
 			return granted, nil
 		case <-recheck:
+			watch()
 			s.update(func(time.Time) {})
 		case <-who.ctx.Done():
 			s.cancel(who)

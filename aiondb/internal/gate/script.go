@@ -34,6 +34,7 @@ type effects struct {
 	tag, savepoint string // of a last statement that is about a savepoint
 	ends, commits  bool   // a statement may end the transaction, or commit it
 	copies         bool
+	block          bool   // a statement is a DO
 	roles          bool   // a statement alters or drops roles
 	defines        bool   // a statement changes the catalog
 	forgotten      string // what a statement creates and a start forgets
@@ -154,6 +155,7 @@ func (e *effects) add(s *statement, text string, prepared func(name string) bool
 	case s.hasBody() && savepointInBody.MatchString(joint.ReplaceAllString(text[strings.Index(text, s.tokens[0]):], "")):
 		e.refusal = refusedIndirect
 	}
+	e.block = e.block || s.is("do")
 	e.defines = e.defines || slices.ContainsFunc(defining, func(word string) bool { return s.is(word) })
 	for _, f := range forgottenBy {
 		if s.is(f.words...) {

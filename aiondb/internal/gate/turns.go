@@ -3,6 +3,9 @@ package gate
 import (
 	"cmp"
 	"errors"
+	"os"
+	"slices"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgproto3"
 
@@ -77,11 +80,15 @@ func (q *requests) submit(s statementRequest) error {
 		unsettled := q.scheduler.defining.Load() > 0
 		catalog := q.scheduler.catalog.Snapshot()
 		f := q.footprint(s.text, catalog)
-		if unsettled && f.changes && f.scope.Empty() { // its table may have a new key or trigger
+		// Its table may have a new key or trigger, or it may call a function that the catalog lacks.
+		if f.scope.Empty() && (unsettled && f.changes || q.drafts.cypher && q.defined && f.role == ordinary) {
 			f.scope.All = true
 		}
 		if f.role != begins {
 			q.serializable = q.serializable || f.serializable
+		}
+		if f.role == undoes && s.tag == "" {
+			q.drafts = drafts{}
 		}
 		if f.role == prepares {
 			q.bind(&q.prepared, f.name, &text{sql: f.body}, s.request)
@@ -120,6 +127,7 @@ func (q *requests) concerns(f footprint) bool {
 func (q *requests) steer(s statementRequest, f footprint, catalog *reach.Snapshot) error {
 	a := &q.answers
 	a.owe(1)
+	s.message = slices.Clone(s.message) // the client's next messages may be read meanwhile
 	inTransaction, skipping, err := q.catchUp()
 	if err != nil {
 		return err
@@ -196,11 +204,10 @@ func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snap
 	if inTransaction && (f.locks || f.serializable || q.serializable) {
 		q.scheduler.lock(q.session)
 	}
-	if f.handles && !q.canResend(s) {
-		f.mode = schedule.Alone
-	}
-	if f.mayEnd() || f.mode == schedule.Alone && !inTransaction {
+	if f.mayEnd() {
 		return q.runBlock(s, f, inTransaction)
+	} else if f.handles && !inTransaction && (f.changes || f.raises) {
+		f.rewrite = probing
 	}
 	mode := q.modeFor(&f, inTransaction)
 	if mode == schedule.Refused {
@@ -213,7 +220,7 @@ func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snap
 	if mode == schedule.Direct && f.insertion != nil && !f.scope.Sequences {
 		f.scope.Keys = f.insertion.keys(q.arguments(s))
 	}
-	granted, err := q.scheduler.claim(q.session, mode, f.scope)
+	granted, err := q.claim(mode, f.scope)
 	if err != nil {
 		return err
 	}
@@ -224,9 +231,9 @@ func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snap
 	}
 	switch q.defined = q.defined || f.defines; granted { //nolint:exhaustive // the others commit by themselves
 	case schedule.Write:
-		q.send(s.request, s.message)
-		return nil
+		return q.sendAudited(s, f)
 	case schedule.Wrapped:
+		q.gate.cfg.Traffic.count(s.request)
 		return q.wrap(s, f)
 	case schedule.Direct, schedule.Append:
 		q.answers.endTurnWith(s.request)
@@ -236,6 +243,17 @@ func (q *requests) takeTurn(s statementRequest, f footprint, catalog *reach.Snap
 		q.scheduler.resolve(f.name)
 	}
 	return err
+}
+
+// claim waits for a turn, and ends the session if the client leaves meanwhile.
+func (q *requests) claim(mode schedule.Mode, scope schedule.Scope) (schedule.Mode, error) {
+	return q.scheduler.claim(q.session, mode, scope, func() {
+		_ = q.client.SetReadDeadline(time.Now().Add(time.Millisecond)) // Peek fails too
+		if _, err := q.in.Peek(requestBytes); err != nil && !errors.Is(err, os.ErrDeadlineExceeded) {
+			q.cancel(err)
+		}
+		_ = q.client.SetReadDeadline(time.Time{})
+	})
 }
 
 // modeFor returns the mode that a statement asks for; Refused if it needs no turn.

@@ -46,6 +46,8 @@ func newScheduled(t *testing.T) *scheduled {
 			<-resumed
 		} else if sql == "COMMIT" && len(s.failures) > 0 {
 			return <-s.failures
+		} else if strings.Contains(sql, "aiondb_ha_audit") {
+			return stateRaised
 		}
 		return ""
 	}}

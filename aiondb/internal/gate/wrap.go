@@ -31,7 +31,8 @@ func encode(message pgproto3.Message) []byte {
 type attempt struct {
 	answer    []byte // what the client has not got yet, without errors
 	failure   []byte // the ErrorResponse; nil after a commit
-	undone    []byte // the answer to a statement that has succeeded, although its transaction has failed
+	undone    bool   // the statement has succeeded, although its transaction has failed
+	atCommit  bool   // the statement has succeeded
 	seen      bool   // the client has taken part, so the statement cannot be repeated
 	overtaken bool   // another session has committed meanwhile
 }
@@ -43,8 +44,6 @@ func (a attempt) has(state string) bool {
 // wrap runs a statement in a transaction of its own. The client gets the answer after the commit, and sees no
 // transaction. The session has the turn schedule.Wrapped.
 func (q *requests) wrap(s statementRequest, f footprint) error {
-	s.message = slices.Clone(s.message) // the client's next messages may be read meanwhile
-	q.gate.cfg.Traffic.count(s.request)
 	began, catalog := time.Now(), q.scheduler.catalog.Snapshot()
 	for n := 1; ; n++ {
 		result, err := q.attempt(s, f, n > 1)
@@ -55,13 +54,13 @@ func (q *requests) wrap(s statementRequest, f footprint) error {
 			return err
 		}
 		q.scheduler.leave(q.session)
-		if f.handles && (result.undone != nil || result.has(stateAborted)) {
-			return q.afterHandler(s, f, result)
+		if f.handles && result.reachedHandler() {
+			return q.afterHandler(s, f)
 		}
 		if n == maxAttempts || time.Since(began) > retryWindow || !q.repeatable(s, f, result) {
 			return q.conclude(s, result)
 		}
-		if _, err := q.scheduler.claim(q.session, schedule.Wrapped, f.scope); err != nil {
+		if _, err := q.claim(schedule.Wrapped, f.scope); err != nil {
 			return err
 		}
 		if now := q.scheduler.catalog.Snapshot(); now != catalog && !f.covers(q.footprint(s.text, now)) {
@@ -74,8 +73,8 @@ func (q *requests) wrap(s statementRequest, f footprint) error {
 // repeatable reports whether another attempt may succeed. A transaction sees the sequences as of its start, so after
 // another commit it can take a number that is in use.
 func (q *requests) repeatable(s statementRequest, f footprint, result attempt) bool {
-	raced := result.has(stateDuplicate) && result.overtaken && (f.scope.Sequences || f.handles)
-	return !result.seen && !f.opaque && (result.has(stateConflict) || raced) && q.canResend(s)
+	raced := result.has(stateDuplicate) && result.overtaken && f.scope.Sequences
+	return !result.seen && (result.has(stateConflict) || raced) && q.canResend(s)
 }
 
 func (q *requests) canResend(s statementRequest) bool {
@@ -101,31 +100,34 @@ func (q *requests) attempt(s statementRequest, f footprint, again bool) (result 
 			return result, err
 		}
 	}
-	result, err = q.executeHeld(s)
-	if result.overtaken = q.scheduler.commits.Load() != commits; err == nil && f.opaque {
-		if open, err := q.sync(); err != nil || !open { // the block has ended the transaction
-			return result, q.committing(func() error { return err })
-		}
+	result, err = q.executeAudited(s, f)
+	result.overtaken = q.scheduler.commits.Load() != commits
+	if f.rewrite == restarting && result.overtaken && f.changes && f.scope.Sequences {
+		// The handler may have taken an error that is due to the transaction; see repeatable.
+		return attempt{failure: errUndone.message(), undone: true}, err
 	}
 	if err != nil || result.failure != nil {
 		return result, err
 	}
-	if _, err = q.scheduler.claim(q.session, schedule.Commit, schedule.Scope{}); err == nil {
+	if _, err = q.claim(schedule.Commit, schedule.Scope{}); err == nil {
 		result.overtaken = q.scheduler.commits.Load() != commits
-		err = q.committing(func() (err error) {
-			if result.failure, err = q.own(s.kind, "COMMIT"); err == nil && result.failure == nil && q.executing.rolledBack {
-				result.failure, result.undone = errUndone.message(), result.answer
-			}
-			return err
-		})
+		err = q.committing(func() error { return q.commit(s.kind, &result) })
 	}
 	if d, denied := errors.AsType[*denial](err); denied {
-		result.failure, err = d.message(), nil
-	}
-	if result.failure != nil {
-		result.answer = nil
+		return attempt{failure: d.message(), seen: result.seen}, nil
 	}
 	return result, err
+}
+
+// commit ends the transaction of a statement that has succeeded.
+func (q *requests) commit(kind byte, result *attempt) (err error) {
+	if result.failure, err = q.own(kind, "COMMIT"); err == nil && result.failure == nil && q.executing.rolledBack {
+		result.failure, result.undone = errUndone.message(), true
+	}
+	if result.atCommit = true; result.failure != nil {
+		result.answer = nil
+	}
+	return err
 }
 
 // executeHeld runs the client's statement, and keeps its answer. A commit would close the portal, so a client that
@@ -162,10 +164,11 @@ func (q *requests) executeHeld(s statementRequest) (result attempt, err error) {
 // conclude gives the client the answer to a wrapped statement.
 func (q *requests) conclude(s statementRequest, result attempt) error {
 	s.done, s.failed = true, result.failure != nil // the server has never seen this request itself
-	q.unbound = s.kind == 'E' && q.canResend(s)
+	status := q.answers.lastStatus()
+	q.unbound = s.kind == 'E' && q.canResend(s) && status == 'I'
 	answer := slices.Concat(result.answer, result.failure)
 	if q.skips = s.kind == 'E' && s.failed; s.kind == 'Q' && (s.failed || !s.continued) {
-		answer = append(answer, encode(&pgproto3.ReadyForQuery{TxStatus: 'I'})...)
+		answer = append(answer, encode(&pgproto3.ReadyForQuery{TxStatus: status})...)
 	}
 	return q.emit(answer)
 }

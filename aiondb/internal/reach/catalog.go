@@ -57,15 +57,17 @@ type column struct {
 type name string
 
 func (n *name) UnmarshalJSON(b []byte) error {
-	var parts struct{ Name string }
+	var parts struct{ Schema, Name string }
 	into := any(&parts)
 	if bytes.HasPrefix(b, []byte(`"`)) {
 		into = &parts.Name
 	}
 	err := json.Unmarshal(b, into)
-	*n = name(parts.Name)
+	*n = name(strings.TrimPrefix(parts.Schema+"."+parts.Name, "."))
 	return err
 }
+
+func (n name) schema() string { return string(n[:max(strings.IndexByte(string(n), '.'), 0)]) }
 
 // Fold returns the form in which names are compared.
 func Fold(name string) string {
@@ -97,6 +99,7 @@ type Catalog struct {
 	functions map[string]bool
 	implicit  map[string]bool            // the objects that run code without a call, such as views
 	mentions  map[string]map[string]bool // by a word, the objects whose definitions have it
+	cypher    bool                       // see Snapshot.Cypher
 	unread    bool                       // a definition had an unknown form
 }
 
@@ -145,7 +148,7 @@ func (c *Catalog) define(p format.Payload, d *descriptor) {
 			c.indexes[d.IndexID] = d
 		}
 	case format.CreateFunction:
-		c.functions[object] = true
+		c.functions[object], c.cypher = true, c.cypher || MayBeCypher(d.Body)
 		c.noteWords(object, d.Body)
 	case format.CreateNodeLabel, format.CreateEdgeLabel:
 		c.labels[label{strings.ToLower(d.Label), p.Kind() == format.CreateEdgeLabel}] = d.TableID

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
@@ -60,8 +61,8 @@ func (c Column) Integer() bool { return c.Type == "Int" || c.Type == "BigInt" }
 
 // Label is a label of nodes or edges, with its table.
 type Label struct {
-	Name, Table string
-	Columns     []Column
+	Name, Schema, Table string
+	Columns             []Column
 }
 
 // Table is what a write to the tables of one name involves.
@@ -74,6 +75,8 @@ type Table struct {
 	Keys []string
 	// Columns is nil if several tables have the name.
 	Columns []Column
+	// Namesakes has the columns of each of those tables.
+	Namesakes [][]Column
 	// AnyKey means that a change of any column may change a key, for example through a trigger.
 	AnyKey bool
 	// Checked means that the server checks and stores the rows of an INSERT one by one.
@@ -91,7 +94,15 @@ type Snapshot struct {
 	implicit map[string]bool
 	tables   map[string]Table
 	labels   []Label
+	// Cypher means that a function may run Cypher.
+	Cypher bool
 }
+
+// graphPattern matches the start of a node or an edge with a label, or a clause with a node.
+var graphPattern = regexp.MustCompile(`(?i)(\(|-\s*\[)\s*\w*\s*:[^:=]|\b(create|merge|match)\s*\(`)
+
+// MayBeCypher reports whether a text looks like Cypher, or like a part of it.
+func MayBeCypher(text string) bool { return graphPattern.MatchString(text) }
 
 // Labels returns all labels. The caller must not change them.
 func (s *Snapshot) Labels() []Label { return s.labels }
@@ -121,6 +132,7 @@ func (c *Catalog) Snapshot() *Snapshot {
 	defer c.mu.Unlock()
 	if c.current.Load() == nil {
 		s := &Snapshot{levels: map[string]Level{}, implicit: maps.Clone(c.implicit), tables: map[string]Table{}}
+		s.Cypher = c.cypher
 		if c.rateNames(s); !c.unread {
 			c.describeTables(s)
 		}
@@ -175,7 +187,7 @@ func (c *Catalog) describeTables(s *Snapshot) {
 	}
 	for l, id := range c.labels {
 		if d := c.tables[id]; d != nil {
-			s.labels = append(s.labels, Label{Fold(l.name), Fold(string(d.Name)), d.columns(keys[id])})
+			s.labels = append(s.labels, Label{Fold(l.name), d.Name.schema(), Fold(string(d.Name)), d.columns(keys[id])})
 		}
 	}
 	for _, d := range c.tables {
@@ -224,6 +236,9 @@ func (d *descriptor) columns(keys []column) (all []Column) {
 	for _, c := range d.Columns {
 		stored, _ := c.Stored.(string)
 		primary, numbered := slices.Contains(d.PrimaryKey, c.ID), serial.MatchString(c.Default)
+		if strings.Contains(c.Default, "_graph_node_id_seq") { // Cypher gives its own tables a key without an index
+			primary = false
+		}
 		all = append(all, Column{Name: Fold(c.Name), Type: stored, Serial: numbered,
 			Verbatim: verbatim.MatchString(c.Type),
 			Key:      primary || slices.ContainsFunc(keys, func(key column) bool { return key.ID == c.ID }),
@@ -242,7 +257,8 @@ func (s *Snapshot) addTable(d *descriptor, keys []column) {
 	for _, c := range d.Columns {
 		t.Always, t.Defaults = max(t.Always, s.levelOfText(c.Type)), max(t.Defaults, s.levelOfText(c.Default))
 	}
-	if t.Columns = d.columns(keys); several {
+	t.Columns = d.columns(keys)
+	if t.Namesakes = append(t.Namesakes, t.Columns); several {
 		t.Columns = nil
 	}
 	for _, check := range d.Checks {

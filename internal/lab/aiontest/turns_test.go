@@ -95,14 +95,79 @@ var turnCases = map[string]func(a, b *Client){
 	"a computed COMMIT, when wrapped": endsBeside("SELECT 1", "EXECUTE reverse('timmoc')"),
 	"handlers": func(a, _ *Client) {
 		const put, handler = "INSERT INTO t VALUES ", "; EXCEPTION WHEN unique_violation THEN "
-		a.bothWays("23505", do(put+"(3), (3)"+handler+"NULL"))
+		a.bothWays("", do(put+"(3), (3)"+handler+"NULL"))
 		a.bothWays("P0001", do(put+"(3); RAISE EXCEPTION 'x'"+handler+"NULL"))
 		a.bothWays("", do(put+"(3); "+put+"(1)"+handler+"NULL"))
-		a.bothWays("0A000", do(put+"(1)"+handler+put+"(3), (3)"))
+		a.bothWays("23505", do(put+"(1)"+handler+put+"(3), (3)"))
 		a.bothWays("23505", do("EXECUTE lower('"+put+"(3), (3)')"))
 		a.bothWays("", do("EXECUTE reverse('timmoc'); "+put+"(2)"), "2")
 		a.bothWays("", do(put+"(2); BEGIN "+put+"(1)"+handler+"NULL; END"), "2")
 		a.bothWays("", do(put+"(1)"+handler+put+"(2)"), "2")
+	},
+	"a block keeps only what it has committed": func(a, _ *Client) {
+		const put, others = "INSERT INTO t VALUES ", "; EXCEPTION WHEN others THEN "
+		const inner = "; BEGIN " + put + "(4); " + put + "(1)" + others + "NULL; END"
+		a.bothWays("", do(put+"(3); RAISE EXCEPTION 'x'"+others+put+"(2)"), "2")
+		a.bothWays("", do("DELETE FROM t; RAISE EXCEPTION 'x'"+others+"NULL"))
+		a.bothWays("23505", do(put+"(1)"+others+put+"(3); "+put+"(1)"))
+		a.bothWays("23505", do(put+"(3)"+inner+"; "+put+"(1)"))
+		a.bothWays("P0001", do(put+"(3)"+inner+"; RAISE EXCEPTION 'x'"))
+		a.bothWays("40003", do("EXECUTE lower('"+put+"(3)')"+inner+"; "+put+"(1)"), "3")
+		a.bothWays("23505", do(put+"(2); COMMIT; "+put+"(3); "+put+"(1)"), "2")
+		a.bothWays("23505", do("COMMIT; EXECUTE lower('"+put+"(3), (3)')"))
+		a.bothWays("23505", do("EXECUTE reverse('timmoc'); "+put+"(3), (3)"))
+		a.bothWays("", do("EXECUTE lower('"+put+"(3), (3)')"+others+"NULL"))
+		a.bothWays("", do(put+"(3); ROLLBACK; "+put+"(2)"), "2")
+		a.bothWays("", do("DECLARE c INT; BEGIN NULL"+inner+"; BEGIN "+put+"(5), (6)"+others+"NULL; END; "+
+			"GET DIAGNOSTICS c = ROW_COUNT; IF FOUND THEN "+put+"(c); END IF; END"), "2", "5", "6")
+		a.bothWays("", do("<<l>> FOR i IN 2..5 LOOP <<b>> DECLARE n INT := i / 2; BEGIN "+put+"(n)"+others+
+			"CASE WHEN n = 0 THEN NULL; WHEN n > 0 THEN CONTINUE l; END CASE; END; END LOOP"), "2")
+	},
+	"dynamic SQL in a transaction": func(a, _ *Client) {
+		a.Do("BEGIN", do("EXECUTE lower('INSERT INTO t VALUES (3)')"))
+		a.exchange("12CZ", &parse{Query: do("EXECUTE lower('INSERT INTO t VALUES (4)')")}, &bind{}, &execute{}, &syncing{})
+		a.exchange("12E42P01Z", &parse{Query: do("EXECUTE lower('SELECT 1 FROM nope')")}, &bind{}, &execute{}, &syncing{})
+		a.Do("ROLLBACK")
+		a.bothWays("", do("EXECUTE lower('INSERT INTO t VALUES ($1)') USING 2"), "2")
+	},
+	"dynamic Cypher": func(a, _ *Client) {
+		const function = "CREATE FUNCTION %s(q TEXT) RETURNS INT AS $$ BEGIN EXECUTE %s; RETURN 1; END $$ LANGUAGE plpgsql"
+		a.Do(fmt.Sprintf(function, "run", "q"), "CREATE TABLE things (id INT PRIMARY KEY)",
+			"CREATE NODE LABEL thing ON things")
+		a.bothWays("0A000", "SELECT run('CREATE (:thing {id: 3})')")
+		a.bothWays("0A000", do("EXECUTE 'CREATE (:thing {id: ' || 3 || '})'; EXCEPTION WHEN others THEN NULL"))
+		a.Do("BEGIN", fmt.Sprintf(function, "make", "'CREATE (:thing {id: ' || q || '})'"), "SAVEPOINT s")
+		a.fails("0A000", "SELECT make('3')")
+		a.Do("ROLLBACK TO s", "COMMIT", "BEGIN")
+		a.exchange("12E0A000Z", &parse{Query: "SELECT make('3')"}, &bind{}, &execute{}, &syncing{})
+		a.Do("COMMIT")
+		a.Do("SELECT make('CAST(2 AS INT)')", "INSERT INTO t SELECT id FROM things")
+	},
+	"a later key": func(a, _ *Client) {
+		a.Do(`CREATE TABLE late (id INT, n INT, "S" TEXT)`, "CREATE NODE LABEL late ON late", "CREATE (:late {n: 1, S: 1})",
+			do("IF false THEN ALTER TABLE late ADD COLUMN never INT UNIQUE; END IF"))
+		a.bothWays("0A000", `CREATE UNIQUE INDEX ON late ("S")`)
+		a.bothWays("0A000", "ALTER TABLE late ADD PRIMARY KEY (n)")
+		a.bothWays("0A000", do("CREATE UNIQUE INDEX ON late (n)"))
+		a.Do(`UPDATE "late" SET "n" = CAST("n" AS INT)`, "BEGIN", "ALTER TABLE late ADD PRIMARY KEY (n)",
+			"ALTER TABLE late RENAME n TO m", "CREATE (:late {m: 2})", "COMMIT", "INSERT INTO t VALUES (2)")
+		a.fails("23505", "INSERT INTO late (m) SELECT 1")
+		a.fails("23505", "INSERT INTO late (m) SELECT 2")
+	},
+	"computed keys in Cypher": func(a, _ *Client) {
+		const id = "'b0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11'"
+		a.Do("INSERT INTO t VALUES (1), (2)")
+		for kind, value := range map[string]string{"bigserial": "CAST(1 AS INT)", "text": "1",
+			"uuid": "CAST(" + id + " AS UUID)", "timestamptz": "CAST('2020-01-02 03:04:05.678+02' AS TIMESTAMPTZ)"} {
+			a.Do(strings.ReplaceAll("CREATE TABLE by_@ (id @ PRIMARY KEY); CREATE NODE LABEL by_@ ON by_@", "@", kind),
+				"UNWIND ["+value+"] AS v CREATE (:by_"+kind+" {id: v})")
+			a.fails("23505", "INSERT INTO by_"+kind+" SELECT "+value)
+		}
+		a.fails("22P02", "UNWIND ["+id+"] AS v CREATE (:by_uuid {id: v})")
+		for label, oid := range map[string]uint32{"by_text": 25, "by_uuid": 2950} {
+			a.exchange("12CZ", &parse{Query: "MERGE (:" + label + " {id: $1})", ParameterOIDs: []uint32{oid}},
+				&bind{Parameters: [][]byte{[]byte("c" + id[2:37])}}, &execute{}, &syncing{})
+		}
 	},
 	"a migration beside a transaction": func(a, b *Client) {
 		a.Do("CREATE TABLE migrated (k INT)", "BEGIN", "INSERT INTO t VALUES (1), (2)")
@@ -139,7 +204,9 @@ var turnCases = map[string]func(a, b *Client){
 	"COPY without a required column": func(a, _ *Client) {
 		a.Do("INSERT INTO t VALUES (1), (2)", "CREATE TABLE copied (id SERIAL, n INT NOT NULL)")
 		a.exchange("E0A000Z", &pgproto3.Query{String: "COPY copied (n) FROM STDIN"})
+		a.Do("BEGIN", "INSERT INTO t VALUES (3)")
 		a.exchange("E0A000Z", &parse{Query: "COPY copied (id) FROM STDIN"}, &bind{}, &execute{}, &syncing{})
+		a.Do("COMMIT")
 	},
 	"a chain": func(a, b *Client) {
 		a.Do("BEGIN; COMMIT AND CHAIN; INSERT INTO t VALUES (1)")

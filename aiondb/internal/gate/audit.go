@@ -1,0 +1,105 @@
+package gate
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/aiondb/aiondb-ha/aiondb/internal/reach"
+)
+
+// anyTable stands for all tables among the suspects.
+const anyTable = ""
+
+// audit is a block that fails for a value of another type in a key. It runs before the commit, where the gate cannot
+// add a cast: after dynamic Cypher, and when a column becomes a key.
+type audit struct{ sql, refusal string }
+
+// auditCode passes over a table that the session cannot read. It writes nothing, so its savepoint needs no tracking.
+const auditCode = `DECLARE aiondb_ha_wrong BIGINT := 0; BEGIN SAVEPOINT aiondb_ha_audit;
+BEGIN SELECT count(*) INTO aiondb_ha_wrong FROM %s WHERE %s;
+EXCEPTION WHEN undefined_table OR undefined_column OR insufficient_privilege THEN ROLLBACK TO aiondb_ha_audit; END;
+RELEASE SAVEPOINT aiondb_ha_audit; IF aiondb_ha_wrong > 0 THEN RAISE EXCEPTION 'a key is damaged'; END IF; END`
+
+const stateRaised = "P0001"
+
+func (d *drafts) suspect(table string) { d.suspects = append(d.suspects, table) }
+
+// noteDynamic suspects all tables if a statement may run Cypher through EXECUTE, the only way that procedural code has.
+func (r *review) noteDynamic() {
+	t := r.t
+	quoted := func() bool {
+		return slices.ContainsFunc(t, func(token string) bool { return len(token) > 1 && reach.MayBeCypher(token) })
+	}
+	if t[0] == "create" && t.has("function") {
+		r.cypher = r.cypher || quoted()
+	} else if !slices.Contains(defining, t[0]) || t.has("select") {
+		if r.cypher || t.footprint(r.catalog).defines && (r.catalog.Cypher || quoted()) {
+			r.suspect(anyTable)
+		}
+	}
+}
+
+// audits returns the audits of the text that was reviewed last.
+func (d *drafts) audits(catalog *reach.Snapshot) (all []audit) {
+	if d.suspects == nil {
+		return nil
+	}
+	quote := func(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
+	for _, l := range (&review{drafts: d, catalog: catalog}).allLabels() {
+		if !slices.Contains(d.suspects, l.Table) && !slices.Contains(d.suspects, anyTable) {
+			continue
+		}
+		table := strings.TrimPrefix(quote(l.Schema)+"."+quote(l.Table), `"".`)
+		for _, c := range l.Columns {
+			if _, typed := keyTypes[c.Type]; !typed || !c.Key {
+				continue
+			}
+			column, to := quote(c.Name), strings.ToUpper(c.Type)
+			wrong := fmt.Sprintf("pg_column_size(%s) <> %d", column, keyTypes[c.Type])
+			if c.Type == "Text" {
+				wrong = fmt.Sprintf("jsonb_typeof(to_jsonb(%s)) <> 'string' AND %[1]s IS NOT NULL", column)
+			}
+			all = append(all, audit{doStatement(fmt.Sprintf(auditCode, table, wrong)),
+				fmt.Sprintf("the key %s of %s would have values of another type from Cypher, and then accept duplicates: "+
+					"write CAST(value AS %s) in Cypher, and convert older values with UPDATE %[2]s SET %[1]s = CAST(%[1]s AS %[3]s)",
+					column, table, to)})
+		}
+	}
+	return all
+}
+
+// executeAudited runs a statement in a transaction, and keeps its answer. A finding of an audit fails the transaction.
+func (q *requests) executeAudited(s statementRequest, f footprint) (result attempt, err error) {
+	if f.role == selfGoverned && (f.mayEnd() || f.rewrite != rewrite{}) {
+		result, err = q.executeBlock(s, f)
+	} else {
+		result, err = q.executeHeld(s)
+	}
+	for _, a := range q.drafts.audits(q.scheduler.catalog.Snapshot()) {
+		if err != nil || result.failure != nil {
+			break
+		}
+		if result.failure, err = q.own(s.kind, a.sql); result.has(stateRaised) {
+			result.failure = (&denial{stateUnsupported, a.refusal}).message()
+		}
+		if result.failure != nil {
+			result.answer = nil
+		}
+	}
+	return result, err
+}
+
+// sendAudited runs a statement in the client's transaction.
+func (q *requests) sendAudited(s statementRequest, f footprint) error {
+	if q.drafts.audits(q.scheduler.catalog.Snapshot()) == nil || q.answers.lastStatus() == 'E' {
+		q.send(s.request, s.message)
+		return nil
+	}
+	q.gate.cfg.Traffic.count(s.request)
+	result, err := q.executeAudited(s, f)
+	if err != nil {
+		return err
+	}
+	return q.conclude(s, result)
+}
