@@ -2,6 +2,7 @@ package gate
 
 import (
 	"io"
+	"math/rand/v2"
 	"net"
 	"strings"
 	"testing"
@@ -122,4 +123,25 @@ func FuzzBlock(f *testing.F) {
 		classify("DO $$"+body+"$$", catalog)
 		new(drafts).review("DO $$"+body+"$$", catalog)
 	})
+}
+
+// A panic in a parser would end the node.
+func TestParsersTakeAnyOrderOfWords(t *testing.T) {
+	starts := []string{"", "alter table t", "alter table t add", "alter table t alter k", "create table n (",
+		"create unique", "create node label", "insert into t", "insert into t values (", "create (:item {k:", "copy t",
+		"match (a) set", "begin", "begin execute", "get"}
+	words := strings.Fields("( ) ( ) [ ] { } , ; ; . : = $ 1 ' 'a' # < k t a begin end exception when then case loop " +
+		"declare execute commit get row_count into values add drop rename to type column unique if not on set create")
+	random, catalog := rand.New(rand.NewPCG(1, 2)), labeledCatalog()
+	for range 20000 {
+		parts := []string{starts[random.IntN(len(starts))]}
+		for range random.IntN(8) {
+			parts = append(parts, words[random.IntN(len(words))])
+		}
+		body := strings.Join(parts, " ")
+		for _, sql := range []string{body, stepping.apply(body)} {
+			classify(sql, catalog).insertion.keys(arguments{})
+			new(drafts).review(sql, catalog)
+		}
+	}
 }
