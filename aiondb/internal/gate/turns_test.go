@@ -200,17 +200,18 @@ func TestTurnDoesNotWaitForTheQuorum(t *testing.T) {
 }
 
 func TestStatementThatWaitedSeesANewTrigger(t *testing.T) {
+	const insert = "INSERT INTO t VALUES (1 + 1)" // one with known keys is always classified again
 	s := newScheduled(t)
 	s.quorum.Lock()
 	s.learns.Store(new(func() { define(s.catalog, format.CreateTrigger, `{"table_name":"t","function_name":"put"}`) }))
 	defined := s.start(s.connect(), "script", "CREATE TRIGGER")
 	s.awaitEvents(3)
-	end := s.start(s.connect(), "script", plainInsert)
+	end := s.start(s.connect(), "script", insert)
 	s.awaitWaiter()
 	s.quorum.Unlock()
 	end("", 'I')
 	defined("", 'I')
-	s.ran("BEGIN", "CREATE TRIGGER", "COMMIT", "BEGIN", plainInsert, "COMMIT")
+	s.ran("BEGIN", "CREATE TRIGGER", "COMMIT", "BEGIN", insert, "COMMIT")
 }
 
 func TestNameKeepsItsTextAfterAFailedPrepare(t *testing.T) {
