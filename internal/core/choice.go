@@ -208,7 +208,7 @@ func (k *Timekeeper) founding(others map[protocol.NodeID]peers.Introduction, rou
 		}
 	}
 	need, known := m.Founding(rounds)
-	if k.cfg.LowCPUPriority {
+	if k.cfg.LowCPUPriority && len(m.Voters) > 1 { // a lone founder has built its parts with the shortest timeout
 		need = need.WithLowCPUPriority()
 	}
 	timeout := need.From(plan.Shortest)

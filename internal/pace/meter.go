@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// samples is how many round trips to a peer are kept. A node asks each peer up to twice a second.
+	// samples is how many round trips to a peer are kept. A node asks each peer twice a second.
 	samples = 8
 	// longestTrip bounds what a wait takes for a round trip, because a longer wait lets a longer one be measured.
 	longestTrip = PatienceShort

@@ -19,7 +19,7 @@ const removedInterval = pace.PatienceLong
 
 // Exchange is the one loop that observes the other nodes, until ctx ends. While this node takes part in the cluster, it
 // asks each of them for its introduction every Interval, and returns the answers as they come. A node is asked one
-// question at a time. The loop also checks the links. See idleWatch for a cluster in which nothing happens.
+// question at a time. The loop also checks the links.
 func (t *Tracker) Exchange(ctx context.Context) iter.Seq2[protocol.NodeID, Introduction] {
 	return func(yield func(protocol.NodeID, Introduction) bool) {
 		var q Inquiry[Introduction]
@@ -28,7 +28,6 @@ func (t *Tracker) Exchange(ctx context.Context) iter.Seq2[protocol.NodeID, Intro
 		defer links.tasks.Wait()
 		ctx, end := context.WithCancel(ctx)
 		defer end()
-		var watch idleWatch
 		open := map[protocol.NodeID]bool{}
 		ask := func(id protocol.NodeID) {
 			if !open[id] && t.cfg.Directory.Waits() == "" {
@@ -52,17 +51,11 @@ func (t *Tracker) Exchange(ctx context.Context) iter.Seq2[protocol.NodeID, Intro
 				return
 			}
 			others := t.worthAsking()
-			idle := watch.observe(t, others)
-			skips := idle && pace.Next(t.cfg.Calls.Local, 2*Interval) <= Interval // the node wakes for the other round anyway
 			for _, id := range others {
-				if skips && !open[id] && !t.Snapshot().Of(id).skipped {
-					t.update(id, func(r *Record) { r.skipped = true })
-				} else {
-					ask(id)
-				}
+				ask(id)
 			}
 			t.cfg.Calls.Meter.Keep(slices.DeleteFunc(others, t.Removed))
-			links.round(ctx, idle)
+			links.round(ctx)
 		}
 	}
 }
@@ -117,7 +110,6 @@ func (t *Tracker) meet(ctx context.Context, id protocol.NodeID) (Introduction, e
 			return
 		}
 		r.Answered, r.fresh, r.Introduction = own.now, before.Silent || asked.Sub(before.Answered) > longSilence, other
-		r.skipped = false
 		if !r.fresh && !overlaps && !removed {
 			t.cfg.Calls.Meter.Observe(id, own.roundTrip)
 		}

@@ -45,12 +45,8 @@ type linkChecks struct {
 }
 
 // round begins the checks that are due at a round of the exchange.
-func (l *linkChecks) round(ctx context.Context, idle bool) {
-	due := l.due
-	if idle {
-		due = due.Add(idleDialInterval - dialInterval)
-	}
-	if time.Until(due) > Interval/2 {
+func (l *linkChecks) round(ctx context.Context) {
+	if time.Until(l.due) > Interval/2 {
 		return
 	}
 	l.due = time.Now().Add(dialInterval)

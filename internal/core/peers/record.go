@@ -34,7 +34,6 @@ type Record struct {
 	report   *report    // nil: there was none, or the node's version has none
 	ordered  Switchover // the latest in any report, because the node forgets it when it restarts
 	link     link
-	skipped  bool // a round was left out since its last answer; see idleWatch
 }
 
 // Contact is how the regular questions to another node have ended.

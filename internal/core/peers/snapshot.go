@@ -85,11 +85,7 @@ func (s Snapshot) Waits() map[protocol.NodeID]time.Duration {
 func (s Snapshot) SilentSince() map[protocol.NodeID]time.Time {
 	since := map[protocol.NodeID]time.Time{}
 	for id, r := range s.records {
-		due := r.Answered.Add(Interval)
-		if r.skipped {
-			due = due.Add(Interval)
-		}
-		if !r.Answered.IsZero() && s.now.After(due) {
+		if due := r.Answered.Add(Interval); !r.Answered.IsZero() && s.now.After(due) {
 			since[id] = due
 		}
 	}

@@ -38,7 +38,6 @@ func inNetwork(t *testing.T, test func(*testing.T, *network)) {
 			Progress: func() (uint64, protocol.Position) { return 0, protocol.Position{} }, Learn: func(Introduction) {},
 			Directory: directory.New(nil, nil), Logger: hclog.NewNullLogger(),
 			Health: NewHealth(1, time.Second, 0, nil, func(protocol.NodeID) bool { return false })})
-		n.cfg.Calls.Heartbeat = func() protocol.Heartbeat { return protocol.Heartbeat{} }
 		test(t, n)
 	})
 }
@@ -154,7 +153,6 @@ func TestDurationsOfReadiness(t *testing.T) {
 		short, long time.Duration
 	}{
 		{"a node stays heard although its answer is late", Interval + pace.Near.Answer(), succession.ResignAfter},
-		{"that holds in an idle cluster, up to the deadline", 2*Interval + pace.Near.Answer() - 1, succession.ResignAfter},
 		{"a report outlasts the time in which its node counts as heard", succession.ResignAfter, maxReadinessAge},
 		{"a node is no successor before it is called unready", successorWait, maxRaftWait},
 		{"a resignation waits for several rounds of the planner", 4 * pace.Poll, succession.ResignAfter},

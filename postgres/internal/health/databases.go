@@ -21,10 +21,8 @@ import (
 )
 
 const (
-	// visitEvery is the time between two routine visits. Each one makes the postmaster start a process.
+	// visitEvery is the time between two visits of an idle node. Each one makes the postmaster start a process.
 	visitEvery = 10 * time.Second
-	// revisitAfter is how long a visit counts while no transaction writes. Only the machine can change meanwhile.
-	revisitAfter = 3 * visitEvery
 	// listEvery is the time between two looks for new databases.
 	listEvery = checkEvery * pace.PollSlow
 
@@ -177,7 +175,7 @@ func (w *Databases) list(ctx context.Context) {
 		oid, _ := strconv.ParseUint(row[1], 10, 32) // the server has printed it
 		listed[i] = identity{name: row[0], oid: oid, locale: row[2], kind: row[3]}
 	}
-	w.snapshot, w.written = changes[0][1], time.Now()
+	w.snapshot = changes[0][1]
 	w.replace(listed)
 }
 

@@ -9,7 +9,6 @@ import (
 type rota struct {
 	all           []*database
 	routine, redo time.Time // the last visit in turn, and the last one for harm
-	written       time.Time // when a new transaction was last noticed
 }
 
 // replace takes a new list, and keeps what is known of the databases that have not changed.
@@ -63,7 +62,7 @@ func (r *rota) ofNewKind() *database {
 }
 
 // next returns the database to visit now, or nil. When all have had a visit, one follows every visitEvery, with the
-// kinds in turn, and another one while a database has harm. See also revisitAfter.
+// kinds in turn, and another one while a database has harm.
 func (r *rota) next(now time.Time) *database {
 	if due := r.oldest(func(db *database) bool { return db.visited.IsZero() }); due != nil {
 		return due
@@ -73,11 +72,6 @@ func (r *rota) next(now time.Time) *database {
 		return harmed
 	}
 	if now.Sub(r.routine) < visitEvery || len(r.all) == 0 {
-		return nil
-	}
-	if !slices.ContainsFunc(r.all, func(db *database) bool {
-		return db.warning != "" || !db.visited.After(r.written) || now.Sub(db.visited) >= revisitAfter
-	}) {
 		return nil
 	}
 	r.routine = now

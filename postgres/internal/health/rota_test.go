@@ -54,17 +54,3 @@ func TestRotaIsCheapAndFair(t *testing.T) {
 		t.Errorf("%d databases still have harm", harmed())
 	}
 }
-
-func TestDatabaseWithoutWritesIsVisitedLessOften(t *testing.T) {
-	var r rota
-	r.replace([]identity{{name: "app"}})
-	began := time.Unix(1, 0)
-	r.next(began).visited = began
-	if r.next(began.Add(revisitAfter-time.Second)) != nil || r.next(began.Add(revisitAfter)) == nil {
-		t.Errorf("the second visit does not come after %v", revisitAfter)
-	}
-	r.all[0].visited, r.written = r.routine, r.routine.Add(time.Second)
-	if r.next(r.routine.Add(visitEvery)) == nil {
-		t.Errorf("after a write, no visit comes within %v", visitEvery)
-	}
-}

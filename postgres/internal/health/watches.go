@@ -86,9 +86,6 @@ func (w *ReplayWatch) Observe(now time.Time, replayed protocol.LSN, lags bool, w
 // maxMissedPorts is how many connections to the primary's port may fail in a row before a warning appears.
 const maxMissedPorts = 2
 
-// portOpenFor is how long a successful connection counts at most. Each one makes the primary start a process.
-const portOpenFor = 9 * time.Second
-
 // PortWatch notices a firewall in front of a primary that works. WAL does not use the port for clients, and the
 // primary's own node uses the Unix socket. Some networks never let nodes reach each other's port, so only a port that
 // has accepted a connection before counts.
@@ -100,9 +97,6 @@ type PortWatch struct {
 	opened  map[string]bool // by address
 	address string          // of the last attempt
 	missed  int
-
-	// The first and the last of the successful attempts in a row, or zero. The longer they span, the longer the pause.
-	openSince, reached time.Time
 }
 
 // observe takes the result of an attempt to connect, and reports whether the port has been closed.
@@ -126,17 +120,10 @@ func (w *PortWatch) observe(address string, err error) (closed bool) {
 // no error. The result is only a warning, because a rule that keeps out nodes but not clients looks the same.
 func (w *PortWatch) Check(ctx context.Context) {
 	now, warnings := w.Role.Look(), codes.List(nil)
-	if now.Target.Address == w.address && time.Since(w.reached) < min(w.reached.Sub(w.openSince), portOpenFor) {
-		return
-	}
 	if t := now.Target; now.Primacy == nil && t.Named() && w.Monitor.Condition().Fault == "" {
 		patience := pace.PatienceBrief + w.Monitor.Server.Distances.To(t.Primary).Answer()
 		conn, err := (&net.Dialer{Timeout: patience}).DialContext(ctx, "tcp", t.Address)
-		if err != nil || t.Address != w.address {
-			w.openSince, w.reached = time.Time{}, time.Time{}
-		}
 		if err == nil {
-			w.openSince, w.reached = cmp.Or(w.openSince, time.Now()), time.Now()
 			conn.Close()
 		}
 		if w.observe(t.Address, err) {
