@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"net/url"
 	"os"
 	"os/exec"
@@ -14,11 +13,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 )
 
 const (
@@ -78,21 +78,8 @@ func Environ(more ...string) []string {
 		more...)
 }
 
-// FreeAddr returns an address that nothing listens on, with a port below those of outgoing connections.
-func FreeAddr(t testing.TB) string {
-	t.Helper()
-	for range 1000 {
-		port := 10000 + (int64(os.Getpid())*64+ports.Add(1))%9000
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
-			defer l.Close()
-			return l.Addr().String()
-		}
-	}
-	t.Fatal("no port is free")
-	return ""
-}
-
-var ports atomic.Int64
+// FreeAddr returns an address that is reserved until the test ends, so that no cluster chooses it for a node.
+func FreeAddr(t testing.TB) string { return freeport.Addr(t) }
 
 // ConnString returns the connection string of the superuser for a list of addresses.
 func ConnString(addrs ...string) string {
