@@ -72,7 +72,7 @@ func NewDriver(cfg DriverConfig) (*Driver, error) {
 	d.times.Store(&times{d.cfg.Timing, d.cfg.Timeouts.Stall, d.cfg.PollInterval})
 	d.board = newBoard(&d.cfg)
 	d.surveyor = &surveyor{cfg: &d.cfg, times: &d.times, board: d.board}
-	if reports, knows := cfg.Readiness.(describer); knows {
+	if reports, knows := cfg.Readiness.(tableUser); knows {
 		reports.UseTable(d.surveyor.table)
 	}
 	d.handovers = &handovers{cfg: &d.cfg, times: &d.times, board: d.board, surveyor: d.surveyor, life: d.ctx,
@@ -153,7 +153,7 @@ func (d *Driver) Close() error {
 
 // run owns the state machine.
 func (d *Driver) run() {
-	poll := time.NewTimer(d.nextPoll())
+	poll := time.NewTimer(d.nextPoll(false))
 	defer poll.Stop()
 	due := time.NewTimer(math.MaxInt64)
 	defer due.Stop()
@@ -170,13 +170,13 @@ func (d *Driver) run() {
 				change.Campaign.LastContact = d.lastContact(change.Term)
 			}
 			d.step(change, due)
-			poll.Reset(d.nextPoll()) // a leader polls more often
+			poll.Reset(d.nextPoll(false)) // a leader polls more often
 		case <-d.wake:
 			d.drain(due)
 		case <-due.C:
 			d.step(machine.Tick{}, due)
 		case <-poll.C:
-			poll.Reset(d.nextPoll())
+			poll.Reset(d.nextPoll(false))
 			d.poll(due)
 		}
 	}

@@ -12,7 +12,6 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/plan/archiving"
-	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -38,13 +37,6 @@ func (db *DB) UseRoundTrips(trips failover.RoundTrips) {
 func (db *DB) KeepLogFor(replicas func() map[protocol.NodeID]protocol.LSN) {
 	db.role.Update(func(cur *role.Standing) { cur.KeptFor = replicas })
 }
-
-// UseOperations tells the engine what a restart or a new copy could disturb. Only the node calls it.
-func (db *DB) UseOperations(running func() ops.Running) {
-	db.role.Update(func(cur *role.Standing) { cur.Operations = running })
-}
-
-var _ ops.Engine = (*DB)(nil)
 
 // ShareArchive connects the archive's keeper to those of the other nodes. Only the node calls it.
 func (db *DB) ShareArchive(peers archiving.Peers) (note func() []byte) {

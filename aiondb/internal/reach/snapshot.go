@@ -4,6 +4,7 @@ import (
 	"maps"
 	"regexp"
 	"slices"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/format"
 )
@@ -29,6 +30,9 @@ var builtIn = map[string]Level{"nextval": Sequences, "setval": Sequences, "pg_sl
 // serial matches a default that is nothing but the next value of a sequence.
 var serial = regexp.MustCompile(`^nextval\([^()]*\)$`)
 
+var verbatim = regexp.MustCompile(
+	`(?i)^((small|big)?(int|serial)[248]?|integer|uuid|text|(varchar|character varying) ?(\(\d+\))?)?$`)
+
 // verbs has the words with which the body of a function writes.
 var verbs = map[string]Level{"insert": AnyTable, "update": AnyTable, "delete": AnyTable, "merge": AnyTable,
 	"copy": AnyTable, "lock": AnyTable, "truncate": AnyTable, "execute": Definitions, "call": Definitions,
@@ -47,6 +51,9 @@ type Column struct {
 	Type string
 	// Key means that it is part of a unique index, and Required that it must not be NULL.
 	Serial, Key, Required bool
+	// Verbatim means that its type is an integer, a UUID or plain text. The server stores types such as inet as text too,
+	// and may normalize their values.
+	Verbatim bool
 }
 
 // Integer reports whether the column has an integer type.
@@ -54,8 +61,8 @@ func (c Column) Integer() bool { return c.Type == "Int" || c.Type == "BigInt" }
 
 // Label is a label of nodes or edges, with its table.
 type Label struct {
-	Name, Table string
-	Columns     []Column
+	Name, Schema, Table string
+	Columns             []Column
 }
 
 // Table is what a write to the tables of one name involves.
@@ -68,6 +75,8 @@ type Table struct {
 	Keys []string
 	// Columns is nil if several tables have the name.
 	Columns []Column
+	// Namesakes has the columns of each of those tables.
+	Namesakes [][]Column
 	// AnyKey means that a change of any column may change a key, for example through a trigger.
 	AnyKey bool
 	// Checked means that the server checks and stores the rows of an INSERT one by one.
@@ -85,7 +94,15 @@ type Snapshot struct {
 	implicit map[string]bool
 	tables   map[string]Table
 	labels   []Label
+	// Cypher means that a function may run Cypher.
+	Cypher bool
 }
+
+// graphPattern matches the start of a node or an edge with a label, or a clause with a node.
+var graphPattern = regexp.MustCompile(`(?i)(\(|-\s*\[)\s*\w*\s*:[^:=]|\b(create|merge|match)\s*\(`)
+
+// MayBeCypher reports whether a text looks like Cypher, or like a part of it.
+func MayBeCypher(text string) bool { return graphPattern.MatchString(text) }
 
 // Labels returns all labels. The caller must not change them.
 func (s *Snapshot) Labels() []Label { return s.labels }
@@ -115,6 +132,7 @@ func (c *Catalog) Snapshot() *Snapshot {
 	defer c.mu.Unlock()
 	if c.current.Load() == nil {
 		s := &Snapshot{levels: map[string]Level{}, implicit: maps.Clone(c.implicit), tables: map[string]Table{}}
+		s.Cypher = c.cypher
 		if c.rateNames(s); !c.unread {
 			c.describeTables(s)
 		}
@@ -169,7 +187,7 @@ func (c *Catalog) describeTables(s *Snapshot) {
 	}
 	for l, id := range c.labels {
 		if d := c.tables[id]; d != nil {
-			s.labels = append(s.labels, Label{Fold(l.name), Fold(string(d.Name)), d.columns(keys[id])})
+			s.labels = append(s.labels, Label{Fold(l.name), d.Name.schema(), Fold(string(d.Name)), d.columns(keys[id])})
 		}
 	}
 	for _, d := range c.tables {
@@ -183,6 +201,9 @@ func (c *Catalog) describeTables(s *Snapshot) {
 		if d := c.tables[index.TableID]; d != nil {
 			s.change(string(d.Name), func(t *Table) {
 				t.AnyKey = t.AnyKey || len(index.Keys) == 0
+				// Beside another key than the primary one, the two protocols take tuple IDs in different ways.
+				t.Checked = t.Checked ||
+					!slices.EqualFunc(index.Keys, d.PrimaryKey, func(key column, id uint64) bool { return key.ID == id })
 				for _, key := range index.Keys {
 					t.addKey(d, key.ID)
 				}
@@ -215,7 +236,11 @@ func (d *descriptor) columns(keys []column) (all []Column) {
 	for _, c := range d.Columns {
 		stored, _ := c.Stored.(string)
 		primary, numbered := slices.Contains(d.PrimaryKey, c.ID), serial.MatchString(c.Default)
+		if strings.Contains(c.Default, "_graph_node_id_seq") { // Cypher gives its own tables a key without an index
+			primary = false
+		}
 		all = append(all, Column{Name: Fold(c.Name), Type: stored, Serial: numbered,
+			Verbatim: verbatim.MatchString(c.Type),
 			Key:      primary || slices.ContainsFunc(keys, func(key column) bool { return key.ID == c.ID }),
 			Required: primary || numbered || c.Nullable != nil && !*c.Nullable})
 	}
@@ -232,7 +257,8 @@ func (s *Snapshot) addTable(d *descriptor, keys []column) {
 	for _, c := range d.Columns {
 		t.Always, t.Defaults = max(t.Always, s.levelOfText(c.Type)), max(t.Defaults, s.levelOfText(c.Default))
 	}
-	if t.Columns = d.columns(keys); several {
+	t.Columns = d.columns(keys)
+	if t.Namesakes = append(t.Namesakes, t.Columns); several {
 		t.Columns = nil
 	}
 	for _, check := range d.Checks {

@@ -148,7 +148,7 @@ func (w *Databases) list(ctx context.Context) {
 		w.server, w.loaded, w.snapshot = p, "", ""
 		w.repeatAll()
 	}
-	changes, err := w.Chores.Query(ctx, pace.Patience, askChanges)
+	changes, err := w.Chores.Poll(ctx, pace.Patience, askChanges)
 	if lasting(err) && len(w.all) == 0 { // the node's own database does not open
 		w.replace([]identity{{name: "postgres"}})
 	}
