@@ -85,12 +85,14 @@ postgres-major: $(call pgbin,18)postgres $(call pgbin,17)postgres ## upgrade to 
 		./internal/lab/e2e -major-kills
 
 LIVES ?= 30
+# It must know PostgreSQL 18. That of Debian 12 does not.
+PGBACKREST ?= pgbackrest
 
 .PHONY: postgres-life
 postgres-life: FIRST = 1
 postgres-life: $(call pgbin,18)postgres $(call pgbin,17)postgres ## as root, live LIVES=30 seeded lives of a cluster, and restore their backups (FIRST=n, TOOL=cp or pgbackrest)
 	AIONDB_E2E_LIFE="$$(seq $(FIRST) $$(($(FIRST) + $(LIVES) - 1)))" AIONDB_E2E_LIFE_KEEP=$(CURDIR)/bin/_life \
-		AIONDB_TEST_PG_BIN=$(call pgbin,17) AIONDB_TEST_PG_NEXT=$(<D) \
+		AIONDB_TEST_PG_BIN=$(call pgbin,17) AIONDB_TEST_PG_NEXT=$(<D) AIONDB_TEST_PGBACKREST=$(PGBACKREST) \
 		$(GO) test -count=1 -timeout 10h -v -run '^TestLife$$/./$(TOOL)' ./internal/lab/e2e $(TESTFLAGS)
 
 .PHONY: bench-postgres

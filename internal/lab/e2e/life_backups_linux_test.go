@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/lab/life"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -24,8 +25,6 @@ type backupTool interface {
 	archiveDir() string
 	// take makes a backup of the primary.
 	take(primary localcluster.Node) error
-	// automatic reports whether the cluster itself takes the backups that it needs.
-	automatic() bool
 	list() ([]life.Backup, error)
 	// restore starts a server in a new directory. The target is a time, or "" for the end.
 	restore(b life.Backup, target, dir string) (*loneServer, error)
@@ -59,10 +58,12 @@ func (l *living) takeBackup() error {
 	return err
 }
 
-// backUpOnAdvice takes a backup if the status asks for one, and the cluster cannot take it.
+// backUpOnAdvice takes a backup if the status asks for one.
 func (l *living) backUpOnAdvice() error {
 	s, err := l.primary()
-	if err != nil || l.tool.automatic() {
+	if !slices.ContainsFunc(s.Findings, func(f protocol.Finding) bool {
+		return f.Code == codes.PostgresBackupNeeded || f.Code == codes.PostgresArchiveHole
+	}) {
 		return err
 	}
 	backups, err := l.tool.list()
@@ -70,10 +71,7 @@ func (l *living) backUpOnAdvice() error {
 	if err != nil || slices.ContainsFunc(backups, fresh) {
 		return err // the status needs a moment to notice it
 	}
-	if slices.ContainsFunc(s.Findings, func(f protocol.Finding) bool { return strings.Contains(f.Text, "base backup") }) {
-		return l.takeBackup()
-	}
-	return nil
+	return l.takeBackup()
 }
 
 func (l *living) hasCurrentBackup() bool {
@@ -131,7 +129,6 @@ func newPlainCopies(l *living) backupTool {
 
 func (p *plainCopies) environ(localcluster.Node) []string { return nil }
 func (p *plainCopies) archiveDir() string                 { return p.archive }
-func (p *plainCopies) automatic() bool                    { return false }
 func (p *plainCopies) list() ([]life.Backup, error)       { return p.taken, nil }
 
 // settings renames each copy, because a kill would otherwise leave half a file.
@@ -140,7 +137,8 @@ func (p *plainCopies) settings() []string {
 	if p.l.plan.WriteOnce {
 		command = "test ! -f DIR/%f && " + command
 	}
-	return []string{"archive_command=" + p.l.archiveFaults() + "; " + strings.ReplaceAll(command, "DIR", p.archive)}
+	return []string{"archive_command=" + p.l.archiveFaults() + "; " + strings.ReplaceAll(command, "DIR", p.archive),
+		"restore_command=" + p.l.archiveFaults() + "; cp " + p.archive + "/%f %p"}
 }
 
 func (p *plainCopies) take(n localcluster.Node) error {
@@ -181,12 +179,12 @@ func (p *plainCopies) restore(b life.Backup, target, dir string) (*loneServer, e
 		return nil, err
 	}
 	return p.l.startLone(b.Major, dir, "restore_command=cp "+p.archive+"/%f %p", "recovery_target_time="+target,
-		"recovery_target_action=promote", "recovery_target_timeline="+p.timeline(b))
+		"recovery_target_action=promote", "recovery_target_timeline="+p.l.timeline(b))
 }
 
 // timeline follows the manual: `latest` does not lead across a recovery, so that takes the number of the last epoch.
-func (p *plainCopies) timeline(b life.Backup) string {
-	r, last := p.l.record, b.End.Timeline
+func (l *living) timeline(b life.Backup) string {
+	r, last := l.record, b.End.Timeline
 	for _, c := range r.Commits {
 		if r.Rows[c.ID] == b.Major {
 			last = max(last, c.After.Timeline)

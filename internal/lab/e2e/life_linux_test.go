@@ -64,6 +64,7 @@ func TestLife(t *testing.T) {
 			t.Fatalf("%s has %q: want numbers", lifeSeedsEnv, text)
 		}
 		t.Run(text+"/cp", func(t *testing.T) { live(t, seed, newPlainCopies) })
+		t.Run(text+"/pgbackrest", func(t *testing.T) { live(t, seed, newBackRest) })
 	}
 }
 
@@ -200,7 +201,9 @@ func (l *living) play(round life.Round) {
 		l.repair()
 		l.consumer.attend()
 	}
-	if l.archive != life.Down {
+	var down bool
+	l.note(func(*life.Record) { down = l.archive == life.Down })
+	if !down {
 		l.must(l.retry("the backup that the status asks for", l.backUpOnAdvice))
 	}
 }
