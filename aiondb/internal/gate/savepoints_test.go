@@ -180,6 +180,7 @@ func open(t *testing.T, j *journal, tune func(*Gate)) func() *pgconn.PgConn {
 		if err != nil {
 			t.Fatal(err)
 		}
+		t.Cleanup(func() { conn.Conn().Close() }) // or the garbage collector would end its transaction
 		return conn
 	}
 }
