@@ -103,7 +103,11 @@ func (s Snapshot) blocked() Finding {
 		return New(NoQuorum, protocol.NoNode, fmt.Sprintf("no quorum: %d of %d voters reachable, %d needed; %s",
 			q.Reachable, q.Voters, q.Needed, s.Blocked))
 	case s.Primary == protocol.NoNode:
-		return New(NoPrimary, protocol.NoNode, s.Blocked)
+		f := New(NoPrimary, protocol.NoNode, s.Blocked)
+		if s.Rules.Pause != nil { // no election would help
+			f.Next = "run `aiondb-ha resume`"
+		}
+		return f
 	}
 	return New(PromotionBlocked, s.NodeID, s.Blocked)
 }

@@ -68,3 +68,11 @@ func TestVerdictOfAReinstalledMember(t *testing.T) {
 		t.Errorf("the next step: %s", v.Next)
 	}
 }
+
+func TestPausedClusterAwaitsNoElection(t *testing.T) {
+	var s Snapshot
+	s.Blocked, s.Rules.Pause = "failover is paused", &api.Mark{}
+	if f := s.blocked(); f.Code != NoPrimary || !strings.Contains(f.Next, "resume") {
+		t.Errorf("got %+v", f)
+	}
+}
