@@ -7,9 +7,11 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -314,7 +316,12 @@ func TestOrders(t *testing.T) {
 		c.must(id, "ALTER SYSTEM SET shared_buffers = '17MB'")
 		check(t, Reload(c.within(), dir, id))
 		c.untilAnswer(id, "SHOW work_mem", "9MB")
-		check(t, Restart(c.within(), dir, id))
+		var shown atomic.Bool
+		own := c.nodes[id-1].operations
+		own.UseOperations(func() ops.Running { shown.CompareAndSwap(false, own.Restarting()); return nil })
+		if check(t, Restart(c.within(), dir, id)); !shown.Load() || own.Restarting() {
+			t.Errorf("node %d has shown its restart: %v, and still does: %v", id, shown.Load(), own.Restarting())
+		}
 		if got := c.must(id, "SHOW shared_buffers")[0][0]; got != "17MB" {
 			t.Errorf("node %d has %s after its restart", id, got)
 		}

@@ -8,6 +8,7 @@ import (
 	"net"
 	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -200,7 +201,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
 		Slots: slots}
-	db.operations = operations{r, db.reviewer, db.handover}
+	db.operations = operations{r, db.reviewer, db.handover, new(atomic.Int32)}
 	db.upgrader = &major.Upgrader{Role: r, Server: s, Store: store, Archive: db.archive, Owner: db.owner, Peers: peers,
 		Chores: chores}
 

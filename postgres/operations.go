@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
@@ -17,12 +18,14 @@ type operations struct {
 	state    *role.State
 	limits   *health.Reviewer
 	sessions *primary.Handover
+	restarts *atomic.Int32 // the ordered ones that are under way
 }
 
 var (
-	_ engine.Delegating = (*DB)(nil)
-	_ engine.Limited    = operations{}
-	_ engine.Observable = operations{}
+	_ engine.Delegating  = (*DB)(nil)
+	_ engine.Limited     = operations{}
+	_ engine.Restartable = operations{}
+	_ engine.Observable  = operations{}
 )
 
 // Operations returns the part that takes the node's questions about disruptive operations. Only the node calls it.
@@ -47,3 +50,6 @@ func (o operations) LimitFor(ctx context.Context, nodes int) (string, error) {
 func (o operations) ClientActivity(ctx context.Context, within time.Duration) (ops.Activity, error) {
 	return o.sessions.Activity(ctx, within)
 }
+
+// Restarting reports whether an ordered restart is under way.
+func (o operations) Restarting() bool { return o.restarts.Load() > 0 }

@@ -130,7 +130,10 @@ func (db *DB) obey(order string) error {
 	}
 	rows, err := db.chores.Query(ctx, session.Forever,
 		"SELECT line_number, error FROM pg_hba_file_rules WHERE error IS NOT NULL")
-	if err != nil {
+	if err != nil && db.operations.Restarting() {
+		return fmt.Errorf("%v for another command: repeat this one when that has ended",
+			ops.Operation{Kind: ops.ServerRestart, Node: db.server.Node})
+	} else if err != nil {
 		return err
 	}
 	if len(rows) > 0 {
@@ -147,6 +150,8 @@ func (db *DB) obey(order string) error {
 	if err := process.FindUpdate(db.server).Obstacle; err != nil {
 		return err
 	}
+	db.operations.restarts.Add(1)
+	defer db.operations.restarts.Add(-1)
 	db.configurer.FellBack.Set(nil)
 	if err := db.restartServer(ctx); err != nil {
 		return err

@@ -61,6 +61,7 @@ type host struct {
 	hangs    atomic.Bool                             // messages to the node get no answer
 	walled   atomic.Bool                             // the node accepts no new connections
 	narrow   atomic.Bool                             // its links drop large packets
+	restarts atomic.Bool                             // the database carries out an ordered restart
 	full     atomic.Bool                             // the identity cannot be stored
 	twin     bool                                    // what the port reports for Expected and Twin
 	discards int

@@ -3,6 +3,7 @@ package core
 import (
 	"sync/atomic"
 
+	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/failover/consensus"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core/metadata"
@@ -10,14 +11,22 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 )
 
 // operations lists the operations that run, and asks the table of package ops. It stores nothing.
 type operations struct {
-	raft    *consensus.Consensus
-	cluster *metadata.Cluster
-	peers   *peers.Tracker
-	times   *atomic.Pointer[times]
+	raft     *consensus.Consensus
+	cluster  *metadata.Cluster
+	peers    *peers.Tracker
+	times    *atomic.Pointer[times]
+	database failover.Database
+}
+
+// restarting reports whether this node restarts its database on an operator's order.
+func (e *operations) restarting() bool {
+	db, can := engine.As[engine.Restartable](e.database)
+	return can && db.Restarting()
 }
 
 // running returns the operations that run, as far as this node knows.
@@ -41,7 +50,11 @@ func (e *operations) runningIn(s *fsm.State) (all ops.Running) {
 	add(ops.Pause, members.Rules.Paused)
 	others := e.peers.Snapshot()
 	for _, id := range members.Listed {
-		if r, known := others.Report(id); known && r.Database != nil && r.Database.Copy != nil {
+		r, _ := others.Report(id)
+		if r.Restarting || id == e.cluster.Local && e.restarting() {
+			all = append(all, ops.Operation{Kind: ops.ServerRestart, Node: id})
+		}
+		if r.Database != nil && r.Database.Copy != nil {
 			all = append(all, ops.Operation{Kind: ops.Recopy, Node: id})
 		}
 	}

@@ -116,3 +116,20 @@ func TestNewcomerOfARecoveredClusterDismissesNobody(t *testing.T) {
 		r.must(r.third.membership.dismissed(map[protocol.NodeID]peers.Introduction{r.blank.id: newcomer}))
 	})
 }
+
+// Restarting implements engine.Restartable.
+func (h *host) Restarting() bool { return h.restarts.Load() }
+
+// A server still works during the checkpoint before its restart, which can take minutes.
+func TestEveryNodeKnowsOfARestart(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.third.restarts.Store(true)
+		r.exchange()
+		for _, h := range r.founders() {
+			r.refused(h.operations.mayStart(ops.NodeRestart), "node "+r.third.id.String()+" restarts its database")
+		}
+		r.third.restarts.Store(false)
+		time.Sleep(time.Second)
+		r.must(r.primary.operations.mayStart(ops.NodeRestart))
+	})
+}

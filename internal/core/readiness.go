@@ -100,7 +100,7 @@ func (r *Reports) own() peers.Readiness {
 	if r.cfg.Fitness != nil {
 		own.Fitness = r.cfg.Fitness()
 	}
-	own.Storage = cmp.Or(r.disk.Full(), own.Storage)
+	own.Storage, own.Restarting = cmp.Or(r.disk.Full(), own.Storage), r.operations.restarting()
 	if own.Database != nil {
 		own.Restart = cmp.Or(own.Restart, own.Database.RestartFault)
 	}

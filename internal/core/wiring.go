@@ -119,7 +119,8 @@ func (n *Node) buildRooms() *consensus.Transport {
 // buildAdvisers makes the owners that the driver asks, and those that they need. Connect gives them the driver.
 func (n *Node) buildAdvisers() {
 	cfg := n.cfg
-	n.operations = &operations{raft: n.Consensus, cluster: n.cluster, peers: n.peers, times: &n.times}
+	n.operations = &operations{raft: n.Consensus, cluster: n.cluster, peers: n.peers, times: &n.times,
+		database: cfg.Database}
 	n.exit = &exit{log: cfg.Logger, raft: n.Consensus, dir: n.dir}
 	n.Roster = &Roster{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, database: cfg.Database,
 		raft: n.Consensus, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers, health: n.Health,

@@ -60,6 +60,8 @@ type Readiness struct {
 	Postponed string `json:"postponed,omitempty"`
 	// Ordered is the last switchover that an operator has asked of it as primary.
 	Ordered Switchover `json:"ordered,omitzero"`
+	// Restarting means that it restarts its database on an operator's order.
+	Restarting bool `json:"restarting,omitempty"`
 	// MoveStep is what a move waits for, if this node is primary.
 	MoveStep string `json:"move_step,omitempty"`
 	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.

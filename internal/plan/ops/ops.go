@@ -29,16 +29,17 @@ const (
 	Recovery Kind = "recovery"
 	Pause    Kind = "pause"
 	Recopy   Kind = "recopy" // a replica gets a whole copy of the data, and begins again if the primary changes
+
+	ServerRestart Kind = "server restart" // a node restarts its database on an operator's order
 )
 
 // The operations that store nothing. The driver lets one handover run at a time, and the primary's engine lets one
 // replica be away.
 const (
-	Switchover    Kind = "switchover" // for an operator: by command, or for the maintenance of the primary
-	Handover      Kind = "handover"   // to a primary that the cluster prefers
-	TimingReset   Kind = "timing reset"
-	NodeRestart   Kind = "node restart" // nobody asks for it, so the answer is the restart risk in the status
-	ServerRestart Kind = "server restart"
+	Switchover  Kind = "switchover" // for an operator: by command, or for the maintenance of the primary
+	Handover    Kind = "handover"   // to a primary that the cluster prefers
+	TimingReset Kind = "timing reset"
+	NodeRestart Kind = "node restart" // nobody asks for it, so the answer is the restart risk in the status
 )
 
 // answer is what an operation does while another one runs.
@@ -52,27 +53,27 @@ const (
 	override                   // it runs, and may replace or end the other one
 )
 
-var columns = [...]Kind{Members, Vote, Move, Upgrade, Switched, Timing, Recovery, Pause, Recopy}
+var columns = [...]Kind{Members, Vote, Move, Upgrade, Switched, Timing, Recovery, Pause, Recopy, ServerRestart}
 
 // table has a row for each operation that wants to run.
 //
 // A recovery, a pause and a reset of the timing are ways out of an outage, so nothing holds them up. An upgrade that
 // cannot be canceled holds up no repair either.
 var table = map[Kind][len(columns)]answer{
-	Members:       {allow, allow, override, refuse, allow, allow, refuse, allow, allow},
-	Vote:          {allow, allow, allow, wait, allow, allow, wait, allow, allow},
-	Move:          {finish, override, override, refuse, refuse, allow, refuse, allow, allow},
-	Upgrade:       {finish, finish, finish, finish, finish, allow, refuse, allow, finish},
-	Switched:      {allow, allow, allow, allow, allow, allow, wait, allow, allow},
-	Timing:        {allow, allow, allow, wait, allow, override, allow, allow, wait},
-	Recovery:      {override, override, override, override, override, allow, override, allow, allow},
-	Pause:         {allow, allow, allow, allow, allow, allow, allow, override, allow},
-	Switchover:    {allow, allow, allow, refuse, allow, allow, refuse, allow, allow},
-	Handover:      {allow, allow, allow, wait, wait, allow, wait, wait, wait},
-	TimingReset:   {allow, allow, allow, override, allow, override, allow, allow, allow},
-	NodeRestart:   {allow, allow, refuse, refuse, refuse, allow, refuse, allow, allow},
-	ServerRestart: {allow, allow, allow, refuse, allow, allow, allow, allow, allow},
-	Recopy:        {allow, allow, allow, refuse, allow, allow, refuse, allow, allow},
+	Members:       {allow, allow, override, refuse, allow, allow, refuse, allow, allow, allow},
+	Vote:          {allow, allow, allow, wait, allow, allow, wait, allow, allow, allow},
+	Move:          {finish, override, override, refuse, refuse, allow, refuse, allow, allow, allow},
+	Upgrade:       {finish, finish, finish, finish, finish, allow, refuse, allow, finish, allow},
+	Switched:      {allow, allow, allow, allow, allow, allow, wait, allow, allow, allow},
+	Timing:        {allow, allow, allow, wait, allow, override, allow, allow, wait, allow},
+	Recovery:      {override, override, override, override, override, allow, override, allow, allow, allow},
+	Pause:         {allow, allow, allow, allow, allow, allow, allow, override, allow, allow},
+	Switchover:    {allow, allow, allow, refuse, allow, allow, refuse, allow, allow, allow},
+	Handover:      {allow, allow, allow, wait, wait, allow, wait, wait, wait, wait},
+	TimingReset:   {allow, allow, allow, override, allow, override, allow, allow, allow, allow},
+	NodeRestart:   {allow, allow, refuse, refuse, refuse, allow, refuse, allow, allow, refuse},
+	ServerRestart: {allow, allow, allow, refuse, allow, allow, allow, allow, allow, allow},
+	Recopy:        {allow, allow, allow, refuse, allow, allow, refuse, allow, allow, allow},
 }
 
 // Kinds returns all kinds.
@@ -81,7 +82,7 @@ func Kinds() []Kind { return slices.Sorted(maps.Keys(table)) }
 // Operation is one that runs.
 type Operation struct {
 	Kind Kind
-	Node protocol.NodeID // of Members, Vote and Recopy
+	Node protocol.NodeID // of Members, Vote, Recopy and ServerRestart
 }
 
 // String says what runs.
@@ -93,6 +94,8 @@ func (o Operation) String() string {
 		return fmt.Sprintf("node %s has no vote yet", o.Node)
 	case Recopy:
 		return fmt.Sprintf("node %s copies the database", o.Node)
+	case ServerRestart:
+		return fmt.Sprintf("node %s restarts its database", o.Node)
 	case Move:
 		return "the cluster moves to other nodes"
 	case Upgrade, Switched:

@@ -19,6 +19,12 @@ type Limited interface {
 	LimitFor(ctx context.Context, nodes int) (string, error)
 }
 
+// Restartable is a database that takes orders to restart.
+type Restartable interface {
+	// Restarting reports whether it carries out one, from the preparation until it works again. It does not block.
+	Restarting() bool
+}
+
 // Delegating is a database in which one part answers these questions, and implements ops.Engine.
 type Delegating interface{ Operations() ops.Engine }
 
