@@ -158,7 +158,7 @@ func (u *Upgrades) view(s *fsm.State, patience time.Duration) upgrade.View {
 	leader, _ := u.raft.Leader()
 	rules, others := u.cluster.Rules(), u.peers.Snapshot()
 	v := upgrade.View{Order: metadata.LastUpgrade(s), Local: u.local, Leads: leader == u.local, Last: metadata.LastFork(s),
-		Established: s.Established()}
+		Established: s.Established(), Paused: rules.Paused, Drained: rules.Maintenance}
 	v.Serves = u.serves(v.Last.Epoch)
 	v.Quorum = rules.WriteQuorum(v.Last.NodeID, u.raft.Voters())
 	if d := metadata.Facts(s, metadata.AllEpochs, time.Now()).Database; d != nil {

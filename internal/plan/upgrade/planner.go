@@ -22,6 +22,8 @@ type View struct {
 	Members     []protocol.NodeID    // those with data, with or without a vote
 	Silent      []protocol.NodeID    // those of them that have not answered for a while
 	Unready     []protocol.NodeID    // those that could not take over soon
+	Paused      bool                 // failover is paused, so only the last primary may be promoted
+	Drained     []protocol.NodeID    // the nodes in maintenance, which may not
 	// Did is the last task that this node has completed for Order, since its start.
 	Did Task
 }
@@ -83,7 +85,8 @@ func (v View) due() Task {
 		}
 		// A replica that replays late would prolong the pause.
 		fit := func(id protocol.NodeID) bool { return id == v.Source || !slices.Contains(v.Unready, id) }
-		if source && v.checked() && !v.OnlyRehearse && v.Serves && v.Last.Epoch == v.Epoch && v.enough(fit) {
+		if source && v.checked() && !v.OnlyRehearse && v.Serves && v.Last.Epoch == v.Epoch && v.enough(fit) &&
+			v.promotable() {
 			return Seal
 		}
 	case Converting:
@@ -108,6 +111,13 @@ func (v View) due() Task {
 		return Undo
 	}
 	return ""
+}
+
+// promotable reports whether any node may become primary after Seal has ended the epoch.
+func (v View) promotable() bool {
+	return slices.ContainsFunc(v.Quorum.Nodes, func(id protocol.NodeID) bool {
+		return !slices.Contains(v.Drained, id) && (id == v.Source || !v.Paused)
+	})
 }
 
 func (v View) checked() bool {
@@ -180,6 +190,9 @@ func (v View) Advance() (Order, bool) {
 		return o.back(primaryChanged), true
 	case v.Phase == Rehearsing && missing >= 0:
 		return o.back(fmt.Sprintf("node %s does not answer", o.Nodes[missing].ID)), true
+	case v.Phase == Rehearsing && !v.OnlyRehearse && slices.Contains(v.Drained, v.Source) && !v.promotable():
+		return o.back("no node could become primary afterwards: the primary is drained, and failover is paused or the " +
+			"others are drained too"), true
 	case v.Phase == Rehearsing:
 		o.Phase = Rehearsed
 		return o, v.OnlyRehearse && v.checked()
