@@ -178,7 +178,7 @@ func runRecopy(a *app, in *input) error {
 	if err := postgres.Recopy(ctx, filepath.Join(a.path(in.args[0]), engines.Postgres.Dir)); err != nil {
 		return err
 	}
-	fmt.Fprintln(a.stdout, "the copy begins: `aiondb-ha status` shows its progress")
+	fmt.Fprintln(a.stdout, "the copy begins when no commit needs this replica: `aiondb-ha status` shows its progress")
 	return nil
 }
 
