@@ -28,7 +28,7 @@ func TestNothingPlannedAbortsAnUpgrade(t *testing.T) {
 		const holder = "an upgrade of the database is under way"
 		p, ctx := r.primary, r.Context()
 		r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Phase: upgrade.Rehearsing}))
-		r.refused(p.Handovers.obey(ctx, r.replica.id), holder)
+		r.refused(p.Handovers.obey(ctx, r.replica.id), holder+": `aiondb-ha postgres upgrade` follows it")
 		if err := r.replica.Handovers.Switchover(ctx, r.replica.id); !errors.As(err, new(*fsm.RefusedError)) {
 			t.Errorf("a switchover through a replica ends with %v", err)
 		}
