@@ -28,7 +28,7 @@ func TestNothingPlannedAbortsAnUpgrade(t *testing.T) {
 		const holder = "an upgrade of the database is under way"
 		p, ctx := r.primary, r.Context()
 		r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Phase: upgrade.Rehearsing}))
-		r.refused(p.Handovers.obey(ctx, r.replica.id), holder)
+		r.refused(p.Handovers.obey(ctx, r.replica.id), holder+": `aiondb-ha postgres upgrade` follows it")
 		if err := r.replica.Handovers.Switchover(ctx, r.replica.id); !errors.As(err, new(*fsm.RefusedError)) {
 			t.Errorf("a switchover through a replica ends with %v", err)
 		}
@@ -114,5 +114,22 @@ func TestNewcomerOfARecoveredClusterDismissesNobody(t *testing.T) {
 		var newcomer peers.Introduction
 		newcomer.Since, newcomer.Recovery = 2000, custody.Recovery{Node: 2, Epoch: 1000, Index: 1000}
 		r.must(r.third.membership.dismissed(map[protocol.NodeID]peers.Introduction{r.blank.id: newcomer}))
+	})
+}
+
+// Restarting implements engine.Restartable.
+func (h *host) Restarting() bool { return h.restarts.Load() }
+
+// A server still works during the checkpoint before its restart, which can take minutes.
+func TestEveryNodeKnowsOfARestart(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.third.restarts.Store(true)
+		r.exchange()
+		for _, h := range r.founders() {
+			r.refused(h.operations.mayStart(ops.NodeRestart), "node "+r.third.id.String()+" restarts its database")
+		}
+		r.third.restarts.Store(false)
+		time.Sleep(time.Second)
+		r.must(r.primary.operations.mayStart(ops.NodeRestart))
 	})
 }
