@@ -179,7 +179,11 @@ func TestArchiveRefusesFiles(t *testing.T) {
 func TestArchiveBesideAnEarlierRelease(t *testing.T) {
 	c := archivingCluster(t, strictArchive)
 	c.noting.Store(protocol.NodeID(1), nil)
+	c.must(1, baseBackup)
 	c.untilRecorded(1, 2, 3)
+	if note, err := archiving.ParseNote(c.nodes[1].archive.Note()); err != nil || note.Backup.Stop == 0 {
+		t.Errorf("a replica knows no backup: %+v, %v", note, err)
+	}
 	s, down := c.nodes[0].server, c.makeDir("down")
 	name, damaged := c.switchWAL(1), "000000020000000000000099"
 	for _, db := range c.nodes {

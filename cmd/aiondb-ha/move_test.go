@@ -45,3 +45,13 @@ func TestStatusSaysWhatADisasterWouldLose(t *testing.T) {
 		}
 	}
 }
+
+func TestStatusShowsTheLagOfTheArchive(t *testing.T) {
+	f := fakenode.New()
+	f.Current.Database = "PostgreSQL 18.1"
+	f.Current.Archive = &protocol.ArchiveState{CompleteTo: 0x3000000, LagBytes: 32 << 20, LagSeconds: 7}
+	_, stdout, _ := newCLI(t, f).run("", "status")
+	if !strings.Contains(stdout, "complete up to LSN 0/3000000, 3") || !strings.Contains(stdout, "7s behind") {
+		t.Error(stdout)
+	}
+}

@@ -6,7 +6,7 @@ import (
 )
 
 const (
-	// firstRetry is the wait after a file's first failure. It doubles up to lastRetry, or up to refusedRetry.
+	// firstRetry is the wait after a file's first failure. It doubles up to lastRetry, and ends at refusedRetry.
 	firstRetry, lastRetry, refusedRetry = time.Second, 8 * time.Second, time.Minute
 	// downAfter is after how many failures in a row the archive gets only one attempt in each downRetry.
 	downAfter, downRetry = 3, 2 * time.Second
@@ -34,11 +34,19 @@ type attempt struct {
 // Accepted notes that the archive has accepted a file from any node.
 func (a *Attempts) Accepted(now time.Time) { a.accepted, a.streak = now, 0 }
 
-// Failed notes the end of an attempt. For a history file, the first failure can be a refusal: an idle cluster archives
-// nothing after those.
-func (a *Attempts) Failed(name string, history bool, began, now time.Time) {
+// Refusal says from which failure on a file can count as refused.
+type Refusal int
+
+const (
+	Never Refusal = iota // the archive was not asked
+	First                // for a history file, because an idle cluster archives nothing after those
+	Second
+)
+
+// Failed notes the end of an attempt.
+func (a *Attempts) Failed(name string, from Refusal, began, now time.Time) {
 	f := a.files[name]
-	if (f.failures > 0 || history) && a.worked(f, began) {
+	if (from == First || from == Second && f.failures > 0) && a.worked(f, began) {
 		f.refusals++
 	}
 	f.failed, f.failures = now, f.failures+1
@@ -72,7 +80,7 @@ func (a *Attempts) due(f attempt, now time.Time) bool {
 	wait := min(firstRetry<<min(f.failures, maxRefusals)/2, lastRetry)
 	if a.worked(f, now) {
 		wait = min(firstRetry<<min(f.refusals, maxRefusals)-firstRetry, refusedRetry)
-	} else if f.refusals > 1 {
+	} else if f.refusals > 1 || f.failures > maxRefusals {
 		wait = refusedRetry
 	}
 	return now.Sub(f.failed) >= wait

@@ -157,7 +157,7 @@ func (v View) abandoned(all Set) (files []File) {
 // unreachable implements Plan.Unreachable.
 func (v View) unreachable(last Backup) bool {
 	for i, s := range v.Log.Lineage[1:] {
-		if s.Epoch-v.Log.Lineage[i].Epoch > MaxFilled && s.Epoch > max(v.Record.Since, last.Start.Timeline) {
+		if s.Epoch-v.Log.Lineage[i].Epoch > MaxFilled && s.Epoch >= v.Record.Since && s.Epoch > last.Start.Timeline {
 			return true
 		}
 	}

@@ -70,6 +70,7 @@ func TestHoleLastsUntilANewerBackup(t *testing.T) {
 
 func TestRecoveryAndUpgradeNeedABackup(t *testing.T) {
 	for _, v := range []View{{Log: logOf(75, 2, 55, 1003), Record: Record{Since: 2}},
+		{Log: logOf(75, 2, 55, 1003), Record: Record{Since: 1003}},
 		{Log: logOf(75, 1002, 55, 1003), Record: Record{Since: 1003, Upgraded: true}}} {
 		expect(t, "without a backup", Decide(v).Unreachable, "true")
 		v.Record.Backup = Backup{Start: protocol.Position{Timeline: 1003, LSN: 61}, Stop: 62}
@@ -113,7 +114,7 @@ func TestAttempts(t *testing.T) {
 				a.Accepted(now)
 				names = names[:5]
 			} else if name != "" {
-				a.Failed(name, false, now, now)
+				a.Failed(name, Second, now, now)
 				tries++
 			}
 		}
@@ -122,13 +123,16 @@ func TestAttempts(t *testing.T) {
 	if run(600, "none"); len(a.Refused()) > 0 || tries > 310 {
 		t.Errorf("an outage has taken %d attempts, and refuses %q", tries, a.Refused())
 	}
-	if run(15, "good"); len(names) != 5 || len(a.Refused()) == 0 || a.Hopeless("a") {
+	if run(70, "good"); len(names) != 5 || len(a.Refused()) == 0 || a.Hopeless("a") {
 		t.Errorf("%q are left, and %q refused", names, a.Refused())
 	}
 	for range 600 {
 		a.Accepted(now)
 		run(1, "none")
 	}
+	a.Accepted(now)
+	a.Failed("unwritten", Never, now, now)
+	expect(t, "a fault of the node", slices.Contains(a.Refused(), "unwritten"), "false")
 	expect(t, "in the end", a.Hopeless("a"), "true")
 }
 

@@ -27,7 +27,7 @@ type Record struct {
 type Backup struct {
 	Start protocol.Position `json:"start"`
 	Stop  protocol.LSN      `json:"stop"`
-	At    time.Time         `json:"at"`
+	At    time.Time         `json:"at,omitzero"` // zero: unknown
 }
 
 // Merge returns what two records know together. It ignores a record of another database.
@@ -41,7 +41,8 @@ func (r Record) Merge(other Record) Record {
 		return s.Timeline != 0 && s.Timeline < r.Horizon
 	})
 	// Of two times for one backup, the later is that of a copy of its file.
-	if cmp.Or(other.Backup.Start.Compare(r.Backup.Start), r.Backup.At.Compare(other.Backup.At)) > 0 {
+	order, at := other.Backup.Start.Compare(r.Backup.Start), other.Backup.At
+	if order > 0 || order == 0 && !at.IsZero() && (r.Backup.At.IsZero() || at.Before(r.Backup.At)) {
 		r.Backup = other.Backup
 	}
 	return r

@@ -54,6 +54,9 @@ func New(locator *data.Locator, peers *session.Peers, chores *session.Session) *
 	k := &Keeper{role: locator.Role, server: s, spool: &spool{home: s.Home}, wake: role.NewBell()}
 	k.sender = sender{server: s, chores: chores, spool: k.spool}
 	k.observer = observer{locator: locator, peers: peers, spool: k.spool, sender: k.sender, memory: load(s.Home)}
+	if locator.Store.Look().Rejoin != nil { // an operator may have restored a backup
+		k.observer.forgetMarks()
+	}
 	return k
 }
 

@@ -292,14 +292,16 @@ func (o *observer) learnFromOthers(s *sight) {
 	}
 }
 
-// learnFromOldPrimary reads the marks of a primary whose node keeps no record.
+// learnFromOldPrimary reads the marks and the last backup of a primary whose node keeps no record.
 func (o *observer) learnFromOldPrimary(s sight) {
 	t := o.standing.Target
 	ctx, cancel := context.WithTimeout(t.Current, o.locator.Server.Distances.To(t.Primary).Answer())
 	defer cancel()
 	rows, err := o.peers.Ask(ctx, t.Peer(), `SELECT pg_walfile_name(pg_current_wal_lsn())
 		WHERE current_setting('archive_mode') <> 'off' UNION ALL SELECT '' ORDER BY 1 DESC LIMIT 1;
-		SELECT pg_ls_dir('pg_wal', true, false); SELECT pg_ls_dir('pg_wal/archive_status', true, false)`)
+		SELECT pg_ls_dir('pg_wal', true, false); SELECT pg_ls_dir('pg_wal/archive_status', true, false);
+		SELECT encode(pg_read_binary_file('pg_wal/' || name, 0, 4096, true), 'escape')
+		FROM pg_ls_dir('pg_wal', true, false) name WHERE name LIKE '%.backup'`)
 	if err != nil || len(rows) == 0 { // the next round asks again
 		return
 	}
@@ -308,6 +310,11 @@ func (o *observer) learnFromOldPrimary(s sight) {
 		m := archiving.Marks{Present: s.set(names), Done: s.set(marked(names, done))}
 		o.memory.learn(archiving.Record{Since: epoch,
 			Files: m.Accepted(s.own, epoch).With(m.Recycled(s.own, archiving.File{})...)})
+	}
+	for _, text := range names {
+		if b, is := parseBackup(text); is {
+			o.memory.learn(archiving.Record{Backup: b})
+		}
 	}
 }
 

@@ -60,6 +60,8 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 		Refused: s.Refused, Failing: s.Failing}) // as above
 	if o.leads() && s.Settled {
 		r.warnings = holes(s, plan)
+	} else if s.OldPrimary && s.Settled && o.peers.Trusted { // that primary knows of no hole
+		r.warnings = holes(s, archiving.Plan{Lost: plan.Lost.Without(s.Log.Of(s.Log.Epoch()))})
 	}
 	needsBackup := len(r.warnings) > 0 || plan.Unreachable
 	if r.warnings = append(r.warnings, k.failures(s, plan)...); len(r.warnings) > 0 {

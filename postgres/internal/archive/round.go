@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"os/exec"
 	"slices"
 	"strings"
 	"time"
@@ -149,8 +150,21 @@ func (k *Keeper) finish(ctx context.Context, j job, err error) {
 	}
 	if err != nil {
 		k.failure = err
-		k.attempts.Failed(j.name, strings.HasSuffix(j.name, historySuffix), j.began, time.Now())
+		k.attempts.Failed(j.name, refusalOf(j, err), j.began, time.Now())
 	}
+}
+
+// refusalOf returns how a failure counts. A refused history file is no finding, so a fault of this node must not pass
+// for that.
+func refusalOf(j job, err error) archiving.Refusal {
+	var exit *exec.ExitError
+	switch {
+	case !strings.HasSuffix(j.name, historySuffix):
+		return archiving.Second
+	case errors.Is(err, errLibrary) || errors.Is(err, errCommand) && errors.As(err, &exit) && exit.Exited():
+		return archiving.First
+	}
+	return archiving.Never
 }
 
 // settle records that nobody needs to send a file any more.

@@ -26,9 +26,13 @@ const (
 	sendingDir = "archiving"
 	// sendTimeout ends a command that hangs. It grows by sendTimePerMB, which allows for a link of 0.5 Mbit/s.
 	sendTimeout, sendTimePerMB = time.Minute, 16 * time.Second
+	// closeGrace is how long a node that shuts down waits for a command. A killed one can leave half a file.
+	closeGrace = 2 * time.Second
 	// backRestDuplicate is the exit status of pgBackRest for a segment that it has with another checksum.
 	backRestDuplicate = 45
 )
+
+var errCommand, errLibrary = errors.New("archive_command fails"), errors.New("archive_library fails")
 
 // job is one attempt to archive a file.
 type job struct {
@@ -48,10 +52,11 @@ type sender struct {
 }
 
 // send returns nil if the archive has the file afterwards.
-func (s sender) send(ctx context.Context, j job) error {
+func (s sender) send(life context.Context, j job) error {
 	timeout := sendTimeout + time.Duration(j.segment>>20)*sendTimePerMB //nolint:gosec // at most 1 GB
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(life), timeout)
 	defer cancel()
+	defer context.AfterFunc(life, func() { time.AfterFunc(closeGrace, cancel) })()
 	command, err := conf.Show(ctx, s.server.Home, "archive_command")
 	if err != nil {
 		return err
@@ -73,7 +78,7 @@ func (s sender) send(ctx context.Context, j job) error {
 	if library != "" {
 		err = s.enqueue(ctx, j, path)
 	} else if err = s.run(ctx, command, j.name, path); err != nil {
-		err = fmt.Errorf("archive_command for %s: %w", j.name, err)
+		err = fmt.Errorf("%w for %s: %w", errCommand, j.name, err)
 	}
 	var exit *exec.ExitError
 	if j.inherited && errors.As(err, &exit) && exit.ExitCode() == backRestDuplicate &&
@@ -138,7 +143,7 @@ func (s sender) enqueue(ctx context.Context, j job, staged string) error {
 	if !j.primary {
 		return errors.New("only a running primary can use archive_library")
 	} else if files.Exists(order) {
-		return fmt.Errorf("archive_library fails for %s", j.name)
+		return fmt.Errorf("%w for %s", errLibrary, j.name)
 	}
 	// A mark does not count while the file is spooled, so none of the following can pass for a success.
 	if err := errors.Join(owner.MakeDir(s.spool.path("")), owner.CopyFile(staged, s.spool.path(j.name))); err != nil {
@@ -165,7 +170,7 @@ func (s sender) enqueue(ctx context.Context, j job, staged string) error {
 		}
 	}
 	defer s.wake(ctx)
-	return errors.Join(fmt.Errorf("archive_library fails for %s", j.name), s.spool.markDone(j.name))
+	return errors.Join(fmt.Errorf("%w for %s", errLibrary, j.name), s.spool.markDone(j.name))
 }
 
 // archiver is the state of the server's archiver. It is zero if the server does not answer.
