@@ -41,6 +41,7 @@ type options struct {
 	length  time.Duration
 
 	onlyFaults bool
+	archive    bool
 	proxy      bool
 	balancer   string
 }
@@ -53,6 +54,7 @@ func execute(ctx context.Context, args []string, out, progress io.Writer) (err e
 	flags.SetOutput(progress)
 	flags.StringVar(&o.binary, "binary", "../bin/aiondb-ha", "the `program` aiondb-ha")
 	flags.StringVar(&o.release, "release", "", "compare with this `program` of an earlier release, also in failovers")
+	flags.BoolVar(&o.archive, "archive", false, "with -release, let both clusters archive their WAL with cp")
 	flags.BoolVar(&o.onlyFaults, "only-faults", false, "with -release, leave out pgbench")
 	flags.BoolVar(&o.proxy, "proxy", false, "compare the proxy with HAProxy in pgbench -S, and measure its memory")
 	flags.StringVar(&o.balancer, "haproxy-config", "../deploy/haproxy/haproxy.cfg", "the example `file` for HAProxy")

@@ -63,6 +63,11 @@ func comparePair(ctx context.Context, o options, name string, env []string, out,
 		if _, _, err := both[who].start(starting); err != nil {
 			return err
 		}
+		if o.archive {
+			if err := both[who].archive(starting, o); err != nil {
+				return err
+			}
+		}
 	}
 	for _, f := range figures {
 		var values [2][]float64
@@ -83,6 +88,25 @@ func comparePair(ctx context.Context, o options, name string, env []string, out,
 			turns.Median(ratios))
 	}
 	return nil
+}
+
+// archive restarts a cluster with a WAL archive in the directory of its first node.
+func (c cluster) archive(ctx context.Context, o options) error {
+	command := fmt.Sprintf(`archive_command = 'mkdir -p "%[1]s" && cp %%p "%[1]s/%%f"'`,
+		filepath.Join(c.Nodes()[0].PostgresDir(), "archive"))
+	for _, n := range c.Nodes() {
+		server := pgbench.Server{Bin: o.bin, Socket: n.PostgresDir(), Port: n.PostgresPort()}
+		for _, setting := range []string{"archive_mode = on", command} {
+			if err := server.Execute(ctx, "ALTER SYSTEM SET "+setting); err != nil {
+				return err
+			}
+		}
+	}
+	if err := c.stop(); err != nil {
+		return err
+	}
+	_, _, err := c.start(ctx)
+	return err
 }
 
 // awaitDirect waits until no replica is on the relay, as in a cluster that has run for a while. A release without
