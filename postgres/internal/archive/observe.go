@@ -79,7 +79,7 @@ type sight struct {
 	strange  []string // spooled segments that are damaged, or of another database
 	marks    archiving.Marks
 	follows  bool // the WAL of this node is on the timeline of the primary
-	progress bool // the record has grown
+	progress bool // the record has got a file that exists
 	own      archiving.Log
 }
 
@@ -222,7 +222,7 @@ func (o *observer) observe(ctx context.Context) (s sight, err error) {
 	o.learnFromServer(s)
 	o.learnBackups(present)
 	o.learnFromOthers(&s)
-	s.Record, s.progress = o.memory.Record, len(o.memory.Files.Without(before)) > 0
+	s.Record, s.progress = o.memory.Record, len(o.memory.Files.Without(before).Within(s.Log.Files(0))) > 0
 
 	s.Held = s.marks.Present.Within(s.own.Files(0)).Segments()
 	if s.follows {

@@ -78,7 +78,7 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 		return r
 	}
 	if late := plan.Owed.Without(s.Log.Of(s.Log.Epoch()).Segments()); len(late) > 0 && r.trouble == "" &&
-		time.Since(o.began) > lateAfter {
+		k.waited(s, late) > lateAfter {
 		r.warnings.Addf(codes.PostgresArchiveIncomplete, "the archive still lacks %s since the primary changed, so a "+
 			"restore would end there: the nodes are sending what they have", s.describe(late))
 	}
@@ -89,12 +89,23 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 	r.state = &protocol.ArchiveState{CompleteTo: s.Log.Start(plan.Owed), LastBackup: plan.Backup.At,
 		NeedsBackup: needsBackup}
 	if waiting := plan.Owed.Segments(); len(waiting) > 0 {
-		name := s.name(waiting.First())
-		since := cmp.Or(modified(k.spool.inWAL(name)), modified(k.spool.path(name)), o.began)
 		r.state.LagBytes = waiting.Count() * s.Log.SegmentSize
-		r.state.LagSeconds = max(time.Since(since), 0).Round(time.Second).Seconds()
+		r.state.LagSeconds = k.waited(s, waiting).Round(time.Second).Seconds()
 	}
 	return r
+}
+
+// waited returns the age of the first segment of a set, or else of its first file. The primary may have changed several
+// times since. A segment that this node lacks is older than the history of the next timeline.
+func (k *Keeper) waited(s sight, owed archiving.Set) time.Duration {
+	f := append(owed.Segments(), owed...).First()
+	since := cmp.Or(modified(k.spool.inWAL(s.name(f))), modified(k.spool.path(s.name(f))))
+	for _, next := range s.Log.Lineage {
+		if since.IsZero() && !f.IsHistory() && next.Epoch > f.Timeline {
+			since = modified(k.server.WAL().HistoryFile(next.Epoch))
+		}
+	}
+	return max(time.Since(cmp.Or(since, k.observer.began)), 0)
 }
 
 // holes returns the warnings that a new base backup ends.
