@@ -13,9 +13,6 @@ const (
 	maxGarbage = 96 << 20
 	// usualGarbage is Go's default: as much garbage as data, in percent.
 	usualGarbage = 100
-	// smallGarbage holds for a state below smallState, in percent. Each collection has a fixed cost, which an idle node
-	// would otherwise pay every few seconds.
-	smallGarbage, smallState = 300, 6 << 20
 	// leastGarbage keeps a node with a huge state from collecting all the time.
 	leastGarbage = 20
 )
@@ -51,8 +48,5 @@ func (c *collected) adapt() {
 
 // garbageFor returns how much garbage there may be, in percent of the live data.
 func garbageFor(live uint64) int {
-	if live < smallState {
-		return smallGarbage
-	}
 	return int(min(usualGarbage, max(leastGarbage, maxGarbage*100/max(live, 1))))
 }

@@ -8,7 +8,7 @@ import (
 
 func TestGarbageFor(t *testing.T) {
 	const all = maxGarbage
-	for live, want := range map[uint64]int{0: 300, all / 4: 100, all: 100, 2 * all: 50, 4 * all: 25, 9 * all: 20} {
+	for live, want := range map[uint64]int{0: 100, all / 4: 100, all: 100, 2 * all: 50, 4 * all: 25, 9 * all: 20} {
 		if got := garbageFor(live); got != want {
 			t.Errorf("%d MiB of data: %d %% of garbage, want %d", live>>20, got, want)
 		}
