@@ -13,6 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core/directory"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -42,6 +43,8 @@ func (c *Cluster) Closed() error {
 func (c *Cluster) Rules() machine.Rules {
 	s := c.State()
 	rules, move := consensus.Rules(s), s.Move()
+	rules.Leaving = append(rules.Leaving, strandedByUpgrade(s, rules)...)
+	slices.Sort(rules.Leaving)
 	if move.Since == 0 || c.Raft.Raft() == nil {
 		return rules
 	}
@@ -55,6 +58,22 @@ func (c *Cluster) Rules() machine.Rules {
 	slices.Sort(rules.Maintenance)
 	slices.Sort(rules.Leaving)
 	return rules
+}
+
+// strandedByUpgrade returns the primary whose epoch an upgrade ends, if it is in maintenance and no other node may
+// follow it. It may serve again, and then hands over as it would have without the upgrade.
+func strandedByUpgrade(s *fsm.State, rules machine.Rules) []protocol.NodeID {
+	if len(rules.Maintenance) == 0 {
+		return nil
+	}
+	o := LastUpgrade(s)
+	successor := !rules.Paused && slices.ContainsFunc(o.Nodes, func(n upgrade.Node) bool {
+		return !slices.Contains(rules.Maintenance, n.ID)
+	})
+	if successor || o.OnlyRehearse || o.Epoch != LastFork(s).Epoch || !slices.Contains(rules.Maintenance, o.Source) {
+		return nil
+	}
+	return []protocol.NodeID{o.Source}
 }
 
 // Listed returns the nodes of Raft's configuration, with or without a vote, ascending.

@@ -102,6 +102,23 @@ func TestEmptiedNodeEndsAnUpgradeAndGetsTheTiming(t *testing.T) {
 	})
 }
 
+func TestPauseAndDrainDuringAConversionLeaveAPrimary(t *testing.T) {
+	withPair(t, 1, false, func(p *pair) {
+		at, ctx := p.primary(), p.t.Context()
+		_, err := at.Upgrades.Begin(ctx, upgrade.Request{Version: 18})
+		p.until(pairLimit, func() bool { return at.Upgrades.Last().HoldsElections() })
+		pause, bad := fsm.PauseCommand(at.Mark(""))
+		err = cmp.Or(err, at.CommitRule(ctx, pause, bad))
+		drain, bad := fsm.MaintenanceCommand(fsm.NodeMark{NodeID: at.id, Mark: at.Mark("")})
+		if err = cmp.Or(err, at.CommitRule(ctx, drain, bad)); err != nil {
+			p.t.Fatal(err)
+		}
+		if !p.until(pairLimit, func() bool { return p.primary() != nil && at.Upgrades.Last().Phase == upgrade.Done }) {
+			p.t.Fatalf("there is no primary after %+v", at.Upgrades.Last())
+		}
+	})
+}
+
 func withPair(t *testing.T, seed uint64, disaster bool, f func(*pair)) {
 	t.Helper()
 	o := Options{founders: len(firstSite), identified: true, unstarted: 2}
