@@ -71,7 +71,10 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 		a.askAndNoteSessions(c, "the restart")
 	}
 	var finished []protocol.NodeID
-	for _, n := range nodes {
+	for len(finished) < len(nodes) {
+		left := nodes[len(finished):]
+		followPrimary(a.ctx, c, left)
+		n := left[0]
 		ctx, cancel := context.WithTimeout(a.ctx, cmp.Or(time.Duration(in.timeout), orderTimeout))
 		if interrupts {
 			err = awaitServers(ctx, c, n.NodeID)
@@ -81,7 +84,10 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 			err = send(ctx, filepath.Join(a.path(in.args[0]), engines.Postgres.Dir), n.NodeID)
 			stop()
 		}
-		if cancel(); err != nil {
+		if cancel(); err != nil && followPrimary(a.ctx, c, left) {
+			err = nil
+			continue
+		} else if err != nil {
 			return fmt.Errorf("stopped at node %s, after %d of %d: %s", n.NodeID, len(finished), len(nodes),
 				term.Safe(err.Error()))
 		}
@@ -97,6 +103,21 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 		return a.object(map[string]any{done: finished})
 	}
 	return nil
+}
+
+// followPrimary moves a node that has become primary to the end of those that are left, and reports whether it was the
+// first. That happens once for each node at most.
+func followPrimary(ctx context.Context, c *api.Client, left []api.NodeInfo) bool {
+	s, err := c.Status(ctx)
+	i := slices.IndexFunc(left, func(n api.NodeInfo) bool { return n.NodeID == s.Leader && !n.Primary })
+	if err != nil || i < 0 {
+		return false
+	}
+	n := left[i]
+	n.Primary = true
+	copy(left[i:], left[i+1:])
+	left[len(left)-1] = n
+	return i == 0
 }
 
 // takersOfOrders returns the nodes with a server, apart from the replicas without a vote that do not answer. No commit

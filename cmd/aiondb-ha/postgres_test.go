@@ -1,6 +1,9 @@
 package main
 
 import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
 	"slices"
 	"testing"
 
@@ -50,5 +53,24 @@ func TestDelayedVoterRestartsLastAndHoldsUpNobody(t *testing.T) {
 		{NodeID: 2, Voter: true, Alive: true, Condition: late}, {NodeID: 3, Voter: true, Alive: true}}
 	if sortForOrders(nodes); nodes[0].NodeID != 3 || nodes[1].NodeID != 2 || holdsUpRestart(nodes, 1) >= 0 {
 		t.Errorf("the order is %+v, and the primary waits for index %d", nodes, holdsUpRestart(nodes, 1))
+	}
+}
+
+func TestRestartLeavesANewPrimaryForLast(t *testing.T) {
+	node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(api.Status{Leader: 2})
+	}))
+	defer node.Close()
+	c, err := api.NewClient(api.Config{Addresses: []string{node.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	left := []api.NodeInfo{{NodeID: 2}, {NodeID: 3}, {NodeID: 1, Primary: true}}
+	if !followPrimary(t.Context(), c, left) || left[0].NodeID != 3 || left[2].NodeID != 2 {
+		t.Errorf("the order is %+v", left)
+	}
+	if followPrimary(t.Context(), c, left[2:]) {
+		t.Error("a restart that fails would be repeated for ever")
 	}
 }
