@@ -64,12 +64,19 @@ func (s *handovers) lostLease(ctx context.Context, epoch protocol.Epoch) bool {
 	return s.cfg.Guard.Wait(limited, epoch) != nil && ctx.Err() == nil
 }
 
-// mayStep asks the table of operations. Another one can be ordered during a preparation or a drain.
+// mayStep asks the table of operations, and looks for a backup from a successor. Either can begin during a preparation
+// or a drain.
 func (s *handovers) mayStep(h handover) error {
 	if h.kind == "" {
 		return nil
 	}
-	if holder, held := s.surveyor.table().Running.Holder(h.kind); held && h.spares != ops.Nothing {
+	t := s.surveyor.table()
+	for _, id := range t.Voters {
+		if h.spares == ops.Work && t.Nodes[id].BacksUp && (id == h.to || h.to == protocol.NoNode) {
+			return s.postpone(h, fmt.Sprintf("node %s serves a base backup", id))
+		}
+	}
+	if holder, held := t.Running.Holder(h.kind); held && h.spares != ops.Nothing {
 		return s.postpone(h, holder.String())
 	} else if held {
 		return fmt.Errorf("%w while %v: see `aiondb-ha status`", ops.ErrPostponed, holder)

@@ -21,6 +21,7 @@ type observed struct {
 	held            atomic.Int64 // for how long the proxy has held its sessions, ns
 	holding         atomic.Pointer[time.Time]
 	upgrades        atomic.Bool
+	backsUp         atomic.Bool // node 2
 }
 
 func (b *observed) ClientActivity(_ context.Context, within time.Duration) (a ops.Activity, _ error) {
@@ -39,6 +40,9 @@ func (b *observed) Describe(t *succession.Table) {
 	if b.preferring.Describe(t); b.upgrades.Load() {
 		t.Running = ops.Running{{Kind: ops.Upgrade}}
 	}
+	n := t.Nodes[2]
+	n.BacksUp = b.backsUp.Load()
+	t.Nodes[2] = n
 }
 
 // proxy parks its sessions for each drain.
@@ -82,8 +86,16 @@ func TestPriorityWaitsForAQuietMoment(t *testing.T) {
 		b.opened.Store(nil)
 		b.pass(time.Minute)
 		b.waits("clients are at work")
-		b.steps("")
+		b.upgrades.Store(true)
 		b.direct.Store(false)
+		b.pass(time.Minute)
+		b.waits("an upgrade of the database is under way")
+		b.backsUp.Store(true)
+		b.upgrades.Store(false)
+		b.pass(time.Minute)
+		b.waits("node 2 serves a base backup")
+		b.steps("")
+		b.backsUp.Store(false)
 		b.pass(time.Second)
 		b.steps("prepare drain stop demote")
 	})

@@ -114,6 +114,8 @@ func (s *surveyor) survey(ctx context.Context, nodes []protocol.NodeID) successi
 		switch n.Answered, n.Position = a.silent == nil, a.position; {
 		case errors.Is(a.silent, context.DeadlineExceeded): // its text would say that the request may have been executed
 			n.Silence = "does not answer in time"
+		case a.silent != nil && a.unreported == nil && n.Obstacle != "":
+			n.Silence = "tells no position: " + n.Obstacle
 		case a.silent != nil:
 			n.Silence = "does not answer: " + a.silent.Error()
 		case a.unreported != nil:

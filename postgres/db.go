@@ -124,6 +124,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.every(pace.PollSlow, db.owner.Slots.Announce)
 	db.every(pace.PollSlow, db.monitor.CheckRoom)
 	db.every(pace.PollSlow, db.monitor.WatchReceiver)
+	db.every(pace.PollSlow, db.operations.backups.Look)
 	db.every(2*pace.PollSlow, db.portWatch.Check)
 	db.every(2*pace.PollSlow, db.updates.Check)
 	db.every(2*pace.PollSlow, db.archive.Send)
@@ -201,7 +202,8 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Promoted: db.applier.Wake, Go: db.running.Go}
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
 		Slots: slots}
-	db.operations = operations{r, db.reviewer, db.handover, new(atomic.Int32)}
+	db.operations = operations{r, db.reviewer, db.handover, new(atomic.Int32),
+		&health.BackupWatch{Role: r, Quick: quick}}
 	db.upgrader = &major.Upgrader{Role: r, Server: s, Store: store, Archive: db.archive, Owner: db.owner, Peers: peers,
 		Chores: chores}
 

@@ -99,6 +99,7 @@ func TestHandover(t *testing.T) {
 		run  func(*cluster)
 	}{
 		{"the work of clients is seen", workOfClientsIsSeen},
+		{"a backup from a replica is seen", backupFromAReplicaIsSeen},
 		{"commits get their answers", commitsGetTheirAnswers},
 		{"an open transaction ends", openTransactionEnds},
 		{"a forgotten transaction is rolled back", forgottenTransactionIsRolledBack},
@@ -192,6 +193,24 @@ func workOfClientsIsSeen(c *cluster) {
 	}
 	c.stallBackup()
 	sees(time.Millisecond, 1, 0)
+}
+
+func backupFromAReplicaIsSeen(c *cluster) {
+	replica := c.nodes[1]
+	conn, err := pgwire.Connect(c.within(), replica.server.Dir, replica.server.Port, AdminRole, "postgres",
+		"application_name", "backup")
+	check(c.t, err)
+	defer conn.Close()
+	for i, statement := range []string{"SELECT pg_backup_start('b', true)", "SELECT pg_backup_stop(false)"} {
+		_, err := conn.Query(c.within(), statement)
+		check(c.t, err)
+		c.until("the report", func() error {
+			if seen := replica.operations.BacksUp(); seen != (i == 0) {
+				return fmt.Errorf("it is %v after %s", seen, statement)
+			}
+			return nil
+		})
+	}
 }
 
 func forgottenTransactionIsRolledBack(c *cluster) {

@@ -19,13 +19,15 @@ type operations struct {
 	limits   *health.Reviewer
 	sessions *primary.Handover
 	restarts *atomic.Int32 // the ordered ones that are under way
+	backups  *health.BackupWatch
 }
 
 var (
-	_ engine.Delegating  = (*DB)(nil)
-	_ engine.Limited     = operations{}
-	_ engine.Restartable = operations{}
-	_ engine.Observable  = operations{}
+	_ engine.Delegating   = (*DB)(nil)
+	_ engine.Limited      = operations{}
+	_ engine.Restartable  = operations{}
+	_ engine.BackupSource = operations{}
+	_ engine.Observable   = operations{}
 )
 
 // Operations returns the part that takes the node's questions about disruptive operations. Only the node calls it.
@@ -53,3 +55,6 @@ func (o operations) ClientActivity(ctx context.Context, within time.Duration) (o
 
 // Restarting reports whether an ordered restart is under way.
 func (o operations) Restarting() bool { return o.restarts.Load() > 0 }
+
+// BacksUp reports whether this replica serves a base backup.
+func (o operations) BacksUp() bool { return o.backups.Seen.Load() }

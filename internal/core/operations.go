@@ -29,6 +29,12 @@ func (e *operations) restarting() bool {
 	return can && db.Restarting()
 }
 
+// backsUp reports whether a promotion of this node would abort a base backup.
+func (e *operations) backsUp() bool {
+	db, can := engine.As[engine.BackupSource](e.database)
+	return can && db.BacksUp()
+}
+
 // running returns the operations that run, as far as this node knows.
 func (e *operations) running() ops.Running { return e.runningIn(e.cluster.State()) }
 

@@ -101,6 +101,7 @@ func (r *Reports) own() peers.Readiness {
 		own.Fitness = r.cfg.Fitness()
 	}
 	own.Storage, own.Restarting = cmp.Or(r.disk.Full(), own.Storage), r.operations.restarting()
+	own.BacksUp = r.operations.backsUp()
 	if own.Database != nil {
 		own.Restart = cmp.Or(own.Restart, own.Database.RestartFault)
 	}

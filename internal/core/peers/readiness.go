@@ -62,6 +62,8 @@ type Readiness struct {
 	Ordered Switchover `json:"ordered,omitzero"`
 	// Restarting means that it restarts its database on an operator's order.
 	Restarting bool `json:"restarting,omitempty"`
+	// BacksUp means that its database is a replica, and serves a base backup.
+	BacksUp bool `json:"backs_up,omitempty"`
 	// MoveStep is what a move waits for, if this node is primary.
 	MoveStep string `json:"move_step,omitempty"`
 	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.

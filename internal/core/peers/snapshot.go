@@ -155,6 +155,7 @@ func (s Snapshot) Describe(t *succession.Table, history protocol.History) {
 			n.Still = other.Database != nil && !other.stillSince.IsZero() &&
 				other.At.Sub(other.stillSince) >= r.distance.Extend(maxLogStill)
 			n.Trails = other.trails
+			n.BacksUp = other.BacksUp
 		}
 		t.Nodes[id] = n
 	}

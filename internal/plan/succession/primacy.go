@@ -109,8 +109,11 @@ func (p *Planner) handover(t Table) Step {
 		p.before = streak{}
 	}
 	step, delay := p.better(t, only(t.Candidates(), func(id protocol.NodeID) bool {
-		return !t.Paused && t.Running.Step(ops.Handover) == nil && t.ready(id) && t.keepsLease(id)
+		return !t.Paused && t.ready(id) && t.keepsLease(id)
 	}))
+	if step.Spares == ops.Nothing && t.Running.Step(ops.Handover) != nil { // any other is postponed, with the reason
+		step = Step{}
+	}
 	preferred := step.To
 	due := p.preferred.lasts(t, preferred, delay)
 	rested := only(t.Candidates(), func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) })

@@ -64,6 +64,7 @@ type Node struct {
 	CatchesUp bool      // it lacks a part of Raft's log, and Raft hands over only to a complete one
 	Still     bool      // the log of its database stands still behind that of the local node
 	Trails    bool      // that log advances, but is further behind than a round trip explains
+	BacksUp   bool      // its database serves a base backup, which a promotion would abort
 	Resigned  time.Time // the last resignation in its own memory
 
 	Answered bool              // it has told its position

@@ -12,6 +12,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -112,7 +113,7 @@ func (t transactions) has(b backend) bool { return b.began != "" && t[b.pid] == 
 // milliseconds it has been so or idle. A backup by pg_backup_start ends with its session, which is idle meanwhile.
 // Without track_activities a session has no times, and only the lock on its virtual ID shows a transaction.
 const askActivity = `SELECT xact_start IS NOT NULL OR backend_type = 'walsender'
-		OR application_name LIKE 'pgBackRest [backup]%' OR query ~* 'pg_(backup_start|start_backup)\s*\('
+		OR ` + health.BackupSession + `
 		OR state = 'disabled' AND pid IN (SELECT pid FROM pg_lock_status() WHERE locktype = 'virtualxid'),
 	(1000 * extract(epoch FROM clock_timestamp() - coalesce(xact_start, state_change, backend_start)))::bigint
 	FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend' AND application_name <> 'aiondb-ha'

@@ -25,6 +25,12 @@ type Restartable interface {
 	Restarting() bool
 }
 
+// BackupSource is a database whose replicas serve backups that do not outlast a promotion.
+type BackupSource interface {
+	// BacksUp reports whether one is under way. It does not block.
+	BacksUp() bool
+}
+
 // Delegating is a database in which one part answers these questions, and implements ops.Engine.
 type Delegating interface{ Operations() ops.Engine }
 
