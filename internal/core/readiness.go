@@ -106,6 +106,7 @@ func (r *Reports) own() peers.Readiness {
 		own.Archive = r.archiveNote()
 	}
 	own.Storage, own.Restarting = cmp.Or(r.disk.Full(), own.Storage), r.operations.restarting()
+	own.BacksUp = r.operations.backsUp()
 	if own.Database != nil {
 		own.Restart = cmp.Or(own.Restart, own.Database.RestartFault)
 	}
