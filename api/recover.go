@@ -36,6 +36,8 @@ type Recovery struct {
 	Shards      int               `json:"unassigned_shards,omitempty"` // how many the lost nodes had
 	// UndoneUpgrade is the major version of an upgrade that the recovery takes back, 0 if there is none.
 	UndoneUpgrade int `json:"undone_upgrade,omitempty"`
+	// LogicalSlots are PostgreSQL's slots whose consumers may have read beyond Position. Each is held or lost.
+	LogicalSlots []string `json:"logical_slots,omitempty"`
 }
 
 // RemainingNode is a node that goes on after a recovery.

@@ -165,3 +165,7 @@ func End(_ context.Context, dir string) (protocol.Position, error) {
 	}
 	return end.Position, nil
 }
+
+// LogicalSlots returns the names of the logical slots whose consumers a recovery from this node would stop, as far as
+// its files tell. dir is its Config.Dir.
+func LogicalSlots(dir string) []string { return data.LogicalSlots(&process.Home{Dir: dir}) }

@@ -8,9 +8,11 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // operations is the engine's part in the admission of disruptive operations.
@@ -27,6 +29,7 @@ var (
 	_ engine.Limited      = operations{}
 	_ engine.Restartable  = operations{}
 	_ engine.BackupSource = operations{}
+	_ engine.Consumed     = operations{}
 	_ engine.Observable   = operations{}
 )
 
@@ -58,3 +61,11 @@ func (o operations) Restarting() bool { return o.restarts.Load() > 0 }
 
 // BacksUp reports whether this replica serves a base backup.
 func (o operations) BacksUp() bool { return o.backups.Seen.Load() }
+
+// LogicalSlots returns the names of the logical slots of this node and of its last primary.
+func (o operations) LogicalSlots() []string { return data.LogicalSlots(o.sessions.Server.Home) }
+
+// UseForcedAfter tells the engine which failover an operator has forced.
+func (o operations) UseForcedAfter(epoch func() protocol.Epoch) {
+	o.state.Update(func(cur *role.Standing) { cur.ForcedAfter = epoch })
+}

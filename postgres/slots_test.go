@@ -3,12 +3,15 @@ package postgres
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
@@ -190,4 +193,66 @@ func TestReplicaAsksForSlotsOnlyWhileThereAreAny(t *testing.T) {
 	if _, err := untold.Tend(c.within(), db.role.Look(), db.server.Current().Launch); err != nil || logins != asked {
 		t.Errorf("a replica that has seen no slot has logged in %d more times: %v", logins-asked, err)
 	}
+}
+
+const peekChanges = "SELECT count(*) FROM pg_logical_slot_peek_changes('changes', NULL, NULL) WHERE data ~ 'INSERT'"
+
+func (c *cluster) expectHeld(id protocol.NodeID, when string) {
+	c.t.Helper()
+	if rows, err := c.query(id, peekChanges); err == nil || !strings.Contains(err.Error(), data.HeldPrefix) {
+		c.t.Fatalf("%s, the consumer gets %q, %v", when, rows, err)
+	}
+}
+
+// The hold outlasts a restart, spares later slots, and loses nothing if the operator releases it as the manual says.
+func TestLogicalSlotIsHeldAfterALoss(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "wal_level = logical")
+	c.must(1, "SELECT pg_create_logical_replication_slot('changes', 'test_decoding')")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	for _, db := range c.nodes {
+		c.until("the name for the preview", func() error {
+			if names := LogicalSlots(db.server.Dir); !slices.Equal(names, []string{"changes"}) {
+				return fmt.Errorf("node %d knows %q", db.server.Node, names)
+			}
+			return nil
+		})
+	}
+	c.elect(3, 1, 2, 3)
+	c.untilAnswer(1, peekChanges, "1")
+
+	c.nodes[0].operations.UseForcedAfter(func() protocol.Epoch { return 3 })
+	check(t, c.nodes[0].Fence(c.within(), 4))
+	c.untilAnswer(1, "SELECT pg_is_in_recovery()", "t")
+	c.elect(4, 1, 2, 3)
+	c.expectHeld(1, "after a forced failover")
+	c.must(1, "SELECT pg_create_logical_replication_slot('later', 'test_decoding')")
+	c.must(1, "INSERT INTO t VALUES (3)")
+	c.must(1, "SELECT pg_copy_logical_replication_slot('changes', 'stale', false, 'test_decoding')")
+
+	c.reopen(1) // the cluster has another permit by now
+	c.elect(5, 1, 2, 3)
+	c.expectHeld(1, "after a restart")
+	c.untilAnswer(1, "SELECT string_agg(slot_name || ' ' || plugin, ', ' ORDER BY slot_name) FROM pg_replication_slots",
+		"changes aiondb_ha_held:test_decoding, later test_decoding, stale aiondb_ha_held:test_decoding")
+	c.untilWarning(1, "the logical slot changes is held")
+	_, release, _ := strings.Cut(contentOf("../docs/postgresql/replication.md"), "```sql\n")
+	release, _, _ = strings.Cut(release, "```")
+	c.must(1, release)
+	c.untilAnswer(1, peekChanges, "2")
+}
+
+// A replica has not learned of the hold when it takes over from the primary of a recovery.
+func TestLogicalSlotIsHeldByLaterPrimaries(t *testing.T) {
+	c := syncingCluster(t, "hot_standby_feedback = on")
+	for _, id := range others(1) {
+		c.until("the copy", func() error { return c.nodes[id-1].owner.Slots.CopyNow(c.within()) })
+		c.configure(id, "hot_standby_feedback = off") // PostgreSQL updates the copy no more
+	}
+	c.kill(1)
+	first := c.elect(1003, 2, 3)
+	c.expectHeld(first, "after the recovery")
+	c.kill(first)
+	second, _ := c.promote(1004, 5-first)
+	c.expectHeld(second, "after the next failover")
 }

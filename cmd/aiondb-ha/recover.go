@@ -19,6 +19,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/settings"
 	"github.com/aiondb/aiondb-ha/internal/statedir"
 	"github.com/aiondb/aiondb-ha/internal/term"
+	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -88,6 +89,7 @@ func setupRecover(fs *pflag.FlagSet) runner {
 			return err
 		}
 		defer func() { err = errors.Join(err, s.Close()) }()
+		s.LogicalSlots = postgres.LogicalSlots(filepath.Join(dir, "..", "..", engines.Postgres.Dir))
 		if !*yes {
 			if in.json {
 				return a.object(s)
@@ -167,6 +169,7 @@ func showRecovery(a *app, r api.Recovery) error {
 	if r.Shards > 0 {
 		row("shards", "%d of the lost nodes lose their assignment", r.Shards)
 	}
+	slotRows(r.LogicalSlots, row)
 	if r.UndoneUpgrade != 0 {
 		row("upgrade", "that to version %d is taken back, and the old version goes on", r.UndoneUpgrade)
 	}
@@ -221,6 +224,7 @@ func showSurvivor(a *app, s *statedir.Survivor) error {
 	if len(s.Shards) > 0 {
 		row("shards", "%d of the other nodes lose their assignment; --json lists them", len(s.Shards))
 	}
+	slotRows(s.LogicalSlots, row)
 	if s.Objection != "" {
 		row("refused", "%s", term.Safe(s.Objection))
 	}
@@ -240,6 +244,14 @@ func showSurvivor(a *app, s *statedir.Survivor) error {
 		"writes that it does not have are lost. Choose the node with the highest position of the database.\n"+
 		"To go on with all remaining nodes instead, start them, and run the command without a directory.")
 	return err
+}
+
+// slotRows names the logical slots whose consumers a recovery stops.
+func slotRows(names []string, row func(name, format string, args ...any)) {
+	if len(names) > 0 {
+		row("logical slots", "%s: their consumers may have read missing writes", term.Safe(strings.Join(names, ", ")))
+		row("", "each gets an error until you decide: see docs/postgresql/replication.md#held-slots")
+	}
 }
 
 func describePosition(p *protocol.Position) string {

@@ -78,7 +78,7 @@ func TestRecoverNeedsTheOwner(t *testing.T) {
 func TestRecoverShowsThePlan(t *testing.T) {
 	at := protocol.Position{Timeline: 3, LSN: 900}
 	plan := api.Recovery{Position: at, Best: 4, Seen: protocol.Position{Timeline: 3, LSN: 950}, UndoneUpgrade: 18,
-		Lost:      []protocol.NodeID{1, 2},
+		Lost: []protocol.NodeID{1, 2}, LogicalSlots: []string{"audit", "warehouse"},
 		Remaining: []api.RemainingNode{{NodeID: 3, Witness: true}, {NodeID: 4, Position: at, Voter: true}}}
 	var stdout bytes.Buffer
 	if err := showRecovery(&app{stdout: &stdout}, plan); err != nil {
@@ -86,7 +86,7 @@ func TestRecoverShowsThePlan(t *testing.T) {
 	}
 	for _, want := range []string{"all writes after timeline 3, LSN 900", "at least timeline 3, LSN 950",
 		"a witness, without a vote", "no second copy", "Nothing was changed", "version 18 is taken back",
-		"aiondb-ha recover --lost 1,2 --alone --yes\n"} {
+		"audit, warehouse: their consumers", "aiondb-ha recover --lost 1,2 --alone --yes\n"} {
 		if !strings.Contains(stdout.String(), want) {
 			t.Errorf("want %q: %s", want, &stdout)
 		}

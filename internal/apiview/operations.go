@@ -36,6 +36,8 @@ func Recovery(done core.Recovered, confirmed bool) api.Recovery {
 			r.LastContact = has.Heard.UTC()
 		}
 		r.Remaining = append(r.Remaining, node)
+		r.LogicalSlots = append(r.LogicalSlots, has.Slots...)
 	}
+	r.LogicalSlots = slices.Compact(slices.Sorted(slices.Values(r.LogicalSlots)))
 	return r
 }

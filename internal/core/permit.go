@@ -46,6 +46,14 @@ func (o *Orders) PendingPermit() *fsm.Permit {
 	return metadata.PermitInForce(s, metadata.LastFork(s).Epoch, time.Now())
 }
 
+// forcedAfter returns the epoch after which the last permit accepts a loss, also when that permit has ended, or 0.
+func (o *Orders) forcedAfter() protocol.Epoch {
+	if p := o.cluster.State().Rules().Permit; p != nil && !p.Lossless {
+		return p.After
+	}
+	return 0
+}
+
 // Permit lets a node become primary with the data that it has now. ha.Node.PermitFailover has the whole contract.
 func (o *Orders) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) error {
 	ctx, cancel := o.calls.Bounded(ctx)

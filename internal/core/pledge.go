@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/remains"
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/findings"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -29,6 +30,9 @@ func (r *Recoverer) remnant() (custody.Remnant, error) {
 	is := custody.Remnant{Side: own.Side(), Pledge: r.dir.Pledge(), Identity: own.ID, Address: r.cfg.Address,
 		Priority: r.cfg.Priority, Sealed: r.upgrades.sealed.Load()}
 	_, is.Witness = r.database.(failover.Witness)
+	if db, consumed := engine.As[engine.Consumed](r.database); consumed {
+		is.Slots = db.LogicalSlots()
+	}
 	term, index, err := stores.Progress()
 	if err != nil {
 		return is, err

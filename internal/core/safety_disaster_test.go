@@ -282,3 +282,31 @@ func TestPledgeHaltsTheUpgrade(t *testing.T) {
 		<-h.Upgrades.job.done
 	})
 }
+
+// consumed is a database with a logical slot.
+type consumed struct {
+	*host
+	forcedAfter func() protocol.Epoch
+}
+
+func (*consumed) LogicalSlots() []string { return []string{"changes"} }
+
+func (db *consumed) UseForcedAfter(epoch func() protocol.Epoch) { db.forcedAfter = epoch }
+
+func TestEngineLearnsOfAnAcceptedLoss(t *testing.T) {
+	inRig(t, func(r *rig) {
+		db := &consumed{host: r.third}
+		r.third.config.Database = db
+		r.must(r.third.start())
+		for lossless, want := range map[bool]protocol.Epoch{false: 77, true: 0} {
+			r.commit(fsm.PermitCommand(fsm.Permit{NodeID: r.replica.id, After: 77, Lossless: lossless}))
+			time.Sleep(2 * time.Second)
+			if got := db.forcedAfter(); got != want {
+				r.Errorf("the engine takes a loss after epoch %d for accepted, want %d", got, want)
+			}
+		}
+		if has, err := r.third.Recoverer.remnant(); len(has.Slots) != 1 {
+			r.Errorf("a recovery learns of the slots %q: %v", has.Slots, err)
+		}
+	})
+}

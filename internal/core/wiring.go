@@ -197,6 +197,9 @@ func (p *Parts) Connect() (*Node, error) {
 	if db, asks := engine.As[ops.Engine](n.cfg.Database); asks {
 		db.UseOperations(n.operations.running)
 	}
+	if db, consumed := engine.As[engine.Consumed](n.cfg.Database); consumed {
+		db.UseForcedAfter(n.Orders.forcedAfter)
+	}
 	if db, archives := n.cfg.Database.(archiving.Engine); archives {
 		n.Reports.archiveNote = db.ShareArchive(archiving.Peers{History: p.Driver.Cluster.History,
 			Notes: func() map[protocol.NodeID][]byte { return n.peers.Snapshot().ArchiveNotes() }})

@@ -38,6 +38,7 @@ type Remnant struct {
 	Sealed   bool            `json:"sealed"`   // an upgrade has stopped the database, which cannot be fenced then
 	Witness  bool            `json:"witness"`
 	Priority int             `json:"priority"`
+	Slots    []string        `json:"slots,omitempty"` // the logical slots that it knows of
 }
 
 // Author returns the node that writes the state of a recovery, NoNode if there are only witnesses. It has the best

@@ -218,6 +218,7 @@ var kinds = []kind{
 	{code: codes.PostgresBackupNeeded, severity: warning, next: "take a base backup"},
 	{code: codes.PostgresSlotAbandoned, severity: warning, next: "start the consumer of the slot, or drop the slot"},
 	{code: codes.PostgresSlotLeftOver, severity: warning, next: "drop the slot on that replica"},
+	{code: codes.PostgresSlotHeld, severity: warning, next: "drop the slot and set its consumer up again, or release it"},
 	{code: codes.PostgresSlotInvalid, severity: warning, next: "drop the slot, and set its consumer up again"},
 	{code: codes.PostgresSlotUnprotected, severity: warning,
 		next: "change what the text names, or set the consumer up again after each failover"},

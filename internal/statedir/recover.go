@@ -38,6 +38,8 @@ type Survivor struct {
 	Others    Others             `json:"others"`
 	// Objection is why the nodes that run rule a recovery out.
 	Objection string `json:"objection,omitempty"`
+	// LogicalSlots are those whose consumers the recovery stops. The caller fills them in.
+	LogicalSlots []string `json:"logical_slots,omitempty"`
 
 	remains core.Remains
 	files   *Files

@@ -30,6 +30,7 @@ const (
 	PostgresBackupNeeded          = "postgres_backup_needed"
 	PostgresSlotAbandoned         = "postgres_slot_abandoned"
 	PostgresSlotLeftOver          = "postgres_slot_left_over"
+	PostgresSlotHeld              = "postgres_slot_held"
 	PostgresSlotInvalid           = "postgres_slot_invalid"
 	PostgresSlotUnprotected       = "postgres_slot_unprotected"
 	PostgresSlotCopyBehind        = "postgres_slot_copy_behind"

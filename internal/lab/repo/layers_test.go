@@ -63,7 +63,7 @@ var layers = map[string][]string{
 	"internal/plan/succession": {"protocol", "election", "internal/plan/ops"},
 	"internal/plan/archiving":  {"protocol"},
 	"internal/plan/ops":        {"protocol"},
-	"internal/plan/ops/engine": {"internal/plan/ops"},
+	"internal/plan/ops/engine": {"protocol", "internal/plan/ops"},
 	"internal/plan/upgrade":    {"protocol"},
 	"internal/plan":            {"protocol", "fsm", "failover/machine", "internal/plan/ops"},
 	"internal/findings":        {"protocol", "api", "fsm", "internal/plan/...", "internal/findings/codes"},

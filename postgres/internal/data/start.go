@@ -53,6 +53,9 @@ func (s *Starter) Start(ctx context.Context, l process.Launch) (err error) {
 			return err
 		}
 	}
+	if err := holdSlots(s.Server.Home, l.HoldUpTo); err != nil {
+		return err
+	}
 	l.Names = stream.NewNames(s.Ushered)
 	args, err := s.Configurer.Prepare(ctx, &l)
 	if err == nil && !l.Primary {
@@ -197,11 +200,10 @@ func RemoveMemberSlots(home *process.Home, forArchive bool) error {
 
 // physicalSlots returns the directories of the slots in a data directory that are certainly physical.
 func physicalSlots(data string) []string {
-	const databaseAt = 16 + 64 // in ReplicationSlotOnDisk, after the header and the name
 	paths, _ := files.List(filepath.Join(data, "pg_replslot"), "", "")
 	return slices.DeleteFunc(paths, func(path string) bool {
-		head, err := files.Head(filepath.Join(path, "state"), databaseAt+4)
-		return err != nil || binary.NativeEndian.Uint32(head[databaseAt:]) != 0
+		head, err := files.Head(filepath.Join(path, "state"), slotDatabaseAt+4)
+		return err != nil || binary.NativeEndian.Uint32(head[slotDatabaseAt:]) != 0
 	})
 }
 

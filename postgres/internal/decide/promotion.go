@@ -14,7 +14,7 @@ const (
 // PromotionState is all that decides the next step of a promotion.
 type PromotionState struct {
 	Running bool
-	Unfit   bool // it counts by another quorum, has limits that were lowered since, or knows an empty timeline
+	Unfit   bool // it counts by another quorum, has lowered limits or slots to hold, or knows an empty timeline
 	Ready   bool // it accepts connections
 	Asking  bool // it asks for WAL, so it has replayed all that it has
 	Told    bool // it was told to promote itself

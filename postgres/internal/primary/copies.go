@@ -32,10 +32,10 @@ const (
 	// compareAfter is how old the last look at the primary's slots must be for the next one. Each costs a login there.
 	compareAfter = 5 * pace.PollSlow / 2
 
-	// physicalOriginals lists the physical slots that replicas should have. Its first row is f on a primary.
-	physicalOriginals = `SELECT pg_is_in_recovery();
+	// allOriginals lists the slots of users. Its first row is f on a primary.
+	allOriginals = `SELECT pg_is_in_recovery();
 		SELECT slot_name, CASE WHEN wal_status <> 'lost' THEN restart_lsn END, active, slot_type FROM pg_replication_slots
-		WHERE slot_type = 'physical' AND NOT temporary AND NOT starts_with(slot_name, '` + stream.MemberPrefix + `')`
+		WHERE NOT temporary AND NOT starts_with(slot_name, '` + stream.MemberPrefix + `')`
 	// logicalOriginals lists the logical ones, with catalog_xmin as a transaction ID of 64 bits. For that, next only has
 	// to be later by less than 2^32.
 	logicalOriginals = `SELECT slot_name, restart_lsn, next - ((next - catalog_xmin::text::int8) & 4294967295)
@@ -66,28 +66,32 @@ func retryAfter(err error) time.Duration {
 }
 
 // askOriginals returns the physical slots of a primary, and the rows of logicalOriginals if this server copies those.
-func (sl *Slots) askOriginals(t role.Target, l process.Launch) (physical map[string]slot, logical [][]string, _ error) {
+// named has all its logical slots.
+func (sl *Slots) askOriginals(t role.Target, l process.Launch) (physical map[string]slot, logical [][]string,
+	named []string, _ error) {
 	ctx, cancel := context.WithTimeout(t.Current, sl.Server.Distances.To(t.Primary).Work())
 	defer cancel()
-	query := physicalOriginals
+	query := allOriginals
 	if l.SyncsSlots() {
 		query += "; " + logicalOriginals
 	}
 	rows, err := sl.Peers.Ask(ctx, t.Peer(), query)
 	if err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	} else if len(rows) == 0 || !slices.Equal(rows[0], []string{"f"}) {
-		return nil, nil, fmt.Errorf("the server of node %d is not primary", t.Primary)
+		return nil, nil, nil, fmt.Errorf("the server of node %d is not primary", t.Primary)
 	}
 	physical = map[string]slot{}
 	for _, r := range rows[1:] {
 		if len(r) != 4 {
 			logical = append(logical, r)
+		} else if r[3] == "logical" {
+			named = append(named, r[0])
 		} else if slotName.MatchString(r[0]) {
 			physical[r[0]] = slot{name: r[0], restart: wal.LSNOrZero(r[1]), active: r[2] == "t"}
 		}
 	}
-	return physical, logical, nil
+	return physical, logical, named, nil
 }
 
 // copyPlan is what brings the copies of physical slots in order.
@@ -355,8 +359,8 @@ func (sl *Slots) CopyNow(ctx context.Context) error {
 	return nil
 }
 
-// Announce tells the other nodes that this primary has physical slots, because a replica that has seen none does not
-// ask again. One goroutine calls it.
+// Announce tells the other nodes that this primary has slots, because a replica that has seen none does not ask
+// again. One goroutine calls it.
 func (sl *Slots) Announce(ctx context.Context) {
 	now := sl.Role.Look()
 	if now.Primacy == nil || !sl.hasOriginals.Load() {

@@ -62,14 +62,15 @@ func (o *Owner) Promote(ctx context.Context, promotion failover.Promotion) error
 	if n := len(p.Lineage); n > 1 {
 		p.Fork = protocol.Position{Timeline: p.Lineage[n-2].Epoch, LSN: p.Lineage[n-2].End}
 	}
-	at, err := o.beginPrimacy(ctx, p)
+	end, err := o.beginPrimacy(ctx, p)
 	if err != nil {
 		return err
 	}
+	at := end.Position
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(p.Current, cancel)()
-	if err := (&promoter{owner: o, primacy: p, at: at}).run(ctx); err != nil {
+	if err := (&promoter{owner: o, primacy: p, at: at, ancestors: end.Lineage}).run(ctx); err != nil {
 		return err
 	}
 	first, err := o.Store.WAL.End()
@@ -97,9 +98,9 @@ func (o *Owner) Promote(ctx context.Context, promotion failover.Promotion) error
 
 // beginPrimacy checks that the data fits a promotion, or creates it, and returns where its WAL ends. From
 // then on, Fence and Demote stop the server.
-func (o *Owner) beginPrimacy(ctx context.Context, p *role.Primacy) (protocol.Position, error) {
+func (o *Owner) beginPrimacy(ctx context.Context, p *role.Primacy) (wal.End, error) {
 	if err := o.Relay.Stop(ctx); err != nil {
-		return protocol.Position{}, err
+		return wal.End{}, err
 	}
 	at, err := o.Locator.Position(ctx)
 	switch held := o.Store.Look(); {
@@ -116,11 +117,11 @@ func (o *Owner) beginPrimacy(ctx context.Context, p *role.Primacy) (protocol.Pos
 		err = o.Store.EditOrigin(func(origin *data.Origin) { origin.Separate = false })
 	}
 	if err != nil {
-		return at, err
+		return wal.End{}, err
 	}
 	end, err := o.Store.WAL.End()
 	if err != nil {
-		return at, err
+		return end, err
 	}
 	o.Role.Update(func(cur *role.Standing) {
 		if cur.Fence > p.Epoch || cur.Primacy != nil {
@@ -132,7 +133,7 @@ func (o *Owner) beginPrimacy(ctx context.Context, p *role.Primacy) (protocol.Pos
 		cur.Led, cur.Foreign, cur.Trouble = 0, "", nil
 		cur.Target.End()
 	})
-	return end.Position, err
+	return end, err
 }
 
 // during runs f unless the primacy has ended. The primacy does not end meanwhile.
@@ -180,6 +181,7 @@ func (o *Owner) confirm(p *role.Primacy, first protocol.LSN) {
 	if role.Sleep(p.Current, pace.Retry.First) == nil { // the first commits have the disk to themselves
 		o.Go(func() { o.Tenure.KeepMarking(p, func() protocol.Position { return o.Vitals.Look().Safe }) })
 		o.Promoted.Ring()
+		_ = files.Remove(o.Server.Path(data.PrimarySlotsFile)) // at worst, a recovery names a slot that is gone
 		o.Slots.holdWAL(p.Current)
 		_, _ = o.Chores.Query(p.Current, session.Forever, "CHECKPOINT") // after an error, that node orders one itself
 	}
@@ -207,9 +209,10 @@ func (o *Owner) Settle(led protocol.Epoch) {
 
 // promoter makes the server primary. Each round observes, decides with decide.Promotion, and takes one step.
 type promoter struct {
-	owner   *Owner
-	primacy *role.Primacy
-	at      protocol.Position // where the WAL ends
+	owner     *Owner
+	primacy   *role.Primacy
+	at        protocol.Position // where the WAL ends
+	ancestors protocol.Lineage  // of that WAL
 
 	launch   process.Launch // for the next start
 	server   *process.Postmaster
@@ -229,6 +232,9 @@ func (p *promoter) run(ctx context.Context) (err error) {
 	if p.server = s.Current(); p.server != nil {
 		p.launch.Lowering, p.launch.KeepsSlots = p.server.Launch.Lowerable && process.FindUpdate(s).Obstacle == nil, true
 		p.unfit = p.launch.Lowering || len(p.launch.Unwanted) > 0 || !p.server.Launch.Counts(quorum)
+	}
+	if p.planHold() {
+		p.unfit = p.server != nil
 	}
 	var helping sync.WaitGroup
 	defer helping.Wait()

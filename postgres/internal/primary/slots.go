@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
+	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -47,7 +48,7 @@ type Slots struct {
 	// Unarchived returns from where the archive needs the WAL, and how many complete segments it lacks.
 	Unarchived func() (protocol.LSN, uint64)
 
-	hasOriginals atomic.Bool // this primary had a user's physical slot at the last look
+	hasOriginals atomic.Bool // this primary had a slot to announce at the last look
 	announceAt   time.Time   // owned by Announce
 
 	tending  sync.Mutex // guards the rest, and the files with the names of slots
@@ -60,6 +61,7 @@ type slot struct {
 	name                    string
 	logical, active         bool
 	temporary, invalid      bool
+	held                    bool         // see data.HeldPrefix
 	failover, synced, holds bool         // holds: it keeps VACUUM from removing rows
 	restart                 protocol.LSN // 0: it keeps no WAL
 }
@@ -118,6 +120,8 @@ func planSlots(v slotView) (statements []string, warnings codes.List) {
 		member, left := strings.HasPrefix(s.name, stream.MemberPrefix+"node"), slices.Contains(v.left, s.name) && !s.synced
 		if risk := v.risk(s); s.invalid {
 			warnings.Add(codes.PostgresSlotInvalid, risk)
+		} else if s.held {
+			warnings.Add(codes.PostgresSlotHeld, risk)
 		} else {
 			warnings.Add(codes.PostgresSlotUnprotected, risk)
 		}
@@ -154,6 +158,10 @@ func (v slotView) risk(s slot) string {
 	case s.invalid:
 		return "PostgreSQL has invalidated the slot " + s.name + ", so it keeps no WAL for its consumer: drop it, and set " +
 			"the consumer up again; the server's log has the cause"
+	case s.held:
+		return "the logical slot " + s.name + " is held, because its consumer may have read commits that a recovery or a " +
+			"forced failover gave up, and would skip new ones: drop it and set the consumer up again, or release it as in " +
+			"docs/postgresql/replication.md#held-slots. It keeps WAL until then"
 	case s.logical && (!s.failover || !v.syncs):
 		return "the logical slot " + s.name + " is lost in a failover: to keep it takes PostgreSQL 17 or later, a slot " +
 			"with the option failover, and sync_replication_slots = on"
@@ -177,7 +185,7 @@ func askSlots(ctx context.Context, chores *session.Session, v *slotView) error {
 		current_setting('max_replication_slots'),
 		pg_size_bytes(nullif(current_setting('aiondb_ha.slot_limit', true), ''))`,
 		`SELECT slot_name, slot_type = 'logical', active, `+synchronized+`, coalesce(xmin, catalog_xmin), restart_lsn,
-		temporary FROM pg_replication_slots ORDER BY 1`)
+		temporary, plugin FROM pg_replication_slots ORDER BY 1`)
 	if err != nil {
 		return err
 	}
@@ -187,7 +195,8 @@ func askSlots(ctx context.Context, chores *session.Session, v *slotView) error {
 	}
 	for _, r := range rows[1:] {
 		v.slots = append(v.slots, slot{name: r[0], logical: r[1] == "t", active: r[2] == "t", failover: r[3] == "t",
-			synced: r[4] == "t", invalid: r[5] == "t", holds: r[6] != "", restart: wal.LSNOrZero(r[7]), temporary: r[8] == "t"})
+			synced: r[4] == "t", invalid: r[5] == "t", holds: r[6] != "", restart: wal.LSNOrZero(r[7]), temporary: r[8] == "t",
+			held: strings.HasPrefix(r[9], data.HeldPrefix)})
 	}
 	return nil
 }
@@ -209,17 +218,24 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 	}
 	var originals map[string]slot
 	var logical [][]string
+	var named []string
+	noteForced(s.Home, now)
 	if follows && v.trusted && !sl.compared.rests && !time.Now().Before(sl.compared.due) {
 		var err error
-		if originals, logical, err = sl.askOriginals(t, l); err != nil { // a primary that does not answer is another fault
+		if originals, logical, named, err = sl.askOriginals(t, l); err != nil { // a silent primary is another fault
 			sl.compared = comparison{target: t.Current, server: s.Current(), due: time.Now().Add(retryAfter(err)),
 				warnings: sl.compared.warnings}
+		} else if len(named) > 0 {
+			_ = s.Save(data.PrimarySlotsFile, named) // only the preview of a recovery reads it
+		} else {
+			_ = files.Remove(s.Path(data.PrimarySlotsFile))
 		}
 	}
 	if err := askSlots(ctx, chores, &v); err != nil {
 		return nil, err
 	}
-	sl.hasOriginals.Store(v.primary && v.trusted && slices.ContainsFunc(v.slots, slot.isOriginal))
+	announced := func(s slot) bool { return s.isOriginal() || s.ofUser() && !v.syncs } // with syncs, replicas keep asking
+	sl.hasOriginals.Store(v.primary && v.trusted && slices.ContainsFunc(v.slots, announced))
 	reached := func(protocol.NodeID) protocol.LSN { return v.end - min(v.end, replicaMargin) }
 	var copies copyPlan
 	var unsaved error // a full disk must not keep the node from releasing WAL
@@ -250,7 +266,7 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 	}
 	if err == nil && originals != nil {
 		err = sl.noteComparison(t, l, logical, copies.warnings)
-		sl.compared.rests = len(originals)+len(v.copied) == 0 && !v.syncs
+		sl.compared.rests = len(originals)+len(named)+len(v.copied) == 0 && !v.syncs
 	}
 	if unsaved != nil {
 		warnings.Add(codes.PostgresFilesUnwritable,

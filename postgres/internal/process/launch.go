@@ -32,6 +32,7 @@ type Launch struct {
 	Undelayed  bool             // it ignores recovery_min_apply_delay
 	Unwanted   []protocol.Epoch // timelines without records, whose files a replica removes first
 	CatchUp    *CatchUp         // not nil: the data is a restored backup
+	HoldUpTo   protocol.LSN     // the start holds the logical slots that are not beyond this; 0: none
 
 	// Filled in by the start:
 	Programs   Programs

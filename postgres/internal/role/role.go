@@ -64,8 +64,9 @@ type Standing struct {
 	Quorum   protocol.WriteQuorum // by which the server will count after its next start
 	Outdated time.Time            // when quorum changed
 
-	KeptFor    func() map[protocol.NodeID]protocol.LSN // see Kept
-	Operations func() ops.Running                      // see Running
+	KeptFor     func() map[protocol.NodeID]protocol.LSN // see Kept
+	Operations  func() ops.Running                      // see Running
+	ForcedAfter func() protocol.Epoch                   // the epoch after which an operator accepts a loss; may be nil
 
 	Primacy *Primacy       // nil: this node is a replica
 	Phase   Phase          // of primacy

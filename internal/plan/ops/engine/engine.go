@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // Observable is a database that can tell what its clients do, without disturbing them.
@@ -29,6 +30,14 @@ type Restartable interface {
 type BackupSource interface {
 	// BacksUp reports whether one is under way. It does not block.
 	BacksUp() bool
+}
+
+// Consumed is a database whose consumers must not go on unawares after an operator has accepted a loss.
+type Consumed interface {
+	// LogicalSlots names those consumers. It needs no running server.
+	LogicalSlots() []string
+	// UseForcedAfter takes a function that returns the epoch after which the cluster's last permit accepts a loss, or 0.
+	UseForcedAfter(epoch func() protocol.Epoch)
 }
 
 // Delegating is a database in which one part answers these questions, and implements ops.Engine.
