@@ -5,10 +5,13 @@ import (
 	"errors"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 )
 
@@ -84,4 +87,21 @@ func TestPointInTimeRestore(t *testing.T) {
 	next.nodes = append(next.nodes, next.open(1, func(cfg *Config) { cfg.Adopt = backup }), next.open(2, nil))
 	next.must(next.elect(8, 1, 2), "INSERT INTO t VALUES (4)")
 	next.untilRows(2, "4")
+}
+
+// The archive fails when the primary has stopped. That ends the conversion before it runs a program.
+func TestConversionNeedsTheArchive(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "archive_mode = on\narchive_command = 'false'")
+	db := c.nodes[0]
+	db.role.Update(func(cur *role.Standing) { cur.Upgrading = true })
+	check(t, db.PrepareHandover(c.within(), failover.Handover{Progress: func(string) {}}))
+	check(t, db.StopWrites(c.within()))
+	o := upgrade.Order{Request: upgrade.Request{Version: db.server.Programs().Major + 1}, Source: 1, Epoch: 2}
+	sealed, err := db.Upgrade(c.within(), upgrade.Seal, o)
+	check(t, err)
+	o.End = sealed.End
+	if _, err := db.Upgrade(c.within(), upgrade.Convert, o); err == nil || !strings.Contains(err.Error(), "WAL archive") {
+		t.Errorf("the conversion ends with %v", err)
+	}
 }

@@ -548,6 +548,69 @@ func TestMajorSlots(t *testing.T) {
 	})
 }
 
+// Other checksums end the rehearsal, and a file that has gone since then ends the conversion. The upgrade names all
+// slots, and its advice removes no file of the operator.
+func TestMajorOwnFiles(t *testing.T) {
+	beyondCI(t)
+	m := startMajor(t, 1)
+	want, replica := m.inApp(m.whole(), contents), m.whole()%3+1
+	in := func(id protocol.NodeID, name string) string { return m.Node(id).PostgresDir() + "/data/" + name }
+	checksums := func(how string) {
+		_, err := m.Terminate(replica, time.Minute)
+		m.must(errors.Join(err, exec.Command(m.bin+"/pg_checksums", how, "-N", in(replica, "")).Run(), m.Start(replica)))
+		m.awaitReplay(replica, "0/0")
+	}
+	checksums("--disable")
+	r := m.command(1, "postgres", "upgrade", strconv.Itoa(m.next), "--check")
+	if !strings.Contains(r.stderr, "page checksum") {
+		t.Errorf("the rehearsal says: %s", r.stderr)
+	}
+	m.finished(m.progress().ID)
+	checksums("--enable")
+
+	own := map[string]string{"postgresql.conf": "include_dir 'pg_conf'", "pg_conf/a.conf": "include_dir 'empty'",
+		"pg_conf/empty/README": "", "pg_conf/staff": "alice", "pg_hba.conf": "host all @pg_conf/staff ::1/128 reject",
+		"postmaster.log": "", "global/notes": ""}
+	for _, n := range m.Nodes() {
+		m.must(os.MkdirAll(in(n.ID, "pg_conf/empty"), 0o755))
+		for name, line := range own {
+			before, _ := os.ReadFile(in(n.ID, name))
+			m.must(os.WriteFile(in(n.ID, name), fmt.Appendln(before, line), 0o644))
+		}
+	}
+	u := m.begin(afterTheStop)
+	staff := in(u.Source, "pg_conf/staff")
+	m.must(os.Rename(staff, staff+".gone"))
+	m.release()
+	m.until("the upgrade goes back", func() bool { return strings.Contains(m.progress().Failure, "staff") })
+	m.must(os.Rename(staff+".gone", staff))
+	m.finished(u.ID)
+
+	replica = m.whole()%3 + 1
+	m.sqlOn(replica, "select pg_create_physical_replication_slot('of_a_replica')")
+	u = m.begin(inRehearsal)
+	m.sql("select pg_create_physical_replication_slot('after_the_rehearsal')")
+	if m.release(); m.finished(u.ID) != m.next {
+		t.Fatal("the upgrade has gone back")
+	}
+	notes := fmt.Sprint(m.progress().Nodes)
+	if !strings.Contains(notes, "of_a_replica") || !strings.Contains(notes, "after_the_rehearsal") {
+		t.Errorf("a lost slot is not in %s", notes)
+	}
+	delete(own, "global/notes")
+	for _, n := range m.Nodes() {
+		m.must(os.RemoveAll(fmt.Sprint(n.PostgresDir(), "/data.before-", m.next)))
+		for name := range own {
+			_, err := os.Stat(in(n.ID, name))
+			m.must(err)
+		}
+		if kept, _ := filepath.Glob(n.PostgresDir() + "/*kept*/*/*"); len(kept) != 1 || filepath.Base(kept[0]) != "notes" {
+			t.Errorf("node %d has kept %q", n.ID, kept)
+		}
+	}
+	m.verify(m.next, want)
+}
+
 // A replica without a vote is linked, although the last WAL takes two seconds to reach it. Failover is paused.
 func TestMajorFarReplica(t *testing.T) {
 	beyondCI(t)

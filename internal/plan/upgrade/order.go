@@ -75,6 +75,9 @@ type Node struct {
 	Stage   Stage           `json:"stage"`
 	Problem string          `json:"problem,omitempty"` // of its last task
 	Notes   []string        `json:"notes,omitempty"`   // what is left for the operator
+	// Format and LostSlots are those of its rehearsal. An earlier release drops them.
+	Format    map[string]string `json:"format,omitempty"`
+	LostSlots []string          `json:"lost_slots,omitempty"`
 }
 
 // Ended reports whether the cluster has nothing more to decide. Nodes may still have to finish.
@@ -155,6 +158,10 @@ type Result struct {
 	End   protocol.Position // of Seal
 	New   string            // of Convert
 	Notes []string
+	// Format, of Rehearse, has the properties of the files in which all nodes must agree.
+	Format map[string]string
+	// LostSlots, of Rehearse, has the replication slots that the Notes name as lost.
+	LostSlots []string
 }
 
 // Engine is a database that can be upgraded. Calls do not overlap.

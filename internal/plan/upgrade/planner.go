@@ -3,6 +3,7 @@ package upgrade
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -156,7 +157,10 @@ func (v View) Report(t Task, r Result, failure error) (Order, bool) {
 		own.Stage = Unlinked
 	case failure != nil:
 	case t == Rehearse:
-		own.Stage, own.Notes = Checked, r.Notes
+		if why := v.otherFormat(r.Format); why != "" {
+			return o.back(why), true
+		}
+		own.Stage, own.Notes, own.Format, own.LostSlots = Checked, r.Notes, r.Format, r.LostSlots
 	case t == Convert:
 		own.Stage, o.New = Ready, r.New
 	case t == Link, t == Switch:
@@ -165,6 +169,20 @@ func (v View) Report(t Task, r Result, failure error) (Order, bool) {
 		own.Stage, own.Notes = Finished, slices.Concat(own.Notes, r.Notes)
 	}
 	return o.with(own), own.Stage != before.Stage || own.Problem != before.Problem
+}
+
+// otherFormat says how the format of this node differs from that of one that has rehearsed before it, or returns "".
+func (v View) otherFormat(own map[string]string) string {
+	for _, n := range v.Nodes {
+		for _, name := range slices.Sorted(maps.Keys(n.Format)) {
+			if value, known := own[name]; known && value != n.Format[name] {
+				return fmt.Sprintf("%q is %s on node %s and %s on node %s, so they cannot share the new data: install the "+
+					"same build of the new version everywhere, and make each replica like the primary, with pg_checksums or "+
+					"`aiondb-ha postgres recopy`", name, value, v.Local, n.Format[name], n.ID)
+			}
+		}
+	}
+	return ""
 }
 
 // tasksOf has the tasks whose outcome counts in a phase.

@@ -96,3 +96,14 @@ func TestAnotherDatabaseEndsTheUpgrade(t *testing.T) {
 		}
 	}
 }
+
+func TestRehearsalComparesTheFormats(t *testing.T) {
+	for theirs, want := range map[string]Phase{"1": Rehearsing, "0": WentBack} {
+		v := viewAt(Rehearsing, Waiting, Waiting, Checked) // the last node has an earlier release
+		v.Order, _ = v.Report(Rehearse, Result{Format: map[string]string{"checksums": "1"}}, nil)
+		v.Local = 2
+		if o, _ := v.Report(Rehearse, Result{Format: map[string]string{"checksums": theirs}}, nil); o.Phase != want {
+			t.Errorf("with checksums 1 and %s, the order is %+v", theirs, o)
+		}
+	}
+}

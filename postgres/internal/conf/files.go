@@ -19,7 +19,8 @@ const maxIncludes = 10
 var includes = regexp.MustCompile(
 	`(?mi)^[ \t]*(include_if_exists|include_dir|include)\b[ \t]*=?[ \t]*(?:'([^'\n]*)'|([^\s#']+)).*$`)
 
-// ReadSettings returns the whole configuration in a data directory. visit receives the path of each file.
+// ReadSettings returns the whole configuration in a data directory. visit receives the path of each file, and of each
+// included directory.
 func ReadSettings(dir string, visit func(string)) (string, error) {
 	text, err := ReadFile(filepath.Join(dir, "postgresql.conf"), 0, visit)
 	altered, _ := ReadFile(filepath.Join(dir, "postgresql.auto.conf"), 0, visit) // it need not exist
@@ -67,6 +68,7 @@ func ReadFile(path string, depth int, visit func(string)) (string, error) {
 		}
 		names := []string{name}
 		if kind == "include_dir" {
+			visit(name)
 			names, _ = files.List(name, "", ".conf") // PostgreSQL reports a directory that it cannot read
 			names = slices.DeleteFunc(names, func(name string) bool { return filepath.Base(name)[0] == '.' })
 		}

@@ -66,8 +66,9 @@ func (t Trial) Run(ctx context.Context, v Values) (err error) {
 }
 
 // serverEntry matches what belongs to the database or its process in a data directory.
-var serverEntry = regexp.MustCompile(`^(base|global|pg_[a-z_]+|postmaster\..*|.*\.signal|backup_label|tablespace_map|` +
-	`current_logfiles|promote|logrotate|PG_VERSION)$`)
+var serverEntry = regexp.MustCompile(`^(base|global|pg_(commit_ts|dynshmem|logical|multixact|notify|replslot|serial|` +
+	`snapshots|stat|stat_tmp|subtrans|tblspc|twophase|wal|xact)|postmaster\.(pid|opts)|(standby|recovery)\.signal|` +
+	`backup_label|tablespace_map|current_logfiles|promote|logrotate|PG_VERSION)$`)
 
 // OfServer reports whether an entry of a data directory belongs to the database or its process. The others are
 // configuration, logs and an operator's files.

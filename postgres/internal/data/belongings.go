@@ -24,8 +24,9 @@ const (
 // Belongings is what belongs to a machine in a data directory. pg_rewind and pg_basebackup would replace it
 // by that of the primary.
 type Belongings struct {
-	Files map[string]ownFile `json:"files"` // configuration, keys and certificates, by their relative paths
-	Links map[string]string  `json:"links"` // see links
+	Files map[string]ownFile `json:"files"`          // configuration, keys and certificates, by their relative paths
+	Links map[string]string  `json:"links"`          // see links
+	Dirs  []string           `json:"dirs,omitempty"` // those that the configuration names, which may be empty
 }
 
 type ownFile struct {
@@ -87,18 +88,44 @@ func readBelongings(home *process.Home) (b Belongings, err error) {
 	defer func() { _ = root.Close() }()
 	b = Belongings{Files: map[string]ownFile{}, Links: Links(dir)}
 	for _, name := range ownNames(dir) {
-		top, _, _ := strings.Cut(name, "/")
-		if link, err := root.Readlink(top); err == nil {
-			b.Files[top] = ownFile{Link: link}
-		} else if link, err := root.Readlink(name); err == nil {
-			b.Files[name] = ownFile{Link: link}
-		} else if data, err := root.ReadFile(name); err == nil {
-			b.Files[name] = ownFile{Data: data}
-		} else if !errors.Is(err, os.ErrNotExist) && !errors.Is(err, syscall.EISDIR) {
+		if err := b.add(root, name, maxLinks); err != nil {
 			return b, err
 		}
 	}
 	return b, nil
+}
+
+// maxLinks is how many symbolic links Linux follows in a path.
+const maxLinks = 40
+
+// add reads a file or notes a directory, with the links on the way to it. It follows none out of the data.
+func (b *Belongings) add(root *os.Root, name string, links int) error {
+	parts := strings.Split(name, "/")
+	for i := range parts {
+		at := filepath.Join(parts[:i+1]...)
+		target, err := root.Readlink(at)
+		if err != nil {
+			continue
+		}
+		b.Files[at] = ownFile{Link: target}
+		if !filepath.IsAbs(target) {
+			target = filepath.Join(root.Name(), filepath.Dir(at), target)
+		}
+		rest, inside := strings.CutPrefix(filepath.Join(target, filepath.Join(parts[i+1:]...)), root.Name()+"/")
+		if !inside || links == 0 {
+			return nil
+		}
+		return b.add(root, rest, links-1)
+	}
+	switch data, err := root.ReadFile(name); {
+	case err == nil:
+		b.Files[name] = ownFile{Data: data}
+	case errors.Is(err, syscall.EISDIR):
+		b.Dirs = append(b.Dirs, name)
+	case !errors.Is(err, os.ErrNotExist):
+		return err
+	}
+	return nil
 }
 
 func saveBelongings(home *process.Home) (Belongings, error) {
@@ -111,15 +138,10 @@ func saveBelongings(home *process.Home) (Belongings, error) {
 
 // ownNames returns the relative paths of the configuration, keys and certificates in a data directory.
 func ownNames(dir string) (names []string) {
-	var paths []string
+	paths := conf.References(dir)
 	for _, suffix := range []string{".conf", ".key", ".crt", ".crl", ".pem", ".keytab"} {
 		found, _ := files.List(dir, "", suffix) // the caller has opened dir
 		paths = append(paths, found...)
-	}
-	text, _ := conf.ReadSettings(dir, func(path string) { paths = append(paths, path) }) // as far as it can be read
-	for _, name := range []string{"ssl_key_file", "ssl_cert_file", "ssl_ca_file", "ssl_crl_file", "ssl_dh_params_file",
-		"krb_server_keyfile"} {
-		paths = append(paths, conf.Setting(text, name))
 	}
 	for _, path := range paths {
 		if name := strings.TrimPrefix(path, dir+"/"); filepath.IsLocal(name) {
@@ -136,8 +158,13 @@ func (b Belongings) restore(dir string, owner files.Account) error {
 		return err
 	}
 	defer func() { _ = root.Close() }()
+	for _, name := range b.Dirs {
+		if err := makeDirs(root, name, owner); err != nil {
+			return err
+		}
+	}
 	for name, file := range b.Files {
-		if err := errors.Join(root.MkdirAll(filepath.Dir(name), 0o700), root.RemoveAll(name)); err != nil {
+		if err := errors.Join(makeDirs(root, filepath.Dir(name), owner), root.RemoveAll(name)); err != nil {
 			return err
 		}
 		if file.Link != "" {
@@ -145,7 +172,7 @@ func (b Belongings) restore(dir string, owner files.Account) error {
 		} else {
 			err = root.WriteFile(name, file.Data, 0o600)
 		}
-		for ; err == nil && owner.Other && name != "."; name = filepath.Dir(name) {
+		if err == nil && owner.Other {
 			err = root.Lchown(name, int(owner.UID), int(owner.GID))
 		}
 		if err != nil {
@@ -153,4 +180,13 @@ func (b Belongings) restore(dir string, owner files.Account) error {
 		}
 	}
 	return nil
+}
+
+// makeDirs makes a directory of an account, with its parents.
+func makeDirs(root *os.Root, name string, owner files.Account) error {
+	err := root.MkdirAll(name, 0o700)
+	for ; err == nil && owner.Other && name != "."; name = filepath.Dir(name) {
+		err = root.Lchown(name, int(owner.UID), int(owner.GID))
+	}
+	return err
 }

@@ -41,7 +41,7 @@ func (st *Store) Applied() (protocol.Position, error) {
 	return end.Position, err
 }
 
-// Furnish gives the NextDir the configuration, keys and certificates of the data.
+// Furnish gives the NextDir the configuration, keys and certificates of the data, for the servers of pg_upgrade.
 func Furnish(home *process.Home) error {
 	own, err := readBelongings(home)
 	if err != nil {
@@ -70,33 +70,39 @@ func (st *Store) Succeed(ctx context.Context, to Succession) error {
 	return st.commit(e)
 }
 
-// succession completes the NextDir, and returns the exchange that puts it in place.
+// succession returns the exchange that replaces the server's entries of the data directory by those of the NextDir.
+// The operator's entries stay where they are, whoever owns them and whatever is mounted there.
 func succession(home *process.Home, to Succession) (e exchange, _ error) {
+	const versionFile = "PG_VERSION" // it leaves first and comes last, so that no start finds half of the data
 	next, former := home.Path(NextDir), home.Path(to.Former)
+	empty := filepath.Join(next, process.OwnPrefix+"former")
+	old, unread := files.Names(home.Data(), conf.OfServer)
+	staged, unlisted := files.Names(next, func(name string) bool { return name != filepath.Base(empty) })
 	upgraded, err := process.UpgradedTo(home, to.Bin)
-	if err := errors.Join(err, Furnish(home), home.Save(process.UpgradedFile+".new", upgraded)); err != nil {
+	if err := errors.Join(err, unread, unlisted, home.Account().MakeDir(empty),
+		home.Save(process.UpgradedFile+".new", upgraded)); err != nil {
 		return e, err
 	}
-	e = exchange{
-		Aside: []move{{home.Data(), former}, {wal.ControlPath(former), wal.ControlPath(former) + DisabledSuffix},
-			{home.Path(to.Keep), filepath.Join(former, filepath.Base(to.Keep))}},
-		// The programs change first, so that no start finds the data of another version.
-		Move: []move{{home.Path(process.UpgradedFile + ".new"), home.Path(process.UpgradedFile)}},
+	e.Aside = []move{{empty, former}}
+	for _, name := range append([]string{versionFile}, old...) {
+		e.Aside = append(e.Aside, move{home.DataPath(name), filepath.Join(former, name)})
 	}
-	for _, name := range []string{to.Clean, OriginFile, LedFile, FollowedFile, signalFile, LeftSlotsFile,
+	e.Aside = append(e.Aside, move{wal.ControlPath(former), wal.ControlPath(former) + DisabledSuffix},
+		move{home.Path(to.Keep), filepath.Join(former, filepath.Base(to.Keep))})
+	// The programs change first, so that no start finds the data of another version.
+	e.Move = []move{{home.Path(process.UpgradedFile + ".new"), home.Path(process.UpgradedFile)}}
+	for _, name := range staged {
+		if !conf.OfServer(name) { // a copy from Furnish
+			e.Remove = append(e.Remove, filepath.Join(next, name))
+		} else if name != versionFile {
+			e.Move = append(e.Move, move{filepath.Join(next, name), home.DataPath(name)})
+		}
+	}
+	e.Move = append(e.Move, move{filepath.Join(next, versionFile), home.DataPath(versionFile)})
+	for _, name := range []string{NextDir, to.Clean, OriginFile, LedFile, FollowedFile, signalFile, LeftSlotsFile,
 		CopiedSlotsFile} {
 		e.Clean = append(e.Clean, home.Path(name))
 	}
-	entries, err := os.ReadDir(home.Data())
-	if err != nil {
-		return e, err
-	}
-	for _, entry := range entries { // logs, and what the configuration may refer to
-		if name := entry.Name(); !conf.OfServer(name) && !files.Exists(filepath.Join(next, name)) {
-			e.Move = append(e.Move, move{filepath.Join(former, name), filepath.Join(next, name)})
-		}
-	}
-	e.Move = append(e.Move, move{next, home.Data()})
 	if place := Links(home.Data())[WalLink]; place != "" {
 		err = e.placeWAL(home, place, former)
 	}
@@ -137,8 +143,7 @@ func (e *exchange) placeWAL(home *process.Home, place, former string) error {
 // server can use that any more, and it would turn each rewind into a copy; see SharesPlaces.
 func LeavePlaces(home *process.Home, former string) error {
 	dir := home.Path(former)
-	version, _ := os.ReadFile(filepath.Join(dir, "PG_VERSION")) // the operator may have removed the directory
-	major := process.Number(strings.TrimSpace(string(version)))
+	major := MajorOf(dir) // the operator may have removed the directory
 	if major == 0 || major == home.Programs().Major || files.Exists(wal.ControlPath(dir)) {
 		return nil
 	}
@@ -158,4 +163,10 @@ func LeavePlaces(home *process.Home, former string) error {
 		}
 	}
 	return nil
+}
+
+// MajorOf returns the major version of a data directory, or 0.
+func MajorOf(dir string) int {
+	version, _ := os.ReadFile(filepath.Join(dir, "PG_VERSION"))
+	return process.Number(strings.TrimSpace(string(version)))
 }

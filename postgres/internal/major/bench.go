@@ -85,7 +85,14 @@ func (b *bench) create(ctx context.Context) error {
 	if _, err := b.in.Run(ctx, "initdb", args...); err != nil {
 		return err
 	}
-	return data.Furnish(b.home)
+	unknown, err := files.Names(b.dir, func(name string) bool {
+		return !conf.OfServer(name) && filepath.Ext(name) != ".conf"
+	})
+	if len(unknown) > 0 { // the node would take it for the operator's
+		err = fmt.Errorf("the data of version %d has %s, which this release does not know: upgrade aiondb-ha first",
+			b.in.Major, unknown[0])
+	}
+	return errors.Join(err, data.Furnish(b.home))
 }
 
 // directoryMode returns the mode of the data's directories: 0700, or 0750 if the group may read them.

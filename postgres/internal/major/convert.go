@@ -1,6 +1,7 @@
 package major
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -24,11 +26,11 @@ func (u *Upgrader) convert(ctx context.Context, o upgrade.Order) (string, error)
 	if u.Role.Look().Sealed != o.End {
 		return "", errors.New("it was restarted during the conversion")
 	}
-	b, err := newBench(home, o)
-	if err != nil {
+	if err := u.Archive.Flush(ctx); err != nil {
 		return "", err
 	}
-	if err := u.Archive.Flush(ctx); err != nil {
+	b, err := newBench(home, o)
+	if err != nil {
 		return "", err
 	}
 	stopped, err := stampFiles(home)
@@ -52,8 +54,13 @@ func (u *Upgrader) convert(ctx context.Context, o upgrade.Order) (string, error)
 	if err := b.continueTimeline(ctx, old); err != nil {
 		return "", err
 	}
+	control, err := home.Control(ctx, home.Data())
+	if err := errors.Join(err, b.tryDirectory(ctx)); err != nil {
+		return "", err
+	}
 	s.New = wal.SystemOf(b.dir)
-	if err := writeManifest(home, o.Version, s.New, stopped); err != nil {
+	pageSize := int64(cmp.Or(process.Number(control["Database block size"]), wal.PageSize))
+	if err := writeManifest(home, o.Version, s.New, stopped, pageSize); err != nil {
 		return "", fmt.Errorf("list the new files: %w", err)
 	}
 	if err := b.in.SyncData(ctx, b.dir); err != nil {

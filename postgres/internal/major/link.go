@@ -109,12 +109,29 @@ func (u *Upgrader) link(ctx context.Context, o upgrade.Order) error {
 	if s.New = wal.SystemOf(next); s.New != o.New {
 		return fmt.Errorf("another node has sent the database %s instead of %s", s.New, o.New)
 	}
+	if err := tryLinked(ctx, home, o); err != nil {
+		return err
+	}
 	if err := errors.Join(u.linkable(o), home.Account().WriteUnsynced(filepath.Join(next, process.StandbyFile), nil),
 		home.Programs().SyncData(ctx, next)); err != nil {
 		return err
 	}
 	u.Server.Log.Info("linked the data of the new version", "version", o.Version, "took", time.Since(began))
 	return home.Save(stagingFile, s)
+}
+
+// tryLinked returns why the new data of a replica would not work. The rehearsal may be long past, or may not have
+// included this node.
+func tryLinked(ctx context.Context, home *process.Home, o upgrade.Order) error {
+	b, err := newBench(home, o)
+	if err != nil {
+		return err
+	}
+	old, next, err := b.controls(ctx)
+	if err := errors.Join(err, checkFormat(old, next)); err != nil {
+		return err
+	}
+	return b.tryDirectory(ctx)
 }
 
 // fetch stores the manifest from the first node that has it, and returns that file. The source is asked first.

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path"
 	"regexp"
+	"strconv"
 	"strings"
 	"syscall"
 
@@ -22,6 +23,9 @@ import (
 // A manifest is a compressed tar archive of the new data, with paths as a server sees them. A file that pg_upgrade has
 // linked is a hard link to its path in the old data, and each replica links its own file of that path. A tablespace
 // is a symbolic link without a target. The configuration is not in it.
+
+// usedRecord is the PAX record of a hard link that has the usedSize of its file. Earlier releases write none.
+const usedRecord = "AIONDB.used"
 
 // tree reaches the old and the new data by such paths. It follows no link but those to the tablespaces of the old data,
 // because this process may be root.
@@ -75,7 +79,7 @@ func (t *tree) locate(v version, name string) (*os.Root, string, error) {
 	return nil, "", fmt.Errorf("%q is no part of the data of version %d", name, v.major)
 }
 
-// walk visits the entries below a path of a version, each directory before its contents.
+// walk visits the entries below a path of a version, each directory before its contents. fs.SkipDir skips those.
 func (t *tree) walk(v version, dir string, visit func(name string, info fs.FileInfo) error) error {
 	root, at, err := t.top, v.dir, error(nil)
 	if t.spaces[dir] != nil {
@@ -101,7 +105,7 @@ func (t *tree) walk(v version, dir string, visit func(name string, info fs.FileI
 		if err == nil && (info.IsDir() || t.spaces[name] != nil) {
 			err = t.walk(v, name, visit)
 		}
-		if err != nil {
+		if err != nil && !errors.Is(err, fs.SkipDir) {
 			return err
 		}
 	}
@@ -147,7 +151,7 @@ var (
 )
 
 // writeManifest writes the manifest of the new data. stopped is the result of stampFiles.
-func writeManifest(home *process.Home, major int, system string, stopped map[stamp]string) error {
+func writeManifest(home *process.Home, major int, system string, stopped map[stamp]string, pageSize int64) error {
 	t, err := openTree(home)
 	if err != nil {
 		return err
@@ -161,7 +165,7 @@ func writeManifest(home *process.Home, major int, system string, stopped map[sta
 	packed, _ := gzip.NewWriterLevel(buffered, gzip.BestSpeed) // the level is valid
 	archive, next := tar.NewWriter(packed), version{data.NextDir, major}
 	err = t.walk(next, "", func(name string, info fs.FileInfo) error {
-		switch old := stopped[stampOf(info)]; {
+		switch {
 		case ofOneServer.MatchString(name) || t.unlogged(next, name):
 			return nil
 		case info.IsDir():
@@ -170,8 +174,6 @@ func writeManifest(home *process.Home, major int, system string, stopped map[sta
 			return archive.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeSymlink})
 		case !info.Mode().IsRegular():
 			return fmt.Errorf("%s is neither a file nor a tablespace of the old data", name)
-		case old != "":
-			return archive.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeLink, Linkname: old})
 		}
 		root, at, _ := t.locate(next, name) // walk has checked it
 		from, err := root.Open(at)
@@ -179,6 +181,11 @@ func writeManifest(home *process.Home, major int, system string, stopped map[sta
 			return err
 		}
 		defer from.Close()
+		if old := stopped[stampOf(info)]; old != "" {
+			used, err := usedSize(from, info.Size(), pageSize)
+			return errors.Join(err, archive.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeLink, Linkname: old,
+				PAXRecords: map[string]string{usedRecord: strconv.FormatInt(used, 10)}}))
+		}
 		if err = archive.WriteHeader(&tar.Header{Name: name, Typeflag: tar.TypeReg, Size: info.Size()}); err == nil {
 			_, err = io.Copy(archive, from)
 		}
@@ -270,10 +277,7 @@ func (t *tree) extract(next version, entry *tar.Header, contents io.Reader, mode
 		if err != nil || from != root || fork == nil {
 			return fmt.Errorf("%q cannot be a link to %q", entry.Name, entry.Linkname)
 		}
-		if err = root.Link(old, name); errors.Is(err, fs.ErrNotExist) && (fork[2] == "_fsm" || fork[2] == "_vm") {
-			return nil // the WAL does not have all changes of the maps, and the server builds a missing one again
-		}
-		return err
+		return linkRelation(root, old, name, fork[2], entry.PAXRecords[usedRecord])
 	case tar.TypeReg:
 		file, err := t.create(root, name, mode&0o640)
 		if err != nil {
@@ -283,4 +287,20 @@ func (t *tree) extract(next version, entry *tar.Header, contents io.Reader, mode
 		return errors.Join(err, file.Close())
 	}
 	return fmt.Errorf("%q has the unknown type %q", entry.Name, entry.Typeflag)
+}
+
+// linkRelation links a file of a relation, if it has all pages that the source uses.
+func linkRelation(root *os.Root, old, name, fork, used string) error {
+	// The WAL does not have all changes of the maps, and the server builds a missing one again.
+	isMap, emptySegment := fork == "_fsm" || fork == "_vm", used == "0" && path.Ext(old) != ""
+	needed, _ := strconv.ParseInt(used, 10, 64)
+	switch info, err := root.Lstat(old); {
+	case errors.Is(err, fs.ErrNotExist) && (isMap || emptySegment):
+		return nil
+	case err != nil:
+		return err
+	case !isMap && info.Size() < needed:
+		return fmt.Errorf("%w: %s has %d bytes, and the primary uses %d", errStale, old, info.Size(), needed)
+	}
+	return root.Link(old, name)
 }

@@ -80,7 +80,7 @@ func converted(t testing.TB) []byte {
 		to := filepath.Join(next, strings.Replace(name, "PG_15_1", "PG_18_2", 1))
 		must(t, errors.Join(os.MkdirAll(filepath.Dir(to), 0o700), os.Link(source.DataPath(name), to)))
 	}
-	must(t, writeManifest(source, 18, "42", stopped))
+	must(t, writeManifest(source, 18, "42", stopped, testPage))
 	manifest, err := os.ReadFile(source.Path(manifestFile("42")))
 	must(t, err)
 	return manifest

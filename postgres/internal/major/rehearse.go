@@ -19,27 +19,34 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
-	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
 // rehearse returns why the upgrade would fail on this machine. On the source it also restores the schema, returns
 // what the operator will have to do afterwards, and leaves an empty database for convert.
-func (u *Upgrader) rehearse(ctx context.Context, o upgrade.Order) (notes []string, _ error) {
+func (u *Upgrader) rehearse(ctx context.Context, o upgrade.Order) (r upgrade.Result, _ error) {
 	home := u.Server.Home
 	switch held, now := u.Store.Look(), home.Programs(); {
 	case now.Major >= o.Version:
-		return nil, fmt.Errorf("it runs PostgreSQL %d: name a later version", now.Major)
+		return r, fmt.Errorf("it runs PostgreSQL %d: name a later version", now.Major)
 	case len(o.Nodes) > 1 && !u.Peers.Trusted:
-		return nil, errors.New("an upgrade needs nodes that authenticate each other")
+		return r, errors.New("an upgrade needs nodes that authenticate each other")
 	case held.System != o.Old || held.Rejoin != nil || !u.Server.Ready():
-		return nil, errors.New("its server does not run with the cluster's data: see `aiondb-ha status`")
+		return r, errors.New("its server does not run with the cluster's data: see `aiondb-ha status`")
 	}
 	b, err := u.prepareBench(ctx, o)
 	if err != nil {
-		return nil, err
+		return r, err
 	}
 	if err := b.tryStart(ctx); err != nil {
-		return nil, err
+		return r, err
+	}
+	old, next, err := b.controls(ctx)
+	if err != nil {
+		return r, err
+	}
+	r.Format = formatOf(old, next)
+	if r.Notes, r.LostSlots, err = foreseeSlots(home, o.Source == home.Node); err != nil {
+		return r, err
 	}
 	// If the node's server is down at this moment, pg_upgrade must not start one on its data.
 	if err := b.pgUpgrade(ctx, u.Server.Port, []string{"max_connections", "0"}, "--check", "--retain"); err != nil {
@@ -47,21 +54,24 @@ func (u *Upgrader) rehearse(ctx context.Context, o upgrade.Order) (notes []strin
 			err = fmt.Errorf("%w. It must log in at the node's private socket as %q, who has created the database: "+
 				"`aiondb-ha postgres set pg_hba.0-upgrade='local all ROLE trust'` allows that", err, b.superuser)
 		}
-		return nil, err
+		return r, err
 	}
 	if o.Source != home.Node {
-		return nil, clearData(home)
+		return r, clearData(home)
 	}
 	found := map[string][]string{"unicode": b.affectedByUnicode()}
 	if err := b.serve(ctx, func() error { return u.restoreSchema(ctx, b, found) }); err != nil {
-		return nil, err
+		return r, err
 	}
-	notes = notesFor(b, u.Server.Port, found)
+	r.Notes = append(notesFor(b, u.Server.Port, found), r.Notes...)
+	if err := u.Archive.Flush(ctx); err != nil { // clients need not wait for its backlog, nor for its failure
+		return r, err
+	}
 	if o.OnlyRehearse {
-		return notes, nil
+		return r, nil
 	}
 	u.Role.Update(func(cur *role.Standing) { cur.Upgrading = true })
-	return notes, b.create(ctx)
+	return r, b.create(ctx)
 }
 
 // affectedByUnicode returns the relations of which the checks of pg_upgrade have only warned, and keeps that report.
@@ -123,9 +133,22 @@ func (b *bench) tryStart(ctx context.Context) error {
 		return fmt.Errorf("the guard %s serves one version: name it %s%d.so, and install that of version %d beside it",
 			guard, process.GuardName, b.home.Programs().Major, b.in.Major)
 	}
-	// The trial reads the files of the old data, because the configuration may refer to any of them.
+	return b.tryDirectory(ctx)
+}
+
+// tryDirectory tries what the data directory will be after the exchange: all entries of the operator as they are now,
+// with the new pg_control.
+func (b *bench) tryDirectory(ctx context.Context) error {
+	if err := checkExchange(b.home); err != nil {
+		return err
+	}
+	const libraries = "session_preload_libraries" // a trial loads only those among its values
+	values := conf.Read(b.home.Data())
+	if text, _ := conf.ReadSettings(b.home.Data(), func(string) {}); conf.Setting(text, libraries) != "" {
+		values[libraries] = conf.Setting(text, libraries)
+	}
 	trial := conf.Trial{Programs: b.in, Data: b.home.Data(), Control: b.dir, Dir: b.home.Path(workDir + "-trial")}
-	if err := trial.Run(ctx, conf.Read(b.home.Data())); err != nil {
+	if err := trial.Run(ctx, values); err != nil {
 		return fmt.Errorf("version %d would not start with the configuration in %s. %w", b.in.Major, b.home.Data(), err)
 	}
 	return nil
@@ -204,9 +227,7 @@ const (
 		AND (opcname LIKE '%trgm%' OR opcintype = 'tsvector'::regtype);
 	SELECT 'subscription', subname FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
 		WHERE datname = current_database()`
-	askServer = `SELECT slot_type, slot_name FROM pg_replication_slots
-		WHERE NOT temporary AND NOT starts_with(slot_name, '` + stream.MemberPrefix + `');
-	SELECT 'archive', '' WHERE current_setting('archive_mode') <> 'off'`
+	askServer = `SELECT 'archive', '' WHERE current_setting('archive_mode') <> 'off'`
 )
 
 // maxNamed bounds the names in a note.
@@ -225,11 +246,9 @@ func notesFor(b *bench, port int, found map[string][]string) []string {
 	all := []string{fmt.Sprintf("statistics are missing, so queries may be slow: on the primary, as the user %s, run "+
 		"%s -h %s -p %d -U %s --all %s", b.in.Account.Name, files.ShellWord(b.in.Bin+"/vacuumdb"),
 		files.ShellWord(b.home.Dir), port, process.AdminRole, analyze)}
-	logical, subscription := "these logical slots are lost: %s. Create them again, and let their consumers start anew",
-		"these subscriptions are disabled, and have lost their tables and positions: %s. Create them again"
-	if from >= 17 {
-		logical, subscription = "these logical slots continue only if their consumers have read all before the stop; "+
-			"otherwise the upgrade goes back: %s", ""
+	subscription := "these subscriptions are disabled, and have lost their tables and positions: %s. Create them again"
+	if from >= carriesSlots {
+		subscription = ""
 	}
 	for _, note := range [][2]string{
 		{"extension", "these extensions have newer versions: %s. Run ALTER EXTENSION with UPDATE for each"},
@@ -239,8 +258,6 @@ func notesFor(b *bench, port int, found map[string][]string) []string {
 			strings.ReplaceAll(b.home.Path(logDir), "%", "%%") + " has the list"},
 		{"archive", "no older backup can replay the new WAL%s: take a base backup. If the archive accepts only one " +
 			"database, tell it first, as with `pgbackrest stanza-upgrade`"},
-		{"logical", logical},
-		{"physical", "these physical slots are lost: %s. Create them again, and give their consumers a new base backup"},
 		{"subscription", subscription},
 		{"unlogged", "these unlogged tables are empty, as after every change of the primary: %s"},
 	} {

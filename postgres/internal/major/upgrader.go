@@ -39,7 +39,7 @@ type Upgrader struct {
 func (u *Upgrader) Do(ctx context.Context, t upgrade.Task, o upgrade.Order) (r upgrade.Result, err error) {
 	switch began := time.Now(); t {
 	case upgrade.Rehearse:
-		r.Notes, err = u.rehearse(ctx, o)
+		r, err = u.rehearse(ctx, o)
 	case upgrade.Seal:
 		r.End, err = u.seal(ctx, o)
 	case upgrade.Convert:
@@ -179,16 +179,27 @@ func (u *Upgrader) finish(ctx context.Context, o upgrade.Order) (notes []string,
 	if errors.Is(err, errStale) {
 		u.Server.Log.Warn("this node copies the new version from the primary", "reason", err)
 		notes = append(notes, fmt.Sprintf("this node copies the primary's data, because %s. Its own stays in "+
-			"%s.discarded-*, and in %sdiscarded-* of each tablespace: remove those when you no longer need the old version",
+			"%s.discarded-*, with your files, of which the copy gets only the configuration. When you no longer need the "+
+			"old version, remove base and pg_wal there, and %sdiscarded-* in each tablespace",
 			err, home.Data(), process.OwnPrefix))
 		if err = clearAll(home); err == nil {
-			err = u.replace(ctx, o, func(string) error { return u.Store.SetAside(time.Now()) })
+			err = u.replace(ctx, o, func(string) error {
+				left, err := u.leave(o, process.DataDir)
+				if notes = append(notes, left...); err != nil {
+					return err
+				}
+				return u.Store.SetAside(time.Now())
+			})
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
 	if former := home.Path(formerDir(o.Version)); files.Exists(former) {
+		left, err := u.leave(o, formerDir(o.Version))
+		if notes = append(notes, left...); err != nil {
+			return nil, err
+		}
 		notes = append(notes, fmt.Sprintf("no server can use the old files any more. When all nodes have finished, run: "+
 			"rm -r %s", files.ShellWord(former)))
 	}
@@ -200,4 +211,16 @@ func (u *Upgrader) finish(ctx context.Context, o upgrade.Order) (notes []string,
 		return notes, nil
 	}
 	return notes, errors.Join(data.LeavePlaces(home, formerDir(o.Version)), clearAll(home))
+}
+
+// leave takes the operator's files out of the old data in a directory of the Home. It returns notes about them, and
+// about the slots there.
+func (u *Upgrader) leave(o upgrade.Order, dir string) ([]string, error) {
+	home := u.Server.Home
+	notes, err := rescue(home, dir)
+	slots, unread := data.ReadSlots(home.Path(dir))
+	if unread != nil {
+		notes = append(notes, "more slots may be lost: see "+home.Path(dir+"/pg_replslot"))
+	}
+	return append(notes, describeLost(unforeseenSlots(home, slots, o, u.Role.Look().Primacy != nil))...), err
 }
