@@ -91,6 +91,10 @@ func (m Members) CheckQuorum(o Order, c fsm.MemberChange, silent []protocol.Node
 	if removal {
 		silent = slices.Concat(silent, newcomers)
 	}
+	before, _, _ := m.After(fsm.MemberChange{})
+	if c.NodeID != protocol.NoNode && !slices.Contains(slices.Concat(m.Voters, before, voters), c.NodeID) {
+		o.AcceptRisk = true // no vote changes, so the order adds no risk
+	}
 	if o.Witness {
 		witnesses = append(witnesses, c.NodeID)
 	}
