@@ -114,6 +114,9 @@ func tryInitOptions(ctx context.Context, home *process.Home, given []string) (fi
 	if refusal == nil {
 		return "", nil
 	}
+	if process.OutOfSpace(refusal.Error()) {
+		return untried(refusal)
+	}
 	// The options are the cause only if initdb works without them.
 	if err := data.Initdb(ctx, home, filepath.Join(temp, process.DataDir), nil); err != nil {
 		return untried(err)

@@ -92,7 +92,7 @@ func Initdb(ctx context.Context, home *process.Home, dir string, options []strin
 		args := []string{"-D", dir, "-U", process.AdminRole, "--encoding=UTF8", "--data-checksums",
 			"--wal-segsize=" + segmentMB, "--auth-local=peer", "--auth-host=reject", "--no-sync"}
 		_, err = home.Programs().Run(ctx, "initdb", slices.Concat(args, locale, options)...)
-		if err == nil || ctx.Err() != nil {
+		if err == nil || ctx.Err() != nil || process.OutOfSpace(err.Error()) {
 			break
 		}
 	}

@@ -102,7 +102,7 @@ func (w *Databases) Amend(c *failover.Condition) {
 	case ready && r.fault != "":
 		c.Fault, c.Disconnected = r.fault, false
 	case r.fault != "":
-		c.Findings = append(codes.Of(codes.PostgresDatabaseUnusable, r.fault), c.Findings...)
+		c.Findings = append(codes.Of(codeOf(r.fault), r.fault), c.Findings...)
 	case ready && !r.complete && now.Target.Named() && (r.began.IsZero() || time.Since(r.began) < pace.Patience):
 		c.Fault, c.Disconnected = cmp.Or(c.Fault, faultUnvisited), false
 	}
@@ -262,7 +262,7 @@ func (w *Databases) publish(complete bool) {
 		}
 	}
 	r.fault = firstOf(own)
-	r.warnings.Add(codes.PostgresDatabaseUnusable, firstOf(shared))
+	r.warnings.Add(codeOf(firstOf(shared)), firstOf(shared))
 	r.warnings.Add(codes.PostgresCollationChanged, firstOf(changed))
 	r.warnings.Add(codes.PostgresObjectUnusable, firstOf(lacking))
 	w.report.Set(r)

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -156,12 +158,24 @@ func (db *database) unusable(kind, name string, err error) string {
 }
 
 func (db *database) closedBy(err error) finding {
+	if process.OutOfSpace(err.Error()) {
+		return finding{harm: closed, cause: fmt.Sprintf("PostgreSQL cannot open the database %q, probably because its "+
+			"disk is full: %s. Free space there", db.name, plain(err.Error()))}
+	}
 	locale := ""
 	if db.locale != "" {
 		locale = fmt.Sprintf(", such as its locale %.100q", db.locale)
 	}
 	return finding{harm: closed, cause: fmt.Sprintf("PostgreSQL cannot open the database %q: %s. Give this machine "+
 		"what is missing%s. If that does not help, restart this node", db.name, plain(err.Error()), locale)}
+}
+
+// codeOf returns the code for the cause of a harm.
+func codeOf(cause string) string {
+	if process.OutOfSpace(cause) {
+		return codes.DatabaseDiskFull
+	}
+	return codes.PostgresDatabaseUnusable
 }
 
 // plain shortens a text of the server, which is in the encoding of a database.

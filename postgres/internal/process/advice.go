@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"path/filepath"
 	"regexp"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 )
@@ -48,4 +49,11 @@ func (h *Home) Damaged(err error, hasPrimary bool) error {
 		return fmt.Errorf("%w. If the data is damaged, start the other nodes: a new copy needs a primary", err)
 	}
 	return fmt.Errorf("%w. If the data is damaged, run: %s", err, h.RecopyCommand())
+}
+
+// OutOfSpace reports whether a message of PostgreSQL or its programs is about a full disk. PostgreSQL 15 gives no cause
+// if a login cannot write the cache of the catalogs.
+func OutOfSpace(message string) bool {
+	return strings.Contains(message, "No space left on device") || strings.Contains(message, " quota exceeded") ||
+		strings.Contains(message, "could not write init file")
 }
