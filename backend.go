@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/internal/httpapi"
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -132,7 +133,7 @@ func (b backend) Recover(ctx context.Context, order api.Recover) (api.Recovery, 
 	if err != nil {
 		return api.Recovery{}, err
 	}
-	return apiview.Recovery(done, order.Confirm), nil
+	return apiview.Recovery(done, order.Confirm && !dry.Run(ctx)), nil
 }
 
 // Metrics implements httpapi.Backend.

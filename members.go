@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/internal/transport"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -55,7 +56,11 @@ func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (
 	case id == protocol.NoNode:
 		return id, &fsm.RefusedError{Reason: "the node at " + address + " is starting: try again"}
 	}
-	n.addresses.Learn(map[protocol.NodeID]string{id: address})
+	if dry.Run(ctx) {
+		defer n.addresses.Borrow(id, address)()
+	} else {
+		n.addresses.Learn(map[protocol.NodeID]string{id: address})
+	}
 	return id, n.core.Members.Add(ctx, id, n.memberOptions(ctx, o))
 }
 

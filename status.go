@@ -94,6 +94,7 @@ func (n *Node) Status() Status {
 	if move, step, pending := n.core.Members.Moving(); pending {
 		s.Move = &api.PendingMove{To: move.Voters, Step: step, Mark: api.Mark(move.Mark)}
 	}
+	s.Engine, s.Operations = n.config.Engine, apiview.Operations(n.core.Operations())
 	nodes := n.Nodes()
 	s.Versions, s.Streams, s.Archive = apiview.Versions(nodes), apiview.Streams(nodes), apiview.Archive(nodes)
 	seen := findings.Snapshot{Status: s, Now: time.Now(), Nodes: nodes, Voters: voters, Lost: lost, Failed: failure != nil}

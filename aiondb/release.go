@@ -12,6 +12,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/aiondb/internal/mirror"
 	"github.com/aiondb/aiondb-ha/internal/durable"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/internal/replog"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -74,13 +76,17 @@ func (t Tool) Release(ctx context.Context, dir, to string) (r Released, err erro
 	var epoch protocol.Epoch
 	_ = durable.ReadJSON(filepath.Join(dir, primaryName), &epoch) // 0 if it never was primary
 	if epoch != r.Position.Timeline && !t.Force {
-		return r, fmt.Errorf("%w: its log ends at %v", ErrNotLastPrimary, r.Position)
+		return r, fmt.Errorf("%w: its log ends at %v", ErrNotLastPrimary, position.Text(r.Position))
 	}
 	owner, err := Owner(r.To)
 	if err != nil || within(r.To, dir) || owner != dir && (owner != "" || HasDatabase(r.To)) {
 		return r, cmp.Or(err, fmt.Errorf("%s already has a database: choose another directory", r.To))
 	}
 	if err := checkUnused(r.To); err != nil {
+		return r, err
+	}
+	if dry.Run(ctx) {
+		r.Checked, err = t.Check(ctx, dir)
 		return r, err
 	}
 	files := mirror.New(dir)

@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/lab/aionfiles"
 	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 )
 
 // noStart is a variable with which no server starts.
@@ -110,6 +111,10 @@ func TestReleaseIsCheckedByAStart(t *testing.T) {
 	_, err := newTool(t, noStart).Release(t.Context(), g.Dir(1), to)
 	if !errors.Is(err, ErrCheckFailed) || HasDatabase(to) || checkNotReleased(g.Dir(1)) != nil {
 		t.Fatal(err)
+	}
+	if r, err := newTool(t).Release(dry.With(t.Context()), g.Dir(1), to); err != nil || !r.Checked || HasDatabase(to) ||
+		checkNotReleased(g.Dir(1)) != nil {
+		t.Fatalf("a dry run has failed, or has released the database: %+v, %v", r, err)
 	}
 	if r, err := Release(g.Dir(1), t.TempDir(), false); err != nil || r.Checked {
 		t.Fatalf("without a program: %+v, %v", r, err)

@@ -54,6 +54,9 @@ type Config struct {
 	// Timeout is how long a node may work on a request, at most MaxTimeout; 0
 	// means DefaultTimeout. An earlier deadline of the context takes precedence.
 	Timeout time.Duration
+	// DryRun makes the nodes check each change and answer as usual, but not make it. Nodes before 0.1.5 change nothing
+	// either, and the error then matches ErrNoDryRun.
+	DryRun bool
 }
 
 // Client calls the HTTP API of a cluster. It is safe for concurrent use.
@@ -67,6 +70,7 @@ type Client struct {
 	nodes   []*url.URL
 	token   protocol.Secret
 	timeout time.Duration
+	dryRun  bool
 	http    *http.Client
 
 	writes    queue[Result]
@@ -91,6 +95,7 @@ func NewClient(cfg Config) (*Client, error) {
 	c := &Client{
 		token:     cfg.Token,
 		timeout:   cmp.Or(cfg.Timeout, DefaultTimeout),
+		dryRun:    cfg.DryRun,
 		silence:   streamSilence,
 		reconnect: reconnectPause,
 	}
@@ -263,7 +268,7 @@ func retriable(r request, err error) bool {
 		return false
 	}
 	var answer *Error
-	if errors.As(err, &answer) {
+	if errors.As(err, &answer) && !errors.Is(err, ErrNoDryRun) {
 		return answer.Code.elsewhere() && (!r.write() || answer.Code.NothingDone())
 	}
 	return true
@@ -358,6 +363,9 @@ func (c *Client) send(ctx context.Context, node *url.URL, r request, header http
 		&httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected = true }})
 	// The path is not parsed: "a%2F%2Fb" must not become another key.
 	address := node.String() + r.path + "?" + r.query.Encode()
+	if c.dryRun && r.write() && r.path != "/v1/watch" {
+		address += "&dry_run=true" // every release rejects a parameter that it does not know
+	}
 	if r.stream == nil {
 		r.stream = bytes.NewReader(r.body)
 	}

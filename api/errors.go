@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -73,8 +74,11 @@ type Error struct {
 // Error returns the message of the node.
 func (e *Error) Error() string { return e.Message }
 
-// Is makes errors.Is(err, ErrOutcomeUnknown) true for CodeUnknownOutcome.
+// Is makes errors.Is(err, ErrOutcomeUnknown) true for CodeUnknownOutcome, and recognizes ErrNoDryRun.
 func (e *Error) Is(target error) bool {
+	if target == ErrNoDryRun {
+		return e.Code == CodeBadRequest && strings.HasPrefix(e.Message, `unknown parameter "dry_run"`)
+	}
 	return target == ErrOutcomeUnknown && e.Code == CodeUnknownOutcome
 }
 
@@ -91,6 +95,9 @@ func NoKey(key string) *Error {
 // ErrOutcomeUnknown means that a write may or may not take effect, now or later. The
 // Client never repeats such a write. Read the state before you repeat it.
 var ErrOutcomeUnknown = errors.New("outcome unknown: the write may or may not take effect")
+
+// ErrNoDryRun means that a node has rejected a request with Config.DryRun.
+var ErrNoDryRun = errors.New("the node runs a release without dry runs, and has changed nothing")
 
 // ErrStreamEnded means that an event stream ended after it had begun.
 var ErrStreamEnded = errors.New("the event stream ended")

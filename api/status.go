@@ -38,6 +38,10 @@ type Status struct {
 	Replicas []Replica `json:"replicas,omitempty"`
 	// Move is absent unless the voters are being changed by a move.
 	Move *PendingMove `json:"move,omitempty"`
+	// Operations has the operations that run or wait. It is absent if there are none.
+	Operations []Operation `json:"operations,omitempty"`
+	// Engine is the kind of the cluster's database, such as "postgres". It is absent if an embedder has named none.
+	Engine string `json:"engine,omitempty"`
 
 	// ClusterID and DatabaseID are the identities of the cluster and its database; absent until they are known.
 	ClusterID  string `json:"cluster_id,omitempty"`
@@ -68,6 +72,17 @@ type Status struct {
 	RestartRiskOf protocol.NodeID `json:"restart_risk_of"`
 
 	Credentials CredentialStatus `json:"credentials"`
+}
+
+// Operation is a change of the cluster that runs or waits. Its texts are for people, and may change.
+type Operation struct {
+	// Kind is members, vote, move, upgrade, switched, timing, recovery, pause, recopy, server_restart, switchover (while
+	// it is queued) or handover. Later releases may add others.
+	Kind    string          `json:"kind"`
+	NodeID  protocol.NodeID `json:"node_id,omitempty"` // if it concerns one node
+	Text    string          `json:"text"`
+	Step    string          `json:"step"`
+	Waiting string          `json:"waiting,omitempty"` // what holds it up
 }
 
 // DiskUse is the size of a node's state directory.

@@ -11,7 +11,9 @@ import (
 	"github.com/aiondb/aiondb-ha/failover/machine"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -41,6 +43,9 @@ var errOverdue = fmt.Errorf("%w: %s", context.DeadlineExceeded, lookAtTarget)
 // The error is a *NotPrimaryError, ErrBusy, ErrClosed, ErrNoSuccessor with the cause, or the reason
 // why the target could not take over.
 func (d *Driver) Switchover(ctx context.Context, to protocol.NodeID) error {
+	if dry.Run(ctx) {
+		return d.handovers.rehearse(ctx, to)
+	}
 	return d.handovers.switchover(ctx, handover{to: to, kind: ops.Switchover}, func(protocol.NodeID) {})
 }
 
@@ -174,14 +179,14 @@ func (s *handovers) awaitFollower(ctx context.Context, h handover) error {
 		if err != nil {
 			return err
 		}
-		switch position, err := s.surveyor.positionOf(limited, h.to); {
-		case err == nil && position.Timeline >= own.Timeline && (h.final || s.cannotCommit()):
+		switch theirs, err := s.surveyor.positionOf(limited, h.to); {
+		case err == nil && theirs.Timeline >= own.Timeline && (h.final || s.cannotCommit()):
 			return nil
-		case err == nil && position.Timeline >= own.Timeline:
+		case err == nil && theirs.Timeline >= own.Timeline:
 			return s.catchUp(ctx, h.to)
 		case !pause(limited, s.times.Load().poll):
 			return errors.Join(fmt.Errorf("node %d does not follow this node yet: it is at %v, this node at %v: try again later",
-				h.to, position, own), err)
+				h.to, position.Text(theirs), position.Text(own)), err)
 		}
 	}
 }
@@ -195,15 +200,16 @@ func (s *handovers) catchUp(ctx context.Context, to protocol.NodeID) error {
 	}
 	last, advanced := protocol.Position{}, time.Now()
 	for {
-		position, err := s.surveyor.positionOf(ctx, to)
-		if err == nil && position.Compare(own) >= 0 {
+		theirs, err := s.surveyor.positionOf(ctx, to)
+		if err == nil && theirs.Compare(own) >= 0 {
 			return nil
 		}
-		if err == nil && position.Compare(last) > 0 {
-			last, advanced = position, time.Now()
+		if err == nil && theirs.Compare(last) > 0 {
+			last, advanced = theirs, time.Now()
 		}
 		behind := func(why error) error {
-			return fmt.Errorf("node %d did not catch up in time: it is at %v, this node at %v: %w", to, last, own, why)
+			return fmt.Errorf("node %d did not catch up in time: it is at %v, this node at %v: %w", to,
+				position.Text(last), position.Text(own), why)
 		}
 		if patience := s.times.far().BallotTimeout; time.Since(advanced) >= patience {
 			return behind(fmt.Errorf("%w: %s", cmp.Or(err, fmt.Errorf("no progress for %v", patience)), lookAtTarget))

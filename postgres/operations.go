@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -20,6 +21,7 @@ type operations struct {
 	state    *role.State
 	limits   *health.Reviewer
 	sessions *primary.Handover
+	follower *replica.Follower
 	restarts *atomic.Int32 // the ordered ones that are under way
 	backups  *health.BackupWatch
 }
@@ -30,6 +32,7 @@ var (
 	_ engine.Restartable  = operations{}
 	_ engine.BackupSource = operations{}
 	_ engine.Consumed     = operations{}
+	_ engine.Progressing  = operations{}
 	_ engine.Observable   = operations{}
 )
 
@@ -69,3 +72,6 @@ func (o operations) LogicalSlots() []string { return data.LogicalSlots(o.session
 func (o operations) UseForcedAfter(epoch func() protocol.Epoch) {
 	o.state.Update(func(cur *role.Standing) { cur.ForcedAfter = epoch })
 }
+
+// Progress describes the ordered restart and the ordered copy.
+func (o operations) Progress() []ops.Progress { return o.follower.Progress(o.Restarting()) }

@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"net"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -34,6 +36,8 @@ const (
 	recopyOrder               = "recopy"
 	// slotsOrder comes from a primary that has slots, and before it hands over.
 	slotsOrder = "slots"
+	// dryPrefix makes an order a dry run. An earlier release refuses the unknown name, but would ignore a parameter.
+	dryPrefix = "dry run of "
 )
 
 // Reload makes the server of a node read its configuration, unless that has an error. dir is the
@@ -54,9 +58,15 @@ func Recopy(ctx context.Context, dir string) error {
 }
 
 func sendOrder(ctx context.Context, dir string, node protocol.NodeID, order string) error {
+	if dry.Run(ctx) {
+		order = dryPrefix + order
+	}
 	conn, err := pgwire.Connect(ctx, filepath.Join(dir, process.RelayDir), orderPort, process.ReplicationRole, "postgres",
 		stream.OrderParameter, order, nodeParameter, node.String())
 	if reported := (*pgwire.Error)(nil); errors.As(err, &reported) {
+		if order == dryPrefix+recopyOrder && strings.Contains(reported.Message, `"`+node.String()+`"`) {
+			return errors.New("this node does not know dry runs" + stream.UnknownOrder) // it has looked for the addressee
+		}
 		return errors.New(reported.Message)
 	}
 	if err != nil {
@@ -81,8 +91,11 @@ func (db *DB) serveOrders() {
 }
 
 func (db *DB) routeOrder(ctx context.Context, hello pgwire.Startup) error {
-	if hello.Get(stream.OrderParameter) == recopyOrder {
+	switch hello.Get(stream.OrderParameter) {
+	case recopyOrder:
 		return db.follower.OrderCopy()
+	case dryPrefix + recopyOrder:
+		return db.follower.CheckCopy()
 	}
 	node, err := protocol.ParseNodeID(hello.Get(nodeParameter))
 	if err != nil {
@@ -122,6 +135,7 @@ func (db *DB) obey(order string) error {
 	if order == slotsOrder {
 		return db.owner.Slots.CopyNow(ctx)
 	}
+	order, dryRun := strings.CutPrefix(order, dryPrefix)
 	if order != reloadOrder && order != restartOrder {
 		return fmt.Errorf("this node does not know the order %q%s", order, stream.UnknownOrder)
 	}
@@ -142,6 +156,9 @@ func (db *DB) obey(order string) error {
 	if err := db.configurer.CheckOwn(ctx, len(db.role.Look().Quorum.Nodes)); err != nil {
 		return fmt.Errorf("the server would not start with its configuration. %w", err)
 	}
+	if dryRun {
+		return rehearse(db, order)
+	}
 	db.server.Log.Info("carrying out an operator's order", "order", order)
 	if order == reloadOrder {
 		db.server.Signal(syscall.SIGHUP)
@@ -150,6 +167,7 @@ func (db *DB) obey(order string) error {
 	if err := process.FindUpdate(db.server).Obstacle; err != nil {
 		return err
 	}
+	db.follower.NoteRestart("stopping", "")
 	db.operations.restarts.Add(1)
 	defer db.operations.restarts.Add(-1)
 	db.configurer.FellBack.Set(nil)
@@ -159,10 +177,20 @@ func (db *DB) obey(order string) error {
 	return awaitRestart(ctx, db)
 }
 
+// rehearse returns why an order would be refused although the configuration is sound. It takes no turn.
+func rehearse(db *DB, order string) error {
+	if order == reloadOrder {
+		return nil
+	}
+	return cmp.Or(process.FindUpdate(db.server).Obstacle, db.role.Look().Running().Start(ops.ServerRestart),
+		db.follower.CheckRestart())
+}
+
 // awaitRestart waits until the server works again.
 func awaitRestart(ctx context.Context, db *DB) error {
 	for started := time.Now(); ; {
 		now, fault := db.role.Look(), db.Condition().Fault
+		db.follower.NoteRestart("starting", fault)
 		// PostgreSQL opens no stream before it has replayed the WAL that it has, which takes as long as the delay.
 		delayed := now.Primacy == nil && db.server.Ready() && db.follower.AwaitsDelay(ctx)
 		switch {

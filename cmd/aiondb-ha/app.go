@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/daemon"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
@@ -189,6 +190,10 @@ type input struct {
 	json    bool
 	node    nodeFlags
 	timeout timeoutFlag
+
+	// What the command has used, for engineOf:
+	asked *api.Client
+	dir   string
 }
 
 // optional returns the argument of a command that has at most one, or "".

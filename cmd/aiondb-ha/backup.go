@@ -82,7 +82,7 @@ func (a *app) doctorCommand() *cobra.Command {
 			"\n" +
 			"Before you upgrade AionDB, run it with the new program.",
 		Example: "aiondb-ha doctor /var/lib/aiondb-ha --aiondb-bin ./aiondb-new",
-	}, setupDoctor)
+	}, forAionDB("use `aiondb-ha status`, and PostgreSQL's pg_amcheck", setupDoctor))
 }
 
 func setupDoctor(fs *pflag.FlagSet) runner {

@@ -30,13 +30,13 @@ const (
 
 func (a *app) certCommand() *cobra.Command {
 	return a.group("cert", "create TLS certificates for the nodes",
-		a.command(&cobra.Command{
+		a.data(&cobra.Command{
 			Use: "ca DIR", Short: "create the CA that signs the certificates of one cluster",
 			Long: "The command writes ca.pem, which every node needs (AIONDB_HA_TLS_CA), and ca-key.pem, which no node\n" +
 				"needs: keep it elsewhere.",
 			Example: "aiondb-ha cert ca pki",
 		}, setupCertCA),
-		a.command(&cobra.Command{
+		a.data(&cobra.Command{
 			Use: "node ID DIR", Short: "create the certificate of a node, signed by the CA in DIR",
 			Long: "The command writes node-ID.pem and node-ID-key.pem (AIONDB_HA_TLS_CERT, AIONDB_HA_TLS_KEY). A\n" +
 				"certificate is valid for one node only. Nodes reload the files when they change.",
@@ -74,7 +74,7 @@ func setupCertCA(flags *pflag.FlagSet) runner {
 		if err := a.asOwnerOfFile(dir, func() error { return os.MkdirAll(dir, 0o700) }); err != nil {
 			return err
 		}
-		return a.writePair(dir, caName, pair, false)
+		return a.writePair(in, dir, caName, pair, false)
 	}
 }
 
@@ -105,12 +105,12 @@ func setupCertNode(flags *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		return a.writePair(dir, "node-"+id.String(), pair, *replace)
+		return a.writePair(in, dir, "node-"+id.String(), pair, *replace)
 	}
 }
 
 // writePair writes a certificate and its key, and prints their paths.
-func (a *app) writePair(dir, name string, pair pki.Pair, replace bool) error {
+func (a *app) writePair(in *input, dir, name string, pair pki.Pair, replace bool) error {
 	cert, key := filepath.Join(dir, name+".pem"), filepath.Join(dir, name+"-key.pem")
 	if !replace {
 		for _, path := range []string{cert, key} {
@@ -125,8 +125,7 @@ func (a *app) writePair(dir, name string, pair pki.Pair, replace bool) error {
 	if err := a.asOwnerOfFile(cert, func() error { return writeFile(cert, pair.Cert, 0o644) }); err != nil {
 		return err
 	}
-	_, err := fmt.Fprintf(a.stdout, "%s\n%s\n", cert, key)
-	return err
+	return a.result(in, map[string]string{"certificate": cert, "key": key}, "%s\n%s", cert, key)
 }
 
 // writeFile atomically replaces a file.

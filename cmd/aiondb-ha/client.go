@@ -106,10 +106,12 @@ func (a *app) clientWith(in *input, timeout time.Duration) (*api.Client, error) 
 	if err != nil {
 		return nil, err
 	}
+	cfg.DryRun = a.dryRun()
 	c, err := api.NewClient(cfg)
 	if err != nil {
 		return nil, err
 	}
+	in.asked = c
 	return c, c.Reach(a.ctx)
 }
 
@@ -183,6 +185,8 @@ func explain(err error) error {
 	var answer *api.Error
 	var silence *api.NoAnswerError
 	switch {
+	case errors.Is(err, api.ErrNoDryRun):
+		return fmt.Errorf("%w: name an upgraded node with --api URL", api.ErrNoDryRun)
 	case errors.As(err, &answer) && answer.Code == api.CodeUnauthorized:
 		reason, _, _ := strings.Cut(answer.Message, ":") // the rest is for programs
 		return fmt.Errorf("%s: give --api-token-file FILE, or set %s", term.Safe(reason), apiTokenEnv+fileSuffix)

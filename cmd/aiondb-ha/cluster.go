@@ -51,7 +51,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 				"While no target is ready to serve, the primary stays and the command waits, for most of --timeout.\n" +
 				"The same holds while the database prepares, for example with a checkpoint." + endsSessions,
 			Example: "aiondb-ha switchover --to 2",
-		}, setupSwitchover),
+		}, withDryRun(setupSwitchover)),
 		a.remote(&cobra.Command{
 			Use: "pause", Short: "stop automatic failover, or keep one node from becoming primary",
 			Long: "While failover is paused, no node takes over from the current primary. If the primary is lost,\n" +
@@ -61,10 +61,10 @@ func (a *app) clusterCommands() []*cobra.Command {
 				"\n" +
 				"With --node, only that node is affected. If it is primary, it hands over, which ends its sessions.",
 			Example: "aiondb-ha pause --reason 'new switch'\naiondb-ha pause --node 2",
-		}, setupPause),
+		}, withDryRun(setupPause)),
 		a.remote(&cobra.Command{
 			Use: "resume", Short: "revert pause",
-		}, setupResume),
+		}, withDryRun(setupResume)),
 		a.remote(&cobra.Command{
 			Use: "failover", Short: "force a failover, although failover is paused or data would be lost",
 			Long: "Use this if the cluster reports that it has no primary because failover is paused, or because\n" +
@@ -74,7 +74,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 				"applies to the next promotion and expires after five minutes. The command fails while there is a\n" +
 				"working primary: use switchover instead.",
 			Example: "aiondb-ha failover --to 2 --reason 'node 1 burnt down'",
-		}, setupFailover),
+		}, withDryRun(setupFailover)),
 		a.groupLike("timing", "show or change the cluster's timeouts: auto, set, reset", func(use string) *cobra.Command {
 			return a.remote(&cobra.Command{Use: use}, simple(runTiming))
 		},
@@ -86,7 +86,7 @@ func (a *app) clusterCommands() []*cobra.Command {
 					"The first choice takes effect at once, also if it is shorter. If it differs, the primary hands over\n" +
 					"once. The command also works while no primary lasts.",
 				Example: "aiondb-ha timing auto",
-			}, setupTimingAuto),
+			}, withDryRun(setupTimingAuto)),
 			a.remote(&cobra.Command{
 				Use: "set TIMEOUT|PROFILE", Short: "pin how long the leader may be silent before it is replaced",
 				Long: "TIMEOUT is a duration such as 500ms. The other times follow from it. PROFILE is default, fast or\n" +
@@ -97,14 +97,14 @@ func (a *app) clusterCommands() []*cobra.Command {
 					"\n" +
 					"A timeout that the round trips between the voters, or missing voters, rule out is refused." + endsSessions,
 				Example: "aiondb-ha timing set 500ms --reason 'a busy machine'\naiondb-ha timing set fast",
-			}, setupTimingSet),
+			}, withDryRun(setupTimingSet)),
 			a.remote(&cobra.Command{
 				Use: "reset [TIMEOUT|PROFILE]", Short: "leave a timing with which the cluster finds no primary",
 				Long: "The command needs no quorum. All nodes that answer use the timing at once, by default the profile\n" +
 					"calm, and commit it after the next election. Writes wait for that election. Beside a working\n" +
 					"primary, the command does what `aiondb-ha timing set` does. Both pin the timing.",
 				Example: "aiondb-ha timing reset\naiondb-ha timing reset 2s --reason 'a slow link'",
-			}, setupTimingReset),
+			}, withDryRun(setupTimingReset)),
 		),
 		a.memberCommand(),
 		a.moveCommand(),
@@ -152,6 +152,9 @@ func runSwitchover(a *app, in *input, to protocol.NodeID) error {
 	after, err := c.Switchover(a.ctx, to)
 	if stop(); err != nil {
 		return err
+	}
+	if a.dryRun() {
+		return a.would(in, "make node %s primary instead of node %s", after.Primary, before.Primary)
 	}
 	tick := time.NewTicker(switchoverPoll)
 	defer tick.Stop()
@@ -207,11 +210,12 @@ func setupPause(fs *pflag.FlagSet) runner {
 	node := fs.Uint64("node", 0, "`ID` of the only node to affect (default: the whole cluster)")
 	reason := fs.String("reason", "", "reason as `TEXT`, for the records")
 	return func(a *app, in *input) error {
-		sentence := "automatic failover is paused"
+		would, sentence := "pause automatic failover", "automatic failover is paused"
 		if *node != 0 {
+			would = fmt.Sprintf("keep node %d from being primary", *node)
 			sentence = fmt.Sprintf("node %d will not become primary", *node)
 		}
-		return requestLine(a, in,
+		return change(a, in,
 			func(c *api.Client) (api.Rules, error) {
 				rules, err := a.pauseNode(c, protocol.NodeID(*node), *reason)
 				if s, unknown := c.Status(a.ctx); err == nil && unknown == nil && s.Database != "" && !in.json {
@@ -219,7 +223,7 @@ func setupPause(fs *pflag.FlagSet) runner {
 				}
 				return rules, err
 			},
-			func(api.Rules) string { return sentence })
+			always[api.Rules](would), always[api.Rules](sentence))
 	}
 }
 
@@ -237,7 +241,11 @@ func setupResume(fs *pflag.FlagSet) runner {
 	node := fs.Uint64("node", 0, "`ID` of the node that may be primary again (default: the whole cluster)")
 	return func(a *app, in *input) error {
 		resume := func(c *api.Client) (api.Rules, error) { return c.Resume(a.ctx, protocol.NodeID(*node)) }
-		return requestLine(a, in, resume, func(rules api.Rules) string {
+		would := "resume automatic failover"
+		if *node != 0 {
+			would = fmt.Sprintf("let node %d be primary again", *node)
+		}
+		return change(a, in, resume, always[api.Rules](would), func(rules api.Rules) string {
 			if *node != 0 {
 				return fmt.Sprintf("node %d may be primary again", *node)
 			}
@@ -260,7 +268,8 @@ func setupFailover(fs *pflag.FlagSet) runner {
 			return misused("--to is missing: name the node that may take over")
 		}
 		var empty bool
-		return requestLine(a, in, func(c *api.Client) (api.Rules, error) {
+		after := func(p *api.Permit) string { return notation(a.engineOf(in)).position(&p.Position) }
+		return change(a, in, func(c *api.Client) (api.Rules, error) {
 			var err error
 			if empty, err = a.losesAllData(c, protocol.NodeID(*to)); err != nil {
 				return api.Rules{}, err
@@ -271,11 +280,16 @@ func setupFailover(fs *pflag.FlagSet) runner {
 					"`aiondb-ha status` says how to go on with that", *to)
 			}
 			return c.PermitFailover(a.ctx, protocol.NodeID(*to), *reason)
+		}, func(rules api.Rules) string {
+			if empty {
+				return fmt.Sprintf("let node %d take over, and lose all data of the cluster", *to)
+			}
+			return fmt.Sprintf("let node %d take over, and give up the writes after %s", *to, after(rules.Permit))
 		}, func(rules api.Rules) (loss string) {
 			if empty {
 				loss = fmt.Sprintf("node %d is empty: all data of the cluster will be lost\n", *to)
 			} else if p := rules.Permit; p != nil && !p.Expires.IsZero() { // an older node does not report the position
-				loss = fmt.Sprintf("acknowledged writes after %s may be lost\n", describePosition(&p.Position))
+				loss = fmt.Sprintf("acknowledged writes after %s may be lost\n", after(p))
 			}
 			return fmt.Sprintf("%snode %d may take over: see aiondb-ha status and aiondb-ha events", loss, *to)
 		})

@@ -14,6 +14,7 @@ func runNodeRegister(a *app, in *input) error {
 	if err != nil {
 		return misused("%v", err)
 	}
-	return a.write(in, fmt.Sprintf("node %s is registered at %s", id, term.Safe(in.args[1])),
+	return a.write(in, "register node "+id.String(),
+		fmt.Sprintf("node %s is registered at %s", id, term.Safe(in.args[1])),
 		func(c *api.Client) (api.Result, error) { return c.AddNode(a.ctx, id, in.args[1]) })
 }

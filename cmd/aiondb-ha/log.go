@@ -64,7 +64,7 @@ func (a *app) logCommand() *cobra.Command {
 				"be two leaders.",
 			Example: "aiondb-ha log repair /var/lib/aiondb-ha/ha/node-1\n" +
 				"aiondb-ha log repair /var/lib/aiondb-ha/ha/node-1 --yes",
-		}, inStateDir(setupLogRepair)),
+		}, inStateDir(withDryRun(setupLogRepair))),
 		a.data(logBackupCommand(), inStateDir(simple(runLogBackup))),
 		a.data(logMigrateCommand(), setupLogMigrate),
 	)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/jsonlstore"
+	"github.com/aiondb/aiondb-ha/logstore"
 )
 
 // maxDamageShown bounds the places of damage that people see; log verify --json
@@ -94,6 +95,10 @@ func setupLogRepair(fs *pflag.FlagSet) runner {
 		}
 		var res jsonlstore.RepairResult
 		err := a.asOwnerOfLog(in.args[0], func() (err error) {
+			if a.dryRun() {
+				res.RepairPlan, err = rehearseRepair(in.args[0], options)
+				return err
+			}
 			res, err = jsonlstore.Repair(in.args[0], options, foreignCommands)
 			return err
 		})
@@ -109,8 +114,25 @@ func setupLogRepair(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		return a.repairReport(in, res.RepairPlan, res.Needed(), res.Copies)
+		return a.repairReport(in, res.RepairPlan, res.Needed() && !a.dryRun(), res.Copies)
 	}
+}
+
+// rehearseRepair returns the plan of a repair, and why jsonlstore.Repair would refuse it.
+func rehearseRepair(dir string, options jsonlstore.RepairOptions) (jsonlstore.RepairPlan, error) {
+	p, err := jsonlstore.PlanRepair(dir, options, foreignCommands)
+	if err != nil || !p.Needed() {
+		return p, err
+	}
+	if source, err := jsonlstore.OpenSource(dir, foreignCommands); errors.Is(err, logstore.ErrInUse) {
+		return p, err
+	} else if err == nil { // any other error is about the damage
+		_ = source.Close() // nothing was written
+	}
+	if p.State.NeedsReset && !p.State.Reset {
+		return p, fmt.Errorf("%s: %s: %w; nothing was changed", p.State.File, p.State.Problem, jsonlstore.ErrNeedsReset)
+	}
+	return p, nil
 }
 
 // repairReport prints what a repair would do or has done.

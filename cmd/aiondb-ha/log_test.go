@@ -157,6 +157,7 @@ func TestLogTools(t *testing.T) {
 	script("log_damaged_committed", "log repair DIR\nlog repair DIR --yes\nlog stat DIR\n", flipEarly)
 	script("log_state_damaged",
 		"log stat DIR\nlog repair DIR\nlog repair DIR --yes\nlog repair DIR --reset-state\n"+
+			"log repair DIR --yes --dry-run\nlog repair DIR --yes --reset-state --dry-run\n"+
 			"log repair DIR --yes --reset-state\nlog stat DIR\n", breakState)
 	script("log_both_damaged",
 		"log verify DIR\nlog repair DIR\nlog repair DIR --yes\nlog repair DIR --yes --reset-state\nlog verify DIR\n"+

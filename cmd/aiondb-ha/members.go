@@ -25,13 +25,13 @@ func (a *app) memberCommand() *cobra.Command {
 			Example: "aiondb-ha serve --node-id 4 --join 10.0.0.1:7600,10.0.0.2:7600 --advertise-addr 10.0.0.4:7600 \\\n" +
 				"    --auth-token-file secret --data-dir /var/lib/aiondb-ha\n" +
 				"aiondb-ha node add 10.0.0.4:7600",
-		}, setupNodeAdd),
+		}, withDryRun(setupNodeAdd)),
 		a.remote(&cobra.Command{
 			Use: "drain ID", Short: "hand over from a node, and keep it from becoming primary",
 			Long: "The command returns when another node is primary. The drained node still votes, and its database\n" +
 				"follows the primary. `aiondb-ha resume --node ID` reverts this." + endsSessions,
 			Example: "aiondb-ha node drain 2",
-		}, simple(withNodeID(runNodeDrain))),
+		}, withDryRun(simple(withNodeID(runNodeDrain)))),
 		a.remote(&cobra.Command{
 			Use: "remove ID", Short: "remove a node from the cluster for good",
 			Long: "A primary hands over first. The command returns when the node has no vote. Then stop the node. Its\n" +
@@ -39,7 +39,7 @@ func (a *app) memberCommand() *cobra.Command {
 				"the loss of one more node would stop all writes needs --yes. So does one that drops shards." +
 				endsSessions,
 			Example: "aiondb-ha node remove 3",
-		}, setupNodeRemove),
+		}, withDryRun(setupNodeRemove)),
 		a.remote(&cobra.Command{
 			Use: "discard ID", Short: "let a node give up data that is not the cluster's",
 			Long: "A node keeps another database, a fork, or writes that a recovery has left out, and follows no primary.\n" +
@@ -47,7 +47,7 @@ func (a *app) memberCommand() *cobra.Command {
 				"After a recovery, PostgreSQL keeps a copy and is rewound instead.\n" +
 				"The command is refused for any other node, and for the last copy of a write.",
 			Example: "aiondb-ha node discard 2",
-		}, setupNodeDiscard),
+		}, withDryRun(setupNodeDiscard)),
 		a.remote(&cobra.Command{
 			Use: "replace ID", Short: "make a node that has lost its state directory a voter again",
 			Long: "Start the node with an empty directory first. It does not take part in the cluster until this command. " +
@@ -55,7 +55,7 @@ func (a *app) memberCommand() *cobra.Command {
 				"`aiondb-ha nodes` shows who has a vote. A majority of the voters must still have their directories." +
 				endsSessions,
 			Example: "aiondb-ha node replace 2",
-		}, setupNodeReplace),
+		}, withDryRun(setupNodeReplace)),
 	)
 }
 
@@ -69,17 +69,19 @@ func setupNodeAdd(fs *pflag.FlagSet) runner {
 		if len(in.args) == 2 {
 			return runNodeRegister(a, in)
 		}
-		next := "gets its vote when it has caught up: `aiondb-ha status` shows what it waits for"
+		as, next := "a voter", "gets its vote when it has caught up: `aiondb-ha status` shows what it waits for"
 		if *replica {
+			as = "a member without a vote"
 			next = "follows the primary, and gets no vote; if it has one, `aiondb-ha status` shows how it gives that up"
 		}
 		add := api.AddMember{Address: in.args[0], Replica: *replica, AcceptRisk: *yes, Reason: "`aiondb-ha node add`"}
-		return requestLine(a, in, func(c *api.Client) (api.MemberChanged, error) {
+		return change(a, in, func(c *api.Client) (api.MemberChanged, error) {
 			if !*replica {
 				a.askAndNoteSessions(c, "a new voter")
 			}
 			return c.AddMember(a.ctx, add)
-		}, func(m api.MemberChanged) string { return fmt.Sprintf("node %s %s", m.NodeID, next) })
+		}, func(m api.MemberChanged) string { return fmt.Sprintf("make node %s %s", m.NodeID, as) },
+			func(m api.MemberChanged) string { return fmt.Sprintf("node %s %s", m.NodeID, next) })
 	}
 }
 
@@ -106,6 +108,9 @@ func runNodeDrain(a *app, in *input, id protocol.NodeID) error {
 	if _, err := a.pauseNode(c, id, "`aiondb-ha node drain`"); err != nil {
 		return err
 	}
+	if a.dryRun() {
+		return a.rehearseDrain(in, id)
+	}
 	stop := a.showHandover(c)
 	defer stop()
 	limit := time.Now().Add(cmp.Or(time.Duration(in.timeout), switchoverTimeout))
@@ -129,6 +134,22 @@ func runNodeDrain(a *app, in *input, id protocol.NodeID) error {
 	}
 }
 
+// rehearseDrain finds the node that would be primary after a drain.
+func (a *app) rehearseDrain(in *input, id protocol.NodeID) error {
+	c, err := a.clientWith(in, cmp.Or(time.Duration(in.timeout), switchoverTimeout))
+	if err != nil {
+		return err
+	}
+	s, err := c.Status(a.ctx)
+	if err == nil && (s.Primary == id || s.Primary == protocol.NoNode) {
+		s, err = c.Switchover(a.ctx, protocol.NoNode)
+	}
+	if err != nil {
+		return err
+	}
+	return a.would(in, "drain node %s, with node %s as primary", id, s.Primary)
+}
+
 func setupNodeRemove(fs *pflag.FlagSet) runner {
 	yes := riskFlag(fs)
 	return withNodeID(func(a *app, in *input, id protocol.NodeID) error {
@@ -147,13 +168,16 @@ func setupNodeRemove(fs *pflag.FlagSet) runner {
 		if stop(); err != nil {
 			return err
 		}
+		if a.dryRun() {
+			return a.would(in, "remove node %s for good", id)
+		}
 		return a.result(in, api.MemberChanged{NodeID: id}, "node %s is removed: stop it", id)
 	})
 }
 
 func setupNodeReplace(fs *pflag.FlagSet) runner {
 	yes := riskFlag(fs)
-	return nodeOrder("replaced", "gets its vote back when it has caught up",
+	return nodeOrder("replaced", "accept the new state directory of", "gets its vote back when it has caught up",
 		func(a *app, c *api.Client, id protocol.NodeID) error {
 			a.askAndNoteSessions(c, "the replacement of a voter")
 			return c.ReplaceMember(a.ctx, api.Replace{Node: id, AcceptRisk: *yes, Reason: "`aiondb-ha node replace`"})
@@ -161,17 +185,18 @@ func setupNodeReplace(fs *pflag.FlagSet) runner {
 }
 
 func setupNodeDiscard(*pflag.FlagSet) runner {
-	return nodeOrder("discarded", "sets its data aside, and follows the primary: see aiondb-ha status",
+	return nodeOrder("discarded", "set aside the data of",
+		"sets its data aside, and follows the primary: see aiondb-ha status",
 		func(a *app, c *api.Client, id protocol.NodeID) error {
 			return c.DiscardData(a.ctx, id, "`aiondb-ha node discard`")
 		})
 }
 
 // nodeOrder runs a call about one node. It prints what the node does next, or with --json its ID under field.
-func nodeOrder(field, next string, call func(*app, *api.Client, protocol.NodeID) error) runner {
+func nodeOrder(field, would, next string, call func(*app, *api.Client, protocol.NodeID) error) runner {
 	return withNodeID(func(a *app, in *input, id protocol.NodeID) error {
-		return requestLine(a, in, func(c *api.Client) (any, error) {
+		return change(a, in, func(c *api.Client) (any, error) {
 			return map[string]protocol.NodeID{field: id}, call(a, c, id)
-		}, func(any) string { return fmt.Sprintf("node %s %s", id, next) })
+		}, always[any](would+" node "+id.String()), always[any](fmt.Sprintf("node %s %s", id, next)))
 	})
 }

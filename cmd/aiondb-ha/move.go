@@ -33,7 +33,7 @@ func (a *app) moveCommand() *cobra.Command {
 			"the end. The move goes on without it. A later move replaces an earlier one, also midway." + endsSessions +
 			" That happens for each vote, and for the handover.",
 		Example: "aiondb-ha move --to 4,5,6 --reason 'the yearly drill'\naiondb-ha move --to 1,2,3",
-	}, setupMove)
+	}, withDryRun(setupMove))
 }
 
 func setupMove(fs *pflag.FlagSet) runner {
@@ -59,6 +59,9 @@ func setupMove(fs *pflag.FlagSet) runner {
 		}
 		began := time.Now()
 		s, err := c.Move(a.ctx, move)
+		if err == nil && a.dryRun() {
+			return a.would(in, "make exactly the nodes %s vote", protocol.ListNodes(move.To))
+		}
 		if err == nil && s.Move != nil {
 			a.noteSessions(s, "each step of the move")
 		}

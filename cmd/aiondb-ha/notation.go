@@ -1,20 +1,39 @@
 package main
 
 import (
-	"fmt"
-	"strings"
+	"cmp"
 
+	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// notation shows positions as the users of a database know them. Its value is the database in a node's status.
+// notation shows positions as the users of a database know them. Its value is a database or an engine.
 type notation string
 
-func (n notation) postgres() bool { return strings.HasPrefix(string(n), "PostgreSQL") }
+// notationOf returns the notation of a node's cluster. A witness has no database, and knows only the engine.
+func notationOf(s api.Status) notation { return notation(cmp.Or(s.Database, s.Engine)) }
+
+func (n notation) postgres() bool { return position.IsPostgres(string(n)) }
+
+func (n notation) position(p *protocol.Position) string {
+	if n.postgres() {
+		return position.ForPostgres(describePosition(p))
+	}
+	return describePosition(p)
+}
+
+// describePosition shows a position of any engine but PostgreSQL.
+func describePosition(p *protocol.Position) string {
+	if p == nil {
+		return "an unknown position: ask the database"
+	}
+	return position.Text(*p)
+}
 
 func (n notation) lsn(lsn protocol.LSN) string {
 	if n.postgres() {
-		return fmt.Sprintf("%X/%X", uint64(lsn)>>32, uint64(lsn)&(1<<32-1))
+		return position.PostgresLSN(lsn)
 	}
 	return count(lsn)
 }

@@ -30,28 +30,36 @@ const (
 )
 
 func (a *app) postgresCommand() *cobra.Command {
-	const where = "Run it as root or as the user of PostgreSQL, on the machine of a node whose data directory is DIR.\n" +
+	const restartNodes = "restart the nodes one by one, each when `aiondb-ha status` calls that safe"
+	const whichDir = "DIR is its data directory. A machine that setup has made needs none.\n"
+	const where = "Run it as root or as the user of PostgreSQL, on the machine of a node.\n" + whichDir +
 		"It stops at the first server whose configuration has an error, and leaves that one as it is."
 	return a.group("postgres", "configure, restart, copy, adopt or upgrade PostgreSQL servers",
 		a.postgresSetCommand(), a.postgresUnsetCommand(), a.postgresShowCommand(),
-		a.remote(&cobra.Command{Use: "reload DIR", Short: "make all servers read their configuration", Long: where,
-			Example: "aiondb-ha postgres reload /var/lib/aiondb-ha"}, simple(func(a *app, in *input) error {
-			return a.orderServers(in, "reloaded", postgres.Reload, false)
-		})),
-		a.remote(&cobra.Command{Use: "restart DIR", Short: "restart the servers one by one, the primary last",
+		a.remote(&cobra.Command{Use: "reload [DIR]", Short: "make all servers read their configuration", Long: where,
+			Example: "aiondb-ha postgres reload"}, forPostgres(restartNodes, withDryRun(simple(runReload)))),
+		a.remote(&cobra.Command{Use: "restart [DIR]", Short: "restart the servers one by one, the primary last",
 			Long:    where + endsSessions,
-			Example: "aiondb-ha postgres restart /var/lib/aiondb-ha"}, simple(func(a *app, in *input) error {
-			return a.orderServers(in, "restarted", postgres.Restart, true)
-		})),
-		a.command(&cobra.Command{Use: "recopy DIR", Short: "replace the data of a replica by a copy of the primary's",
-			Long: "Run it as root or as the user of PostgreSQL, on the machine of the replica, whose data directory is DIR.\n" +
+			Example: "aiondb-ha postgres restart"}, forPostgres(restartNodes, withDryRun(simple(runRestart)))),
+		a.data(&cobra.Command{Use: "recopy [DIR]", Short: "replace the data of a replica by a copy of the primary's",
+			Long: "Run it as root or as the user of PostgreSQL, on the machine of the replica.\n" + whichDir +
 				"The old data is removed when the copy is complete. The request lapses if the primary changes before.",
-			Example: "aiondb-ha postgres recopy /var/lib/aiondb-ha"}, simple(runRecopy)),
+			Example: "aiondb-ha postgres recopy"},
+			forPostgres("use `aiondb-ha node discard ID`, or see docs/runbooks/rebuild-node.md",
+				withDryRun(simple(runRecopy)))),
 		a.data(&cobra.Command{Use: "check-adoption PGDATA DIR", Short: "show what --pg-adopt would change or lose",
 			Long: "PGDATA is the data directory of the server, which may still run. DIR is the one that the node will\n" +
 				"have. Run it as the user of the node. It changes nothing, and fails if the adoption would be refused.",
 			Example: "aiondb-ha postgres check-adoption /var/lib/postgresql/15/main /var/lib/aiondb-ha"}, setupCheckAdoption),
 		a.postgresUpgradeCommand(), a.installGuardCommand())
+}
+
+func runReload(a *app, in *input) error {
+	return a.orderServers(in, "reloaded", postgres.Reload, false)
+}
+
+func runRestart(a *app, in *input) error {
+	return a.orderServers(in, "restarted", postgres.Restart, true)
 }
 
 // orderServers sends an order to each node with data, the primary last: replicas need its limits first.
@@ -62,6 +70,10 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 		return err
 	}
 	nodes, err := c.Nodes(a.ctx)
+	if err != nil {
+		return err
+	}
+	dir, err := a.dataDir(in)
 	if err != nil {
 		return err
 	}
@@ -77,11 +89,11 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 		n := left[0]
 		ctx, cancel := context.WithTimeout(a.ctx, cmp.Or(time.Duration(in.timeout), orderTimeout))
 		if interrupts {
-			err = awaitServers(ctx, c, n.NodeID)
+			err = a.awaitServers(ctx, c, n.NodeID)
 		}
 		if err == nil {
 			stop := a.showHandover(c)
-			err = send(ctx, filepath.Join(a.path(in.args[0]), engines.Postgres.Dir), n.NodeID)
+			err = send(ctx, filepath.Join(dir, engines.Postgres.Dir), n.NodeID)
 			stop()
 		}
 		if cancel(); err != nil && followPrimary(a.ctx, c, left) {
@@ -91,9 +103,14 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 			return fmt.Errorf("stopped at node %s, after %d of %d: %s", n.NodeID, len(finished), len(nodes),
 				term.Safe(err.Error()))
 		}
-		if finished = append(finished, n.NodeID); !in.json {
+		if finished = append(finished, n.NodeID); !in.json && !a.dryRun() {
 			fmt.Fprintf(a.stdout, "node %s: %s\n", n.NodeID, done)
 		}
+	}
+	if len(absent) > 0 && a.dryRun() {
+		return fmt.Errorf("node %s does not answer, and would be left out", strings.Join(absent, " and "))
+	} else if a.dryRun() {
+		return a.would(in, "have the servers %s in this order: nodes %s", done, strings.Trim(fmt.Sprint(finished), "[]"))
 	}
 	if len(absent) > 0 {
 		return fmt.Errorf("node %s does not answer, and was left out. All others are %s. If it is stopped, its next start "+
@@ -180,12 +197,16 @@ func holdsUpRestart(nodes []api.NodeInfo, next protocol.NodeID) int {
 }
 
 // awaitServers waits until the cluster can do without the server of the next node.
-func awaitServers(ctx context.Context, c *api.Client, next protocol.NodeID) error {
-	for began := time.Now(); ; time.Sleep(restartPoll) {
+func (a *app) awaitServers(ctx context.Context, c *api.Client, next protocol.NodeID) error {
+	for began, told := time.Now(), false; ; time.Sleep(restartPoll) {
 		nodes, err := c.Nodes(ctx)
 		i := holdsUpRestart(nodes, next)
 		if err != nil || i < 0 {
 			return err
+		}
+		if !told && time.Since(began) > handoverPoll {
+			told = true
+			fmt.Fprintf(a.stderr, "the restart of node %s waits until node %s works\n", next, nodes[i].NodeID)
 		}
 		if time.Since(began) > restartPatience {
 			return fmt.Errorf("node %s does not work, so a restart could stop commits: see aiondb-ha status", nodes[i].NodeID)
@@ -194,13 +215,20 @@ func awaitServers(ctx context.Context, c *api.Client, next protocol.NodeID) erro
 }
 
 func runRecopy(a *app, in *input) error {
-	ctx, cancel := context.WithTimeout(a.ctx, restartPatience)
-	defer cancel()
-	if err := postgres.Recopy(ctx, filepath.Join(a.path(in.args[0]), engines.Postgres.Dir)); err != nil {
+	dir, err := a.dataDir(in)
+	if err != nil {
 		return err
 	}
-	fmt.Fprintln(a.stdout, "the copy begins when no commit needs this replica: `aiondb-ha status` shows its progress")
-	return nil
+	ctx, cancel := context.WithTimeout(a.ctx, restartPatience)
+	defer cancel()
+	if err := postgres.Recopy(ctx, filepath.Join(dir, engines.Postgres.Dir)); err != nil {
+		return err
+	}
+	if a.dryRun() {
+		return a.would(in, "replace the data in %s by a copy of the primary's", term.Safe(dir))
+	}
+	return a.result(in, map[string]bool{"ordered": true},
+		"the copy begins when no commit needs this replica: `aiondb-ha status` shows its progress")
 }
 
 func setupCheckAdoption(fs *pflag.FlagSet) runner {

@@ -19,6 +19,9 @@ import (
 // settingsPatience is how long a change of a setting waits for the servers to say what they have done with it.
 const settingsPatience = 5 * time.Second
 
+// otherSettings is the advice for a cluster with another engine.
+const otherSettings = "configure that on each machine; `aiondb-ha config` has the settings of your own programs"
+
 func (a *app) postgresSetCommand() *cobra.Command {
 	return a.remote(&cobra.Command{Use: "set NAME=VALUE", Short: "give all servers a setting, or a rule for pg_hba.conf",
 		Long: "A node tries the value before it is committed. It reaches every server, also those that are added later.\n" +
@@ -27,7 +30,7 @@ func (a *app) postgresSetCommand() *cobra.Command {
 		Example: "aiondb-ha postgres set work_mem=64MB\n" +
 			"aiondb-ha postgres set pg_hba.10-app='hostssl app app 10.0.0.0/8 scram-sha-256'\n" +
 			"aiondb-ha postgres set pg_hba.20-app-elsewhere='host all app all reject'"},
-		simple(func(a *app, in *input) error {
+		forPostgres(otherSettings, withDryRun(simple(func(a *app, in *input) error {
 			name, value, ok := strings.Cut(in.args[0], "=")
 			if strings.HasSuffix(name, " ") { // as in postgresql.conf
 				value = strings.TrimLeft(value, " ")
@@ -38,27 +41,28 @@ func (a *app) postgresSetCommand() *cobra.Command {
 			if name = settingName(name); !ok || name == "" {
 				return misused("%.80q: want NAME=VALUE, such as work_mem=64MB", in.args[0])
 			}
-			return a.changeServerSetting(in, name, func(c *api.Client) (api.Result, error) {
+			return a.changeServerSetting(in, "set", name, func(c *api.Client) (api.Result, error) {
 				return c.SetSetting(a.ctx, api.DatabaseSettings+name, value)
 			})
-		}))
+		}))))
 }
 
 func (a *app) postgresUnsetCommand() *cobra.Command {
 	return a.remote(&cobra.Command{Use: "unset NAME", Short: "remove a setting or a rule from all servers",
 		Long:    "Each server then uses the value in its own files, or PostgreSQL's default.",
-		Example: "aiondb-ha postgres unset work_mem"}, simple(func(a *app, in *input) error {
-		name := settingName(in.args[0])
-		return a.changeServerSetting(in, name, func(c *api.Client) (api.Result, error) {
-			return c.DeleteSetting(a.ctx, api.DatabaseSettings+name)
-		})
-	}))
+		Example: "aiondb-ha postgres unset work_mem"},
+		forPostgres(otherSettings, withDryRun(simple(func(a *app, in *input) error {
+			name := settingName(in.args[0])
+			return a.changeServerSetting(in, "unset", name, func(c *api.Client) (api.Result, error) {
+				return c.DeleteSetting(a.ctx, api.DatabaseSettings+name)
+			})
+		}))))
 }
 
 func (a *app) postgresShowCommand() *cobra.Command {
 	return a.remote(&cobra.Command{Use: "show [NAME]", Short: "show the cluster's settings and rules, and their state",
 		Long:    "It also shows the servers' own rules of pg_hba.conf, which decide if no rule of the cluster matches.",
-		Example: "aiondb-ha postgres show"}, simple(func(a *app, in *input) error {
+		Example: "aiondb-ha postgres show"}, forPostgres(otherSettings, simple(func(a *app, in *input) error {
 		c, err := a.client(in)
 		if err != nil {
 			return err
@@ -73,7 +77,7 @@ func (a *app) postgresShowCommand() *cobra.Command {
 			return err
 		}
 		return a.showServerSettings(in, all)
-	}))
+	})))
 }
 
 // settingName returns a name as the cluster stores it. PostgreSQL ignores the case.
@@ -130,14 +134,17 @@ func groupOwnRules(nodes []api.NodeInfo) (groups []ownRules) {
 }
 
 // changeServerSetting makes a change, and shows what the servers have done with it.
-func (a *app) changeServerSetting(in *input, name string, change func(*api.Client) (api.Result, error)) error {
+func (a *app) changeServerSetting(in *input, verb, name string, call func(*api.Client) (api.Result, error)) error {
 	c, err := a.client(in)
 	if err != nil {
 		return err
 	}
-	result, err := change(c)
+	result, err := call(c)
 	if err != nil {
 		return err
+	}
+	if a.dryRun() {
+		return a.would(in, "%s %s on all servers", verb, term.Safe(name))
 	}
 	for began := time.Now(); ; time.Sleep(restartPoll) {
 		all, reported, err := readServerSettings(a.ctx, c)
@@ -246,7 +253,7 @@ func (a *app) showSettingsTable(all []serverSetting) error {
 			states = append(states, term.Safe(why)+" on node "+strings.ReplaceAll(strings.Trim(fmt.Sprint(s.Unused[why]), "[]"),
 				" ", ", "))
 			if next = cmp.Or(next, "aiondb-ha status has the causes"); why == "pending restart" {
-				next = "restart the servers with: aiondb-ha postgres restart DIR"
+				next = "restart the servers with: aiondb-ha postgres restart"
 			}
 		}
 		value := "(not set)"

@@ -30,7 +30,9 @@ func (a *app) postgresUpgradeCommand() *cobra.Command {
 			"Then the primary stops, pg_upgrade converts its data, and the replicas link theirs. Until the point of no\n" +
 			"return, a failure or --cancel brings the old version back. The upgrade goes on if this command ends.\n" +
 			"Without VERSION, the command follows the last upgrade, and shows what is left to do." + endsSessions,
-		Example: "aiondb-ha postgres upgrade 18 --check\naiondb-ha postgres upgrade 18"}, setupPostgresUpgrade)
+		Example: "aiondb-ha postgres upgrade 18 --check\naiondb-ha postgres upgrade 18"},
+		forPostgres("check a new AionDB with `aiondb-ha doctor`, and restart the nodes one by one",
+			withDryRun(setupPostgresUpgrade)))
 }
 
 func setupPostgresUpgrade(fs *pflag.FlagSet) runner {
@@ -65,6 +67,12 @@ func setupPostgresUpgrade(fs *pflag.FlagSet) runner {
 			return err
 		} else if u.ID == 0 {
 			return errors.New("this cluster has had no upgrade: name the new major version, such as 18")
+		}
+		switch {
+		case a.dryRun() && *cancel:
+			return a.would(in, "take the upgrade to version %d back", u.Version)
+		case a.dryRun() && len(in.args) > 0:
+			return a.would(in, "accept the order for version %d; only --check without --dry-run rehearses it", u.Version)
 		}
 		if u, err = a.followUpgrade(c, u); err != nil {
 			return err

@@ -44,7 +44,7 @@ func (a *app) recoverCommand() *cobra.Command {
 			"have moved, set " + settings.EnvPrefix + "CLUSTER_NODES to the present addresses of all nodes.",
 		Example: "aiondb-ha recover\naiondb-ha recover --lost 1,2,3 --yes\n" +
 			"aiondb-ha recover /var/lib/aiondb-ha/ha/node-3 --yes",
-	}, setupRecover)
+	}, withDryRun(setupRecover))
 }
 
 func setupRecover(fs *pflag.FlagSet) runner {
@@ -82,7 +82,9 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		position := func() (*protocol.Position, error) { return engines.End(a.ctx, filepath.Join(dir, "..", "..")) }
+		in.dir = filepath.Join(dir, "..", "..")
+		shown := notation(a.engineOf(in))
+		position := func() (*protocol.Position, error) { return engines.End(a.ctx, in.dir) }
 		s, err := statedir.OpenSurvivor(dir, position,
 			statedir.Peers{Nodes: nodes, Credentials: credentials.Set(secrets)})
 		if err != nil {
@@ -90,11 +92,16 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		}
 		defer func() { err = errors.Join(err, s.Close()) }()
 		s.LogicalSlots = postgres.LogicalSlots(filepath.Join(dir, "..", "..", engines.Postgres.Dir))
-		if !*yes {
+		if *yes && a.dryRun() {
+			if err := s.Check(lost); err != nil {
+				return err
+			}
+		}
+		if !*yes || a.dryRun() {
 			if in.json {
 				return a.object(s)
 			}
-			return showSurvivor(a, s)
+			return showSurvivor(a, s, shown)
 		}
 		receipt, err := s.Recover("`aiondb-ha recover`", lost)
 		if err != nil {
@@ -111,7 +118,7 @@ func setupRecover(fs *pflag.FlagSet) runner {
 		}
 		return a.result(in, receipt, "node %s is a cluster of its own: start it\n"+
 			"missing may be: replicated state after term %d, index %d, and data after %s\n%sthe directory as it was: %s",
-			receipt.Node, receipt.Raft.Term, receipt.Raft.Index, describePosition(receipt.Position), removed,
+			receipt.Node, receipt.Raft.Term, receipt.Raft.Index, shown.position(receipt.Position), removed,
 			term.Safe(receipt.Backup))
 	}
 }
@@ -129,15 +136,15 @@ func recoverRunning(a *app, in *input, order api.Recover) error {
 	if in.json {
 		return a.object(r)
 	}
-	return showRecovery(a, r)
+	return showRecovery(a, r, notation(a.engineOf(in)))
 }
 
-func showRecovery(a *app, r api.Recovery) error {
+func showRecovery(a *app, r api.Recovery, shown notation) error {
 	tab := term.NewTable()
 	row := func(name, format string, args ...any) { tab.Row(a.style().Dim(name), fmt.Sprintf(format, args...)) }
 	voters := 0
 	for _, n := range r.Remaining {
-		has := describePosition(&n.Position)
+		has := shown.position(&n.Position)
 		switch {
 		case n.Witness:
 			has = "a witness"
@@ -160,9 +167,9 @@ func showRecovery(a *app, r api.Recovery) error {
 	if !r.LastContact.IsZero() {
 		row("last contact", "%s", r.LastContact.Format(time.RFC3339))
 	}
-	missing := "all writes after " + describePosition(&r.Position)
+	missing := "all writes after " + shown.position(&r.Position)
 	if r.Seen.Compare(r.Position) > 0 {
-		missing += "; the lost nodes had reached at least " + describePosition(&r.Seen)
+		missing += "; the lost nodes had reached at least " + shown.position(&r.Seen)
 	}
 	row("missing", "%s", missing)
 	row("", "changes of keys, settings and members after term %d, index %d", r.RaftTerm, r.RaftIndex)
@@ -194,7 +201,7 @@ func showRecovery(a *app, r api.Recovery) error {
 	return err
 }
 
-func showSurvivor(a *app, s *statedir.Survivor) error {
+func showSurvivor(a *app, s *statedir.Survivor, shown notation) error {
 	tab := term.NewTable()
 	row := func(name, format string, args ...any) { tab.Row(a.style().Dim(name), fmt.Sprintf(format, args...)) }
 	if slices.Contains(s.Voters, s.Node) {
@@ -202,7 +209,7 @@ func showSurvivor(a *app, s *statedir.Survivor) error {
 	} else {
 		row("node", "%s, a replica; the voters are %s", s.Node, protocol.ListNodes(s.Voters))
 	}
-	row("database", "%s", describePosition(s.Position))
+	row("database", "%s", shown.position(s.Position))
 	row("raft", "log up to term %d, index %d; current term %d", s.LogTerm, s.Index, s.Term)
 	row("epoch", "%d", s.Epoch)
 	if !s.LastWrite.IsZero() {
@@ -252,11 +259,4 @@ func slotRows(names []string, row func(name, format string, args ...any)) {
 		row("logical slots", "%s: their consumers may have read missing writes", term.Safe(strings.Join(names, ", ")))
 		row("", "each gets an error until you decide: see docs/postgresql/replication.md#held-slots")
 	}
-}
-
-func describePosition(p *protocol.Position) string {
-	if p == nil {
-		return "an unknown position: ask the database"
-	}
-	return fmt.Sprintf("timeline %d, LSN %d", p.Timeline, p.LSN)
 }

@@ -22,7 +22,7 @@ func TestRecoverShowsWhereItLooked(t *testing.T) {
 	var stdout bytes.Buffer
 	s := &statedir.Survivor{Others: statedir.Others{Stopped: []protocol.NodeID{2},
 		Addresses: map[protocol.NodeID][]string{2: {"10.0.0.2:7600"}}}}
-	if err := showSurvivor(&app{stdout: &stdout}, s); err != nil {
+	if err := showSurvivor(&app{stdout: &stdout}, s, ""); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"2 (10.0.0.2:7600)", "set\nAIONDB_HA_CLUSTER_NODES to the present addresses"} {
@@ -47,10 +47,10 @@ func TestRecoverWithoutPosition(t *testing.T) {
 	if err := errors.Join(err, files.Close()); err != nil {
 		t.Fatal(err)
 	}
-	for range 2 {
+	for _, flags := range [][]string{nil, {"--yes", "--dry-run"}, nil} {
 		var stdout, stderr bytes.Buffer
 		a := &app{ctx: t.Context(), stdout: &stdout, stderr: &stderr}
-		code := a.run([]string{"recover", dir})
+		code := a.run(append([]string{"recover", dir}, flags...))
 		if code != 0 || !strings.Contains(stdout.String(), "an unknown position: ask the database") ||
 			!strings.Contains(stdout.String(), "2026-01-02T03:04:05Z") {
 			t.Errorf("exit %d: %s%s", code, &stdout, &stderr)
@@ -81,7 +81,7 @@ func TestRecoverShowsThePlan(t *testing.T) {
 		Lost: []protocol.NodeID{1, 2}, LogicalSlots: []string{"audit", "warehouse"},
 		Remaining: []api.RemainingNode{{NodeID: 3, Witness: true}, {NodeID: 4, Position: at, Voter: true}}}
 	var stdout bytes.Buffer
-	if err := showRecovery(&app{stdout: &stdout}, plan); err != nil {
+	if err := showRecovery(&app{stdout: &stdout}, plan, ""); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"all writes after timeline 3, LSN 900", "at least timeline 3, LSN 950",

@@ -29,7 +29,7 @@ func (a *app) releaseCommand() *cobra.Command {
 			"Nothing is deleted. The node keeps its files, and does not start again. Do not start the other nodes\n" +
 			"either: they would continue with their copies.",
 		Example: "aiondb-ha release /var/lib/aiondb-ha\naiondb-ha release /var/lib/aiondb-ha --to /var/lib/aiondb",
-	}, setupRelease)
+	}, forAionDB("see docs/postgresql/adoption.md for the way back to a plain server", withDryRun(setupRelease)))
 }
 
 func setupRelease(fs *pflag.FlagSet) runner {
@@ -65,6 +65,9 @@ func setupRelease(fs *pflag.FlagSet) runner {
 				"--unchecked", err)
 		case err != nil:
 			return err
+		case a.dryRun():
+			return a.would(in, "make %s a plain AionDB directory, with the data up to %s", term.Safe(r.To),
+				describePosition(&r.Position))
 		case in.json:
 			return a.object(r)
 		}

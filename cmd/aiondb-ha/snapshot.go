@@ -45,7 +45,7 @@ func (a *app) snapshotCommand() *cobra.Command {
 				"the command fails, repeat it. A restore that cannot be complete changes nothing, and says why.\n" +
 				"--timeout limits the time without progress.",
 			Example: "aiondb-ha snapshot restore backup.txt",
-		}, setupSnapshotRestore),
+		}, withDryRun(setupSnapshotRestore)),
 	)
 }
 
@@ -223,6 +223,9 @@ func runSnapshotRestore(a *app, in *input, o api.RestoreOptions) error {
 	restored, err := client.RestoreFrom(a.ctx, snapshot, o)
 	if err != nil {
 		return err
+	}
+	if a.dryRun() {
+		return a.would(in, "restore %s with %s changes", term.Safe(in.args[0]), count(restored.Changed))
 	}
 	return a.result(in, restored, "restored %s with %s changes", term.Safe(in.args[0]), count(restored.Changed))
 }

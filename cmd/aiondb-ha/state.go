@@ -48,12 +48,12 @@ func (a *app) stateCommands() []*cobra.Command {
 					"status is 1. Revisions are shown by kv list and by kv get --json.",
 				Example: "aiondb-ha kv put greeting hello\naiondb-ha kv put photo - < photo.jpg\n" +
 					"aiondb-ha kv put lock me --if-revision 0",
-			}, withRevision(runKVPut)),
+			}, withDryRun(withRevision(runKVPut))),
 			a.remote(&cobra.Command{
 				Use: "del KEY", Aliases: []string{"delete", "rm"}, Short: "delete a key",
 				Long:    "With --if-revision, a key that has another revision is not deleted, and the exit status is 1.",
 				Example: "aiondb-ha kv del greeting\naiondb-ha kv del lock --if-revision 42",
-			}, withRevision(runKVDel)),
+			}, withDryRun(withRevision(runKVDel))),
 			listKeys("list [PREFIX]"),
 			a.remote(&cobra.Command{
 				Use: "watch [PREFIX]", Short: "print changes of keys as they happen",
@@ -68,9 +68,9 @@ func (a *app) stateCommands() []*cobra.Command {
 			a.remote(&cobra.Command{
 				Use: "set NAME VALUE", Short: "change a replicated setting",
 				Example: "aiondb-ha config set maintenance_window sunday",
-			}, simple(runConfigSet)),
+			}, withDryRun(simple(runConfigSet))),
 			a.remote(&cobra.Command{Use: "del NAME", Aliases: []string{"delete", "rm", "unset"},
-				Short: "delete a replicated setting"}, simple(runConfigDel)),
+				Short: "delete a replicated setting"}, withDryRun(simple(runConfigDel))),
 			listSettings("list [PREFIX]"),
 		),
 		a.remote(&cobra.Command{Use: "shards", Short: "list the shards and the nodes that hold them"},
@@ -79,11 +79,11 @@ func (a *app) stateCommands() []*cobra.Command {
 			a.remote(&cobra.Command{
 				Use: "assign TABLE SHARD NODE", Short: "assign a shard of a table to a node",
 				Example: "aiondb-ha shard assign 7 0 2",
-			}, simple(runShardAssign)),
+			}, withDryRun(simple(runShardAssign))),
 			a.remote(&cobra.Command{
 				Use: "transfer TABLE SHARD FROM TO", Short: "move a shard from one node to another",
 				Example: "aiondb-ha shard transfer 7 0 2 3",
-			}, simple(runShardTransfer)),
+			}, withDryRun(simple(runShardTransfer))),
 		),
 		a.snapshotCommand(),
 	}
@@ -164,12 +164,12 @@ func runKVPut(a *app, in *input, options ...api.WriteOption) error {
 	if len(value) > api.MaxValueLen {
 		return fmt.Errorf("the value is too large: at most %d bytes", api.MaxValueLen)
 	}
-	return a.write(in, term.Safe(in.args[0])+" is set",
+	return a.write(in, "set "+term.Safe(in.args[0]), term.Safe(in.args[0])+" is set",
 		func(c *api.Client) (api.Result, error) { return c.Put(a.ctx, in.args[0], value, options...) })
 }
 
 func runKVDel(a *app, in *input, options ...api.WriteOption) error {
-	return a.write(in, term.Safe(in.args[0])+" is deleted",
+	return a.write(in, "delete "+term.Safe(in.args[0]), term.Safe(in.args[0])+" is deleted",
 		func(c *api.Client) (api.Result, error) { return c.Delete(a.ctx, in.args[0], options...) })
 }
 
@@ -280,13 +280,21 @@ func runConfigGet(a *app, in *input, c *api.Client, options ...api.ReadOption) e
 }
 
 func runConfigSet(a *app, in *input) error {
-	return a.write(in, term.Safe(in.args[0])+" is set",
+	err := a.write(in, "set "+term.Safe(in.args[0]), term.Safe(in.args[0])+" is set",
 		func(c *api.Client) (api.Result, error) { return c.SetSetting(a.ctx, in.args[0], in.args[1]) })
+	if err == nil {
+		a.noteUnseen(in, in.args[0], "set "+in.args[0]+"=VALUE")
+	}
+	return err
 }
 
 func runConfigDel(a *app, in *input) error {
-	return a.write(in, term.Safe(in.args[0])+" is deleted",
+	err := a.write(in, "delete "+term.Safe(in.args[0]), term.Safe(in.args[0])+" is deleted",
 		func(c *api.Client) (api.Result, error) { return c.DeleteSetting(a.ctx, in.args[0]) })
+	if err == nil {
+		a.noteUnseen(in, in.args[0], "unset "+in.args[0])
+	}
+	return err
 }
 
 func runConfigList(a *app, in *input, c *api.Client, options ...api.ReadOption) error {
@@ -345,7 +353,8 @@ func runShardAssign(a *app, in *input) error {
 	if err != nil {
 		return err
 	}
-	return a.write(in, fmt.Sprintf("shard %d of table %d is on node %s", shard, table, nodes[0]),
+	return a.write(in, fmt.Sprintf("assign shard %d of table %d to node %s", shard, table, nodes[0]),
+		fmt.Sprintf("shard %d of table %d is on node %s", shard, table, nodes[0]),
 		func(c *api.Client) (api.Result, error) { return c.AssignShard(a.ctx, table, shard, nodes[0]) })
 }
 
@@ -356,6 +365,7 @@ func runShardTransfer(a *app, in *input) error {
 	}
 	return a.write(
 		in,
+		fmt.Sprintf("move shard %d of table %d to node %s", shard, table, nodes[1]),
 		fmt.Sprintf("shard %d of table %d moved from node %s to node %s", shard, table, nodes[0], nodes[1]),
 		func(c *api.Client) (api.Result, error) {
 			return c.TransferShard(a.ctx, table, shard, nodes[0], nodes[1])
@@ -364,8 +374,13 @@ func runShardTransfer(a *app, in *input) error {
 }
 
 // write changes replicated state and prints the result.
-func (a *app) write(in *input, sentence string, change func(*api.Client) (api.Result, error)) error {
-	return requestLine(a, in, change, func(result api.Result) string {
+func (a *app) write(in *input, would, sentence string, call func(*api.Client) (api.Result, error)) error {
+	return change(a, in, call, func(result api.Result) string {
+		if !result.Changed {
+			return would + " (no change)"
+		}
+		return would
+	}, func(result api.Result) string {
 		note := "index " + count(result.Index)
 		if !result.Changed {
 			note += ", no change"

@@ -49,10 +49,11 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 		quorum = style.Red(quorum)
 	}
 	row("quorum", "%s", quorum)
+	operationRows(s, style, row)
 	if s.Database != "" {
 		row("database", "%s", term.Safe(s.Database))
 	}
-	row("position", "timeline %d, LSN %s", s.Position.Timeline, notation(s.Database).lsn(s.Position.LSN))
+	row("position", "%s", notationOf(s).position(&s.Position))
 	for _, stream := range s.Streams {
 		way := stream.Way
 		if stream.Reason != "" {
@@ -129,7 +130,7 @@ func runNodes(a *app, in *input) error {
 			status, _ = c.Status(a.ctx) // without it, positions are plain numbers
 		}
 		return api.Nodes{Nodes: nodes}, err
-	}, func(list api.Nodes) error { return a.showNodes(list, notation(status.Database)) })
+	}, func(list api.Nodes) error { return a.showNodes(list, notationOf(status)) })
 }
 
 func (a *app) showNodes(list api.Nodes, shown notation) error {

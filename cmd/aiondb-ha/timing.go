@@ -23,11 +23,15 @@ func setupTimingSet(fs *pflag.FlagSet) runner {
 		if err != nil {
 			return err
 		}
-		return requestLine(a, in, func(c *api.Client) (api.ClusterTiming, error) {
+		return change(a, in, func(c *api.Client) (api.ClusterTiming, error) {
 			a.askAndNoteSessions(c, "a change of the timing")
 			return c.SetTiming(a.ctx, wanted, *reason)
-		}, describeTiming)
+		}, always[api.ClusterTiming](pinning(wanted)), describeTiming)
 	}
+}
+
+func pinning(t api.Timing) string {
+	return "pin the health check timeout at " + millis(t.HealthCheckTimeoutMS)
 }
 
 func describeTiming(t api.ClusterTiming) string {
@@ -72,7 +76,7 @@ func setupTimingReset(fs *pflag.FlagSet) runner {
 			return err
 		}
 		call := func(c *api.Client) (api.TimingReset, error) { return c.ResetTiming(a.ctx, wanted, *reason) }
-		return requestLine(a, in, call, a.describeReset)
+		return change(a, in, call, always[api.TimingReset](pinning(wanted)), a.describeReset)
 	}
 }
 
@@ -93,7 +97,9 @@ func setupTimingAuto(fs *pflag.FlagSet) runner {
 	reason := fs.String("reason", "", "reason as `TEXT`, for the records")
 	return func(a *app, in *input) error {
 		call := func(c *api.Client) (api.TimingReset, error) { return c.AutoTiming(a.ctx, *reason) }
-		return requestLine(a, in, call, func(first api.TimingReset) string {
+		return change(a, in, call, func(first api.TimingReset) string {
+			return "let the cluster choose its timeouts, beginning with " + millis(first.HealthCheckTimeoutMS)
+		}, func(first api.TimingReset) string {
 			return "the cluster chooses its timeouts from now on; " + a.describeReset(first)
 		})
 	}

@@ -50,7 +50,9 @@ func setupToken(flags *pflag.FlagSet) runner {
 	name := flags.String("name", "", "begin a new API token with a `NAME`, which the event log shows for its requests")
 	ca := flags.Bool("api-ca", false, "the CA certificate by which clients can trust the nodes' APIs and databases")
 	config := flags.String("config", "", "derive from the secret of this config `FILE`")
-	return func(a *app, _ *input) error {
+	asJSON := flags.Bool("json", false, "print JSON") // -o names a file here
+	return func(a *app, in *input) error {
+		in.json = *asJSON
 		a, err := a.withConfig(*config)
 		if err != nil {
 			return err
@@ -63,7 +65,7 @@ func setupToken(flags *pflag.FlagSet) runner {
 				credentials.MaxTokenNameLen)
 		}
 		if *admin || *read || *ca {
-			return a.deriveToken(*admin, *read, *ca, *out)
+			return a.deriveToken(in, *admin, *read, *ca, *out)
 		}
 		raw := make([]byte, tokenLen)
 		rand.Read(raw) // it never returns an error
@@ -71,16 +73,12 @@ func setupToken(flags *pflag.FlagSet) runner {
 		if *name != "" {
 			token = *name + "." + token
 		}
-		if *out == "" {
-			_, err := a.stdout.Write([]byte(token))
-			return err
-		}
-		return a.asOwnerOfFile(*out, func() error { return writeSecret(*out, token) })
+		return a.handOut(in, token, *out)
 	}
 }
 
 // deriveToken writes an API token or certificate that is derived from the cluster secret.
-func (a *app) deriveToken(admin, read, ca bool, out string) error {
+func (a *app) deriveToken(in *input, admin, read, ca bool, out string) error {
 	if admin && (read || ca) || read && ca {
 		return misused("give only one of --api, --api-read and --api-ca")
 	}
@@ -113,11 +111,19 @@ func (a *app) deriveToken(admin, read, ca bool, out string) error {
 		}
 		text = string(token.Bytes()) + "\n"
 	}
-	if out != "" {
-		return a.asOwnerOfFile(out, func() error { return writeSecret(out, text) })
+	return a.handOut(in, text, out)
+}
+
+// handOut writes a credential to a new file, or prints it if out is "".
+func (a *app) handOut(in *input, text, out string) error {
+	if out == "" {
+		text = strings.TrimSuffix(text, "\n")
+		return a.result(in, map[string]string{"value": text}, "%s", text)
 	}
-	_, err := a.stdout.Write([]byte(text))
-	return err
+	if err := a.asOwnerOfFile(out, func() error { return writeSecret(out, text) }); err != nil || !in.json {
+		return err
+	}
+	return a.object(map[string]string{"file": out})
 }
 
 // writeSecret creates a file. It does not replace an existing file, which could be the

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/election"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -49,7 +50,7 @@ func (o *Orchestrator) openBallot(in Prepared) {
 		Complete: slices.Contains(o.rules.WriteSet.Complete, o.local)}, o.now)
 	o.phase = balloting
 	o.emitStep(EventBallotOpened, o.local, fmt.Sprintf("%d voters; this node is at %v%s",
-		len(in.Voters), in.Position, o.silence(in.Age)))
+		len(in.Voters), position.Text(in.Position), o.silence(in.Age)))
 	var messages []protocol.DirectedMessage
 	for _, id := range in.Voters {
 		if id != o.local {
@@ -74,9 +75,10 @@ func (o *Orchestrator) ballotAnswered(answer protocol.BallotAnswer) {
 	detail := ""
 	switch answer.Refusal {
 	case protocol.BallotGranted:
-		detail = fmt.Sprintf("granted by node %d, at %v%s", answer.VoterID, answer.Position, o.silence(ageOf(answer)))
+		detail = fmt.Sprintf("granted by node %d, at %v%s", answer.VoterID, position.Text(answer.Position),
+			o.silence(ageOf(answer)))
 	case protocol.BallotBetter:
-		detail = fmt.Sprintf("refused by node %d, which is ahead at %v", answer.VoterID, answer.Position)
+		detail = fmt.Sprintf("refused by node %d, which is ahead at %v", answer.VoterID, position.Text(answer.Position))
 	case protocol.BallotStaleEpoch:
 		detail = fmt.Sprintf("refused by node %d, which has promised epoch %d", answer.VoterID, answer.Floor)
 	default:
@@ -154,7 +156,7 @@ func (o *Orchestrator) ballotLost(outcome election.Outcome) {
 	better := outcome.Best
 	o.emit(Event{Name: EventElectionLost, Epoch: o.epoch, Node: better,
 		Detail: fmt.Sprintf("not promoted: node %d is ahead at %v; this node is at %v",
-			better, outcome.BestPosition, o.prepared.Position)})
+			better, position.Text(outcome.BestPosition), position.Text(o.prepared.Position))})
 	o.offer(better, fmt.Sprintf("node %d is ahead", better))
 }
 

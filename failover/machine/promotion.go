@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -79,7 +80,8 @@ func (o *Orchestrator) commitFork() {
 }
 
 func (o *Orchestrator) acquireToken() {
-	o.emitStep(EventForkCommitted, o.local, fmt.Sprintf("timeline %d starts after %v", o.epoch, o.prepared.Position))
+	o.emitStep(EventForkCommitted, o.local, fmt.Sprintf("timeline %d starts after %v", o.epoch,
+		position.Text(o.prepared.Position)))
 	o.phase, o.blocked = acquiring, "storing the fencing token"
 	o.act(AcquireToken{Attempt: o.start(), Epoch: o.epoch})
 }

@@ -2,9 +2,11 @@ package apiview
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/core"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -40,4 +42,13 @@ func Recovery(done core.Recovered, confirmed bool) api.Recovery {
 	}
 	r.LogicalSlots = slices.Compact(slices.Sorted(slices.Values(r.LogicalSlots)))
 	return r
+}
+
+// Operations describes the operations that run or wait.
+func Operations(all []ops.Progress) (out []api.Operation) {
+	for _, p := range all {
+		out = append(out, api.Operation{Kind: strings.ReplaceAll(string(p.Kind), " ", "_"), NodeID: p.Node, Text: p.Text,
+			Step: p.Step, Waiting: p.Waiting})
+	}
+	return out
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -105,6 +106,11 @@ func inSteps(commands iter.Seq[command.Command]) iter.Seq[[]command.Command] {
 
 // commit commits a step. It outlasts a change of the leader, and gives up after patience without progress.
 func (r *restoration) commit(ctx context.Context, step []command.Command) error {
+	if dry.Run(ctx) {
+		r.changed += len(step)
+		r.report()
+		return ctx.Err()
+	}
 	for progress := time.Now(); ; {
 		limited, cancel := context.WithDeadline(ctx, progress.Add(r.patience))
 		left, err := r.try(limited, step)

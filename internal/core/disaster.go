@@ -25,6 +25,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -87,6 +88,9 @@ type recoveryStep struct {
 
 // Recover plans a recovery, and carries it out if the order confirms it. It returns when the author has the new state.
 func (r *Recoverer) Recover(ctx context.Context, o RecoveryOrder) (Recovered, error) {
+	if dry.Run(ctx) && o.Confirm {
+		return r.rehearse(ctx, o)
+	}
 	ctx, cancel := context.WithTimeout(ctx, route.MaxRequestTimeout)
 	defer cancel()
 	if why := r.dir.Waits(); why != "" {
@@ -110,6 +114,18 @@ func (r *Recoverer) Recover(ctx context.Context, o RecoveryOrder) (Recovered, er
 	default:
 		return askStep[Recovered](ctx, r.calls, author, recoveryStep{Order: &o, Running: slices.Sorted(maps.Keys(nodes))})
 	}
+}
+
+// rehearse asks the author only for its plan, and checks the order against that.
+func (r *Recoverer) rehearse(ctx context.Context, o RecoveryOrder) (Recovered, error) {
+	planned, err := r.Recover(ctx, RecoveryOrder{Mark: o.Mark})
+	if err != nil {
+		return planned, err
+	}
+	if err := planned.Confirmed(o.Lost, o.Alone); err != nil {
+		return planned, route.Refuse("%s", err)
+	}
+	return planned, nil
 }
 
 // running returns the other nodes that run in this cluster, and that no recovery has left behind.

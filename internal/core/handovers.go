@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -12,6 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -52,12 +54,36 @@ func (h *Handovers) Switchover(ctx context.Context, to protocol.NodeID) error {
 			return err
 		}
 	}
+	if dry.Run(ctx) {
+		return h.rehearse(ctx, to)
+	}
 	return h.leader.Do(ctx, route.Request{
 		What: "switchover",
 		Here: func(ctx context.Context) error { return h.obey(ctx, to) },
 		Forward: protocol.ForwardRequest{Kind: protocol.ForwardSwitchover,
 			Payload: binary.LittleEndian.AppendUint64(nil, uint64(to))},
 	})
+}
+
+// rehearse is the dry run of a switchover. The driver of any node can do that.
+func (h *Handovers) rehearse(ctx context.Context, to protocol.NodeID) error {
+	_, err := h.leader.Latest(ctx)
+	if err = cmp.Or(err, h.operations.mayStart(ops.Switchover)); err != nil {
+		return err
+	}
+	status := h.driver.Status()
+	busy := status.Handover != ""
+	if status.Primary != h.local && status.Primary != protocol.NoNode {
+		primary, _ := peers.AskIntroduction(ctx, h.calls, status.Primary) // it has just answered the read
+		busy = primary.Readiness != nil && primary.Readiness.Handover != ""
+	}
+	if err = failover.ErrBusy; !busy {
+		err = h.start(ctx, to)
+	}
+	if err != nil {
+		return fmt.Errorf("switchover: %w", err)
+	}
+	return nil
 }
 
 func (h *Handovers) resign() { h.driver.Resign(context.Background()) }
@@ -99,6 +125,8 @@ func (h *Handovers) obey(ctx context.Context, to protocol.NodeID) error {
 		return h.start(ctx, to)
 	}
 	h.ordered.Store(peers.Switchover{Epoch: s.Epoch, To: to})
+	h.operations.switchovers.Add(1)
+	defer h.operations.switchovers.Add(-1)
 	err := h.start(ctx, to)
 	switch {
 	case err == nil:

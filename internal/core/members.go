@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -23,6 +22,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -68,7 +68,6 @@ type Members struct {
 	target plan.Evidence // where this primary was a moment ago; owned by advance
 	aimed  time.Time     // that moment
 	aim    aim           // the same for a move; owned by advanceMove
-	delays sync.Map      // why changes have to wait, by node; of this primary
 }
 
 func (m *Members) planner() plan.Members {
@@ -137,7 +136,7 @@ func (m *Members) Remove(ctx context.Context, id protocol.NodeID, o MemberOption
 	ctx, cancel := m.calls.Bounded(ctx)
 	defer cancel()
 	order := plan.Order{Change: fsm.MemberChange{NodeID: id, Mark: o.Mark}, Removes: true, AcceptRisk: o.AcceptRisk}
-	if err := m.order(ctx, order); err != nil {
+	if err := m.order(ctx, order); err != nil || dry.Run(ctx) {
 		return err
 	}
 	for m.dir.Waits() == "" { // this node may be the one
@@ -226,10 +225,10 @@ func (m *Members) advance() (all error) {
 	}
 	for _, c := range m.planner().Unfinished() {
 		if err := m.step(c, m.target); err != nil && m.life.Err() == nil {
-			m.delays.Store(c.NodeID, err.Error())
+			m.operations.delays.Store(c.NodeID, err.Error())
 			all = errors.Join(all, fmt.Errorf("node %s: %w", c.NodeID, err))
 		} else {
-			m.delays.Delete(c.NodeID)
+			m.operations.delays.Delete(c.NodeID)
 		}
 	}
 	// A far node that keeps up is some round trips behind.
@@ -326,7 +325,7 @@ func (m *Members) Pending() (all []findings.Finding) {
 		if c.Identity != "" {
 			code, what = findings.NodeJoining, "has no vote yet: it is catching up"
 		}
-		if why, is := m.delays.Load(c.NodeID); is {
+		if why, is := m.operations.delays.Load(c.NodeID); is {
 			what += fmt.Sprintf(" (%s)", why)
 		}
 		all = append(all, findings.New(code, c.NodeID, fmt.Sprintf("node %s %s", c.NodeID, what)))

@@ -3,7 +3,10 @@ package core
 import (
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/internal/core/metadata"
 	"github.com/aiondb/aiondb-ha/internal/findings"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/progress"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -30,4 +33,25 @@ func (n *Node) Observe(s *findings.Snapshot) {
 		n.Members.Pending(),
 		findings.Each(findings.UpgradeUnfinished, protocol.NoNode, n.Upgrades.Warning()),
 		n.Custodian.Troubles(), n.Recoverer.Warnings(), n.Roster.Downgraded())
+}
+
+// Operations describes the operations that run or wait, as far as this node knows.
+func (n *Node) Operations() []ops.Progress {
+	s := n.cluster.State()
+	v := progress.View{Running: n.operations.runningIn(s), Changes: s.MemberChanges(), Upgrade: metadata.LastUpgrade(s),
+		Primary: n.Driver.Status().Primary, Voters: n.Consensus.Voters(), Goal: s.Move().Voters}
+	v.Timing, _ = s.Timing()
+	for _, id := range slices.Sorted(slices.Values(n.cluster.Listed())) {
+		r, known := n.Reports.Of(id)
+		if !known {
+			continue
+		}
+		report := progress.Report{Node: id, Told: r.Progress, Handover: r.Handover, Postponed: r.Postponed,
+			MoveStep: r.MoveStep, CheckTimeout: r.CheckTimeout}
+		if r.Database != nil && r.Database.Copy != nil {
+			report.Copied = copied(*r.Database.Copy)
+		}
+		v.Reports = append(v.Reports, report)
+	}
+	return v.List()
 }

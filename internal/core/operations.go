@@ -1,6 +1,8 @@
 package core
 
 import (
+	"fmt"
+	"sync"
 	"sync/atomic"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -12,15 +14,20 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
+	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 )
 
-// operations lists the operations that run, and asks the table of package ops. It stores nothing.
+// operations lists the operations that run, and asks the table of package ops.
 type operations struct {
 	raft     *consensus.Consensus
 	cluster  *metadata.Cluster
 	peers    *peers.Tracker
 	times    *atomic.Pointer[times]
 	database failover.Database
+
+	// For operators, on a primary:
+	delays      sync.Map     // why changes of members have to wait, by node
+	switchovers atomic.Int32 // the ordered ones that run or wait
 }
 
 // restarting reports whether this node restarts its database on an operator's order.
@@ -73,4 +80,30 @@ func (e *operations) mayStart(k ops.Kind) error {
 		return route.Refuse("%s", err)
 	}
 	return nil
+}
+
+// ofDatabase returns how far this node's database has got with its orders.
+func (e *operations) ofDatabase() []ops.Progress {
+	if db, tells := engine.As[engine.Progressing](e.database); tells {
+		return db.Progress()
+	}
+	return nil
+}
+
+// ofPrimary returns what changes of members and handovers wait for. Only the primary knows that.
+func (e *operations) ofPrimary(t succession.Table, own peers.Readiness) (all []ops.Progress) {
+	for _, o := range t.Running {
+		if why, waits := e.delays.Load(o.Node); waits && (o.Kind == ops.Members || o.Kind == ops.Vote) {
+			all = append(all, ops.Progress{Operation: o, Waiting: fmt.Sprint(why)})
+		}
+	}
+	switch held, is := t.Held(); {
+	case own.Handover != "":
+	case e.switchovers.Load() > 0:
+		all = append(all, ops.Progress{Operation: ops.Operation{Kind: ops.Switchover}, Step: ops.Queued,
+			Waiting: t.Awaited(own.Ordered.To)})
+	case is && own.Postponed == "":
+		all = append(all, held)
+	}
+	return all
 }

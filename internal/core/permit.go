@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/custody"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -83,6 +84,9 @@ func (o *Orders) Permit(ctx context.Context, id protocol.NodeID, mark fsm.Mark) 
 	}
 	if unknown != nil {
 		return unknown
+	}
+	if outcome := dry.Of(ctx); outcome != nil {
+		outcome.Position = held.Copy.Position
 	}
 	write, err := fsm.PermitCommand(fsm.Permit{NodeID: id, After: f.LastEpoch(), Mark: mark,
 		Position: held.Copy.Position, Expires: time.Now().UTC().Add(PermitLifetime)})

@@ -81,16 +81,17 @@ func (r *Reports) Condition() *failover.Condition {
 		if c.Fault != "" {
 			c.Fault += "; "
 		}
-		c.Fault, c.Disconnected = c.Fault+describeCopy(*c.Copy), false
+		c.Fault, c.Disconnected = c.Fault+"it is being copied, "+copied(*c.Copy), false
 	}
 	return &c
 }
 
-func describeCopy(p failover.CopyProgress) string {
+// copied says how far a copy has got.
+func copied(p failover.CopyProgress) string {
 	if p.TotalBytes <= 0 {
-		return fmt.Sprintf("it is being copied, %d MB so far", p.DoneBytes/1e6)
+		return fmt.Sprintf("%d MB so far", p.DoneBytes/1e6)
 	}
-	return fmt.Sprintf("it is being copied, %d of %d MB", p.DoneBytes/1e6, max(p.DoneBytes, p.TotalBytes)/1e6)
+	return fmt.Sprintf("%d of %d MB", p.DoneBytes/1e6, max(p.DoneBytes, p.TotalBytes)/1e6)
 }
 
 // own returns the readiness of this node.
@@ -125,8 +126,11 @@ func (r *Reports) own() peers.Readiness {
 		r.databaseWorks()
 
 	others.Publish(&own, r.times.Load().Heartbeat/2)
+	own.Handover, own.Progress = status.Handover, r.operations.ofDatabase()
 	if status.Role == protocol.RolePrimary {
-		own.Detour, own.Postponed = r.table().Detour(), status.Postponed
+		table := r.table()
+		own.Detour, own.Postponed = table.Detour(), status.Postponed
+		own.Progress = append(own.Progress, r.operations.ofPrimary(table, own)...)
 	}
 	if ago := now.Sub(status.Resigned); ago < succession.Window {
 		own.Resigned = []time.Duration{ago}

@@ -80,7 +80,7 @@ func TestEachActionHasOneOwner(t *testing.T) {
 func TestPlannersHaveNoClockAndNoIO(t *testing.T) {
 	impure := regexp.MustCompile(
 		`time\.(Now|Since|Until|After|Sleep|New|Tick)|"(context|io|log|net|os|sync|\w+/rand)["/]|\tgo `)
-	for _, dir := range []string{"../plan", "../plan/succession", "../plan/ops", "../findings"} {
+	for _, dir := range []string{"../plan", "../plan/succession", "../plan/ops", "../plan/progress", "../findings"} {
 		for file, code := range sources(t, dir) {
 			if found := impure.FindString(code); found != "" {
 				t.Errorf("%s has %q", file, found)

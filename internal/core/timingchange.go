@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -168,6 +169,9 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	payload, err := json.Marshal(orderReset(directory.AdoptedTiming{Timing: t, Revision: revision}))
 	if err := errors.Join(invalid, err); err != nil {
 		return nil, route.Refuse("%v", err)
+	}
+	if dry.Run(ctx) {
+		return change.Missing, nil
 	}
 	own := make(chan error, 1)
 	go func() { own <- k.serveReset(ctx, payload) }()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -37,7 +38,7 @@ func (f Facts) Candidate(id protocol.NodeID, c Copy) error {
 	}
 	if least := f.least(c); c.Position.Compare(least) < 0 {
 		return fmt.Errorf("node %s cannot become primary: its database is at %v, and the cluster's has reached %v: %s",
-			id, c.Position, least, f.wayOut(id, c))
+			id, position.Text(c.Position), position.Text(least), f.wayOut(id, c))
 	}
 	return nil
 }
@@ -110,10 +111,10 @@ func (f Facts) First(id protocol.NodeID, nodes []protocol.NodeID, copies map[pro
 	switch {
 	case best != id && f.Covered(copies[id]): // a pause or the write set may hold that node back
 		return best, fmt.Errorf("node %s cannot become primary: node %s has more data, up to %v. If it does not take over, "+
-			"move the permit with `aiondb-ha failover --to %s`", id, best, copies[best].Position, best)
+			"move the permit with `aiondb-ha failover --to %s`", id, best, position.Text(copies[best].Position), best)
 	case best != id:
 		return best, fmt.Errorf("node %s cannot become primary: node %s has more data, up to %v", id, best,
-			copies[best].Position)
+			position.Text(copies[best].Position))
 	case len(silent) > 0 && !f.Covered(copies[id]):
 		return protocol.NoNode, fmt.Errorf("node %s cannot become primary: the cluster has no database yet, and these "+
 			"nodes have not said whether they hold one: %s. Wait for them, %s", id, protocol.ListNodes(silent),

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -51,15 +52,16 @@ func (f Facts) foreign(c Copy) string {
 		return ""
 	case !ours && c.Position.Timeline < f.recovered():
 		return fmt.Sprintf("its log ends at %v, which this cluster has neither written nor adopted: a primary may have "+
-			"written it that a recovery has given up", c.Position)
+			"written it that a recovery has given up", position.Text(c.Position))
 	case !ours:
-		return fmt.Sprintf("its log ends at %v, which this cluster has neither written nor adopted", c.Position)
+		return fmt.Sprintf("its log ends at %v, which this cluster has neither written nor adopted",
+			position.Text(c.Position))
 	case c.Position.Timeline < committed.Since:
 		return fmt.Sprintf("its log ends at %v, and the cluster has begun another database in epoch %d",
-			c.Position, committed.Since)
+			position.Text(c.Position), committed.Since)
 	case f.leftOut(c.Position.Timeline):
 		return fmt.Sprintf("its log ends at %v, and a recovery has kept only the writes up to %v",
-			c.Position, f.common(c.Position, tip))
+			position.Text(c.Position), position.Text(f.common(c.Position, tip)))
 	}
 	return ""
 }
@@ -97,7 +99,8 @@ func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
 		return nil
 	}
 	return fmt.Errorf("node %s lacks writes that it has confirmed: its database is at %v, and counts again at %v. "+
-		"It catches up from a primary. If there is none, %s", id, c.Position, owed, f.wayOut(id, c))
+		"It catches up from a primary. If there is none, %s", id, position.Text(c.Position), position.Text(owed),
+		f.wayOut(id, c))
 }
 
 // wayOut advises a permit for the node that loses least.
@@ -105,7 +108,8 @@ func (f Facts) wayOut(id protocol.NodeID, c Copy) string {
 	const advice = "start the other nodes, or accept the loss with `aiondb-ha failover --to %s`. %s"
 	switch best, has := f.mostData(f.Others); {
 	case has.Compare(c.Position) > 0:
-		return fmt.Sprintf(advice, best, fmt.Sprintf("Of the nodes that answer, that one has the most data, up to %v", has))
+		return fmt.Sprintf(advice, best, fmt.Sprintf("Of the nodes that answer, that one has the most data, up to %v",
+			position.Text(has)))
 	case c.Empty() && f.settled():
 		return fmt.Sprintf(advice, id, "This node is empty, so a failover to it loses all data")
 	}
@@ -186,8 +190,10 @@ func (f Facts) lastCopy(id protocol.NodeID, c Copy, all map[protocol.NodeID]Copy
 	}
 	otherwise := "No node that answers has data that the cluster can use"
 	if best != protocol.NoNode {
-		otherwise = fmt.Sprintf("To lose the writes after %v instead, run `aiondb-ha failover --to %s`%s", has, best, then)
+		otherwise = fmt.Sprintf("To lose the writes after %v instead, run `aiondb-ha failover --to %s`%s",
+			position.Text(has), best, then)
 	}
 	return fmt.Sprintf("node %s has confirmed writes up to %v, and may have their last copy. "+
-		"Start the other nodes, or stop all and let a new cluster adopt the data of node %s. %s", id, owed, id, otherwise)
+		"Start the other nodes, or stop all and let a new cluster adopt the data of node %s. %s", id,
+		position.Text(owed), id, otherwise)
 }

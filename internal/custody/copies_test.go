@@ -28,7 +28,7 @@ func TestForeign(t *testing.T) {
 		"another database":              {Copy{Position: at(3, 90), Database: "b"}, `another database, "b"`},
 		"an adopted fork":               {Copy{Position: at(2, 40), Database: "a"}, "neither written nor adopted"},
 		"ahead of the adoption":         {Copy{Position: at(3, 101)}, "neither written nor adopted"},
-		"the losing side of a recovery": {Copy{Position: at(4, 151)}, "only the writes up to 4/150"},
+		"the losing side of a recovery": {Copy{Position: at(4, 151)}, "only the writes up to timeline 4, LSN 150"},
 		"a later primary of that side":  {Copy{Position: at(5, 160)}, "neither written nor adopted"},
 		"the engine refuses":            {Copy{Position: at(4, 150), Refusal: "promoted by hand"}, "promoted by hand"},
 	} {
@@ -43,9 +43,9 @@ func TestOrderedRewindIsNoLack(t *testing.T) {
 	f := lived
 	f.Confirmed = map[protocol.NodeID]protocol.Position{1: at(1005, 210), 2: at(1006, 220)}
 	expect(t, "cut to the fork", f.Lacks(1, Copy{Position: at(1005, 200)}), "")
-	expect(t, "cut further", f.Lacks(1, Copy{Position: at(1005, 199)}), "counts again at 1005/200")
+	expect(t, "cut further", f.Lacks(1, Copy{Position: at(1005, 199)}), "counts again at timeline 1005, LSN 200")
 	expect(t, "copied anew", f.Lacks(1, Copy{Rewind: 1006}), "")
-	expect(t, "an image from that time", f.Lacks(2, Copy{Rewind: 1006}), "counts again at 1006/220")
+	expect(t, "an image from that time", f.Lacks(2, Copy{Rewind: 1006}), "counts again at timeline 1006, LSN 220")
 }
 
 func TestAdviceNamesTheNodeWithTheMostData(t *testing.T) {
@@ -63,9 +63,9 @@ func TestAdviceNamesTheNodeWithTheMostData(t *testing.T) {
 func TestCandidateNeedsTheCommittedData(t *testing.T) {
 	f := lived
 	expect(t, "empty", f.Candidate(1, Copy{}), "it has no data")
-	expect(t, "a part of the adopted data", f.Candidate(1, Copy{Position: at(3, 99)}), "has reached 3/100")
+	expect(t, "a part of the adopted data", f.Candidate(1, Copy{Position: at(3, 99)}), "has reached timeline 3, LSN 100")
 	f.Established = 1006
-	expect(t, "an earlier timeline", f.Candidate(1, Copy{Position: at(1005, 200)}), "has reached 1006/200")
+	expect(t, "an earlier timeline", f.Candidate(1, Copy{Position: at(1005, 200)}), "has reached timeline 1006, LSN 200")
 	f.Permit = &Permit{Node: 1}
 	expect(t, "permitted", f.Candidate(1, Copy{}), "")
 	expect(t, "permitted, with another database", f.Candidate(1, Copy{Position: at(4, 1), Database: "b"}), "another")

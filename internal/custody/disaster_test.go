@@ -105,12 +105,12 @@ func TestDataAfterARecovery(t *testing.T) {
 		History: protocol.History{{Epoch: 1}, {Epoch: 3, Parent: 1, LSN: 500}, {Epoch: 5, Parent: 3, LSN: 900}}}
 	has := func(p protocol.Position) Copy { return Copy{Position: p, Database: "a"} }
 	expect(t, "the best node", f.Candidate(1, has(at(5, 950))), "")
-	expect(t, "a node behind it", f.Candidate(1, has(at(5, 949))), "has reached 5/950")
+	expect(t, "a node behind it", f.Candidate(1, has(at(5, 949))), "has reached timeline 5, LSN 950")
 	expect(t, "another database", f.Candidate(1, Copy{Position: at(5, 999), Database: "b"}), "another database")
 	expect(t, "left out before", f.Foreign(1, has(at(1, 501))), "a recovery has kept only")
 
 	f.History, f.Permit = append(f.History, protocol.Fork{Epoch: 1006, Parent: 5, LSN: 950}), nil
-	expect(t, "after a failed promotion", f.Candidate(1, has(at(5, 949))), "has reached 5/950")
+	expect(t, "after a failed promotion", f.Candidate(1, has(at(5, 949))), "has reached timeline 5, LSN 950")
 	for name, c := range map[string]struct {
 		copy       Copy
 		want       string
@@ -118,7 +118,7 @@ func TestDataAfterARecovery(t *testing.T) {
 	}{
 		"behind":                    {has(at(5, 940)), "", false},
 		"never acknowledged":        {has(at(3, 910)), "", false},
-		"left out":                  {has(at(5, 951)), "only the writes up to 5/950", true},
+		"left out":                  {has(at(5, 951)), "only the writes up to timeline 5, LSN 950", true},
 		"left out before":           {has(at(1, 501)), "a recovery has kept only", true},
 		"a later primary":           {has(at(7, 990)), "a recovery has given up", true},
 		"crashed":                   {Copy{Database: "a", Unread: 3}, "does not say yet", true},

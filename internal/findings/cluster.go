@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -58,7 +59,7 @@ func (s Snapshot) permit() []Finding {
 		return nil
 	}
 	text := fmt.Sprintf("a permit lets node %s become primary, and accepts the loss of the writes after %v",
-		p.NodeID, p.Position)
+		p.NodeID, position.Text(p.Position))
 	if !p.Expires.IsZero() {
 		text += "; it lapses at " + p.Expires.Format(time.RFC3339)
 	}

@@ -85,7 +85,8 @@ func (s *service) fail(w http.ResponseWriter, r *http.Request, err error) {
 	if errors.As(err, new(answeredError)) {
 		return
 	}
-	e := classify(err)
+	e := new(*classify(err))
+	e.Message = s.inNotation(e.Message)
 	switch e.Status {
 	case statusClientGone:
 		return

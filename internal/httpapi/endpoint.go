@@ -7,6 +7,8 @@ import (
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/internal/overview"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 )
 
 // maxRecordedBody bounds the part of a body that the journal shows, in bytes.
@@ -53,7 +55,7 @@ func (e *endpoint) admit(w http.ResponseWriter, r *request) error {
 	}
 	defer leave()
 	err := e.respond(w, r)
-	if e.need == ScopeAdmin && e.traits&unrecorded == 0 {
+	if e.need == ScopeAdmin && e.traits&unrecorded == 0 && !dry.Run(r.Context()) {
 		e.service.backend.RecordRequest(failover.Operator(r.Context()), describe(r, err))
 	}
 	return err
@@ -78,6 +80,11 @@ func (e *endpoint) respond(w http.ResponseWriter, r *request) (err error) {
 	if err := e.checkClass(r); err != nil {
 		return err
 	}
+	if on, err := r.flag(paramDryRun, false); err != nil {
+		return err
+	} else if on {
+		r.Request = r.WithContext(dry.With(r.Context()))
+	}
 	document, err := e.serve(w, r)
 	if err != nil || document == nil {
 		return err
@@ -87,6 +94,8 @@ func (e *endpoint) respond(w http.ResponseWriter, r *request) (err error) {
 		if !e.service.backend.Leads() { // tell the client that writes are faster at another node
 			w.Header().Set(api.ForwardedHeader, "true")
 		}
+	case api.Status, api.Nodes, api.Failovers, overview.Overview:
+		return e.service.writeReport(w, document)
 	}
 	return writeJSON(w, http.StatusOK, document)
 }

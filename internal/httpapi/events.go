@@ -40,7 +40,7 @@ func (s *service) events(w http.ResponseWriter, r *request) error {
 		for _, record := range s.backend.Journal(after) {
 			answer.Events = append(answer.Events, api.Event(record))
 		}
-		return writeJSON(w, http.StatusOK, answer)
+		return s.writeReport(w, answer)
 	}
 	leave, ok := s.streams.enter(caller(r.Request))
 	if !ok {
@@ -143,6 +143,7 @@ const sendLen = 32 << 10
 func (s *service) send(out *eventWriter, records ...failover.Record) error {
 	var texts []byte
 	for i, record := range records {
+		record.Detail = s.inNotation(record.Detail)
 		text, err := s.texts.of(s.boot, record)
 		if err != nil {
 			return err

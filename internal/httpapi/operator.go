@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -44,43 +45,44 @@ type Operator interface {
 // operatorRoutes declares the routes that control the cluster.
 func (s *service) operatorRoutes() []route {
 	return []route{
-		{pattern: "POST /v1/switchover", id: "switchover", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/switchover", id: "switchover", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Make another node primary",
 			example: `{"to": 2}`, handler: accepts(s.switchover)},
 		{pattern: "GET /v1/pause", id: "rules", need: ScopeRead, local: anyUser, params: "stale",
 			summary: "The rules for failover", handler: shows(s.backend.Rules)},
-		{pattern: "POST /v1/pause", id: "pause", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/pause", id: "pause", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Pause failover, or put a node into maintenance", example: `{"reason": "a new switch"}`,
 			handler: accepts(s.pause)},
-		{pattern: "DELETE /v1/pause", id: "resume", need: ScopeAdmin, local: owners, params: "node",
+		{pattern: "DELETE /v1/pause", id: "resume", need: ScopeAdmin, local: owners, params: "node dry_run",
 			summary: "End the pause, or the maintenance of a node", handler: answers(s.resume)},
-		{pattern: "POST /v1/failover", id: "permitFailover", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/failover", id: "permitFailover", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Let a node take over, although writes may be lost",
 			example: `{"to": 2, "reason": "node 1 is lost"}`, handler: accepts(s.permit)},
 		{pattern: "GET /v1/timing", id: "timing", need: ScopeRead, local: anyUser,
 			summary: "The timeouts of the cluster",
 			handler: shows(s.backend.Timing)},
-		{pattern: "POST /v1/timing", id: "setTiming", need: ScopeAdmin, local: owners, summary: "Change the timeouts",
+		{pattern: "POST /v1/timing", id: "setTiming", need: ScopeAdmin, local: owners, params: "dry_run",
+			summary: "Change the timeouts",
 			example: `{"health_check_timeout_ms": 1000}`, handler: accepts(s.setTiming)},
-		{pattern: "POST /v1/timing/reset", id: "resetTiming", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/timing/reset", id: "resetTiming", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Change the timeouts without a quorum", example: `{"health_check_timeout_ms": 1000}`,
 			handler: accepts(s.resetTiming)},
-		{pattern: "POST /v1/timing/auto", id: "autoTiming", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/timing/auto", id: "autoTiming", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Let the cluster choose its timeouts", example: `{"reason": "a node has moved"}`,
 			handler: accepts(s.autoTiming)},
-		{pattern: "POST /v1/members", id: "addMember", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/members", id: "addMember", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Add a node to the cluster",
 			example: `{"address": "10.0.0.4:7600"}`, handler: accepts(s.memberAdd)},
-		{pattern: "POST /v1/members/remove", id: "removeMember", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/members/remove", id: "removeMember", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Remove a node for good", example: `{"node": 4}`, handler: accepts(s.memberRemove)},
-		{pattern: "POST /v1/move", id: "move", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/move", id: "move", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Move the cluster to some of its members", example: `{"to": [1, 2, 3]}`, handler: accepts(s.move)},
-		{pattern: "POST /v1/replace", id: "replaceMember", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/replace", id: "replaceMember", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Accept the new state directory of a node", example: `{"node": 2}`, handler: accepts(s.replace)},
-		{pattern: "POST /v1/discard", id: "discardData", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/discard", id: "discardData", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Order a node to give up data that is not the cluster's", example: `{"node": 2}`,
 			handler: accepts(s.discard)},
-		{pattern: "POST /v1/recover", id: "recover", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/recover", id: "recover", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Go on with the running nodes after the majority is lost; without confirm, only show what that loses",
 			example: `{"lost": [1, 2, 3], "confirm": true}`, handler: accepts(s.backend.Recover)},
 	}
@@ -89,7 +91,11 @@ func (s *service) operatorRoutes() []route {
 // switchover answers after the new primary has taken over.
 func (s *service) switchover(ctx context.Context, body api.Switchover) (api.Status, error) {
 	err := s.backend.Switchover(ctx, body.To)
-	return s.backend.Status(), err
+	status := s.backend.Status()
+	if outcome := dry.Of(ctx); outcome != nil {
+		status.Primary, status.PrimaryAddress = outcome.Primary, ""
+	}
+	return status, err
 }
 
 // rulesAfter returns the rules for failover after a change, with the error of that change.
@@ -118,7 +124,11 @@ func (s *service) permit(ctx context.Context, body api.PermitFailover) (api.Rule
 	if body.To == protocol.NoNode {
 		return api.Rules{}, badRequest(`want {"to": 2, "reason": "..."}: name the node that may take over`)
 	}
-	return s.rulesAfter(s.backend.PermitFailover(ctx, body.To, body.Reason))
+	rules, err := s.rulesAfter(s.backend.PermitFailover(ctx, body.To, body.Reason))
+	if outcome := dry.Of(ctx); outcome != nil {
+		rules.Permit = &api.Permit{NodeID: body.To, Position: outcome.Position}
+	}
+	return rules, err
 }
 
 func (s *service) setTiming(ctx context.Context, body api.SetTiming) (api.ClusterTiming, error) {

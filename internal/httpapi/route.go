@@ -39,6 +39,9 @@ func (s *service) routes() []route {
 		s.probeRoutes(), s.pageRoutes())
 }
 
+// paramDryRun is only for routes whose backend stops for package dry. All others reject it.
+const paramDryRun = "dry_run"
+
 // paramNames returns the names of the parameters with these keys.
 func paramNames(keys string) []string {
 	names := strings.Fields(keys)
@@ -51,6 +54,7 @@ func paramNames(keys string) []string {
 // parameters has the type and the meaning of each parameter. What follows a slash is not part of the name.
 var parameters = map[string][2]string{
 	"timeout":      {"string", "How long the node may take, such as 2s; 5s by default, at most 60s"},
+	paramDryRun:    {"boolean", "Check the request and answer as usual, but change nothing"},
 	"stale":        {"boolean", "Read this node's copy, which needs no quorum"},
 	"if_revision":  {"integer", "Write only if the key has this revision; 0: only if it does not exist"},
 	"prefix":       {"string", "Only names that begin with this"},

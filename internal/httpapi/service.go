@@ -9,11 +9,13 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"iter"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -25,6 +27,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -105,6 +108,7 @@ type service struct {
 	page      page
 	boot      string        // distinguishes the event numbers of this process from earlier ones
 	heartbeat time.Duration // see heartbeatInterval
+	postgres  func() bool   // whether that is the database
 	texts     eventTexts
 	streams   places
 	watching  places
@@ -155,6 +159,10 @@ func newService(b Backend, auth *Auth, logger hclog.Logger) *service {
 		watching:  newPlaces(MaxWatches),
 		inFlight:  newPlaces(MaxInFlight),
 	}
+	s.postgres = sync.OnceValue(func() bool {
+		status := b.Status()
+		return position.IsPostgres(cmp.Or(status.Database, status.Engine))
+	})
 	for _, row := range s.routes() {
 		s.mount(row)
 		if row.traits&byOptions != 0 {

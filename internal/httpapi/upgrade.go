@@ -21,9 +21,9 @@ func (s *service) upgradeRoutes() []route {
 	return []route{
 		{pattern: "GET /v1/upgrade", id: "upgrade", need: ScopeRead, local: owners,
 			summary: "The last upgrade of PostgreSQL", handler: shows(s.backend.Upgrade)},
-		{pattern: "POST /v1/upgrade", id: "beginUpgrade", need: ScopeAdmin, local: owners,
+		{pattern: "POST /v1/upgrade", id: "beginUpgrade", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Take PostgreSQL to a new major version", example: `{"version": 18}`, handler: accepts(s.beginUpgrade)},
-		{pattern: "DELETE /v1/upgrade", id: "cancelUpgrade", need: ScopeAdmin, local: owners,
+		{pattern: "DELETE /v1/upgrade", id: "cancelUpgrade", need: ScopeAdmin, local: owners, params: "dry_run",
 			summary: "Go back to the old version, before the point of no return",
 			handler: answers(func(ctx context.Context, _ *request) (api.Upgrade, error) {
 				return s.backend.CancelUpgrade(ctx)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -100,7 +101,8 @@ func (m Members) Next(c fsm.MemberChange, e Evidence) (MemberStep, error) {
 	case !answered:
 		return "", fmt.Errorf("the database of node %s does not answer", id)
 	case has.Compare(e.Position) < 0:
-		return "", fmt.Errorf("the database of node %s is at %v, but %v is needed", id, has, e.Position)
+		return "", fmt.Errorf("the database of node %s is at %v, but %v is needed", id, position.Text(has),
+			position.Text(e.Position))
 	}
 	return GiveVote, nil
 }

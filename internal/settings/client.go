@@ -30,6 +30,13 @@ func ClientEnviron(environ []string) ([]string, error) {
 	return slices.Concat(defaults, environ), nil
 }
 
+// DataDir returns the data directory that environ or its config file sets, "" if neither does.
+func DataDir(environ []string) string {
+	var s Settings
+	newLoader(&Flags{}, environ).fields(&s)
+	return s.Node.DataDir
+}
+
 // dialable returns the address at which this machine reaches a listener.
 func dialable(addr string) string {
 	if host, port, err := net.SplitHostPort(addr); err == nil && net.ParseIP(host).IsUnspecified() {

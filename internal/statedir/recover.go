@@ -130,22 +130,31 @@ func (s *Survivor) read(id protocol.NodeID, position func() (*protocol.Position,
 	return nil
 }
 
+// Check returns why Recover would refuse, or nil.
+func (s *Survivor) Check(lost []protocol.NodeID) error {
+	if err := s.Others.check(s.Voters, lost); err != nil {
+		return err
+	}
+	if s.Objection != "" {
+		return errors.New(s.Objection)
+	}
+	receipt := filepath.Join(s.Dir, receiptName)
+	if _, err := os.Stat(receipt); err == nil && len(s.Voters) == 1 {
+		return fmt.Errorf("node %s is a cluster of its own already: start it. What may be missing is in %s",
+			s.Node, receipt)
+	}
+	return nil
+}
+
 // Recover makes the directory a cluster of one node; see core.Remains.Recover. It first copies the
 // directory, and finally stores the receipt in it. It does nothing if a majority of the voters may run,
 // because those nodes would stop when they hear of the new cluster. lost are nodes that certainly do
 // not run any more.
 func (s *Survivor) Recover(reason string, lost []protocol.NodeID) (Receipt, error) {
-	if err := s.Others.check(s.Voters, lost); err != nil {
+	if err := s.Check(lost); err != nil {
 		return Receipt{}, err
 	}
-	if s.Objection != "" {
-		return Receipt{}, errors.New(s.Objection)
-	}
 	receipt := filepath.Join(s.Dir, receiptName)
-	if _, err := os.Stat(receipt); err == nil && len(s.Voters) == 1 {
-		return Receipt{}, fmt.Errorf("node %s is a cluster of its own already: start it. What may be missing is in %s",
-			s.Node, receipt)
-	}
 	now := time.Now().UTC()
 	r := Receipt{At: now, Node: s.Node, Backup: s.Dir + ".before-recovery-" + now.Format("20060102T150405Z"),
 		Raft: RaftPosition{s.LogTerm, s.Index}, Position: s.Position, Shards: s.Shards}

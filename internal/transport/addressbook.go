@@ -12,14 +12,16 @@ import (
 type AddressBook struct {
 	configured []string // by ID, from 1
 
-	mu     sync.Mutex
-	all    map[protocol.NodeID]string           // learned from other sources
-	gossip func(protocol.NodeID) (string, bool) // what gossip has heard; nil before it runs
+	mu       sync.Mutex
+	all      map[protocol.NodeID]string // learned from other sources
+	borrowed map[protocol.NodeID][]string
+	gossip   func(protocol.NodeID) (string, bool) // what gossip has heard; nil before it runs
 }
 
 // NewAddressBook returns a book that knows the addresses of the settings.
 func NewAddressBook(configured []string) *AddressBook {
-	return &AddressBook{configured: configured, all: map[protocol.NodeID]string{}}
+	return &AddressBook{configured: configured, all: map[protocol.NodeID]string{},
+		borrowed: map[protocol.NodeID][]string{}}
 }
 
 // Learn adds addresses, and replaces those that were learned for the same nodes.
@@ -27,6 +29,19 @@ func (b *AddressBook) Learn(more map[protocol.NodeID]string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	maps.Copy(b.all, more)
+}
+
+// Borrow lets Lookup find an address until forget is called. Learned does not list its node.
+func (b *AddressBook) Borrow(id protocol.NodeID, address string) (forget func()) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.borrowed[id] = append(b.borrowed[id], address)
+	return func() {
+		b.mu.Lock()
+		defer b.mu.Unlock()
+		i := slices.Index(b.borrowed[id], address)
+		b.borrowed[id] = slices.Delete(b.borrowed[id], i, i+1)
+	}
 }
 
 // Ask makes Lookup prefer what gossip has heard.
@@ -40,7 +55,7 @@ func (b *AddressBook) Ask(gossip func(protocol.NodeID) (string, bool)) {
 // node has moved, the configured one, and the last one that was learned otherwise.
 func (b *AddressBook) Lookup(id protocol.NodeID) (addrs []string) {
 	b.mu.Lock()
-	learned, gossip := b.all[id], b.gossip
+	learned, borrowed, gossip := b.all[id], slices.Clone(b.borrowed[id]), b.gossip
 	b.mu.Unlock()
 	if gossip != nil {
 		if addr, ok := gossip(id); ok {
@@ -53,7 +68,7 @@ func (b *AddressBook) Lookup(id protocol.NodeID) (addrs []string) {
 	if learned != "" && !slices.Contains(addrs, learned) {
 		addrs = append(addrs, learned)
 	}
-	return addrs
+	return append(addrs, borrowed...)
 }
 
 // Learned returns the nodes that Learn has got.

@@ -8,6 +8,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -59,6 +60,10 @@ type Readiness struct {
 	Detour string `json:"detour,omitempty"`
 	// Postponed is the handover of this primary that waits for a quiet moment.
 	Postponed string `json:"postponed,omitempty"`
+	// Handover is the reason and the step of the handover that this primary carries out.
+	Handover string `json:"handover,omitempty"`
+	// Progress has what only this node knows about other operations.
+	Progress []ops.Progress `json:"progress,omitempty"`
 	// Ordered is the last switchover that an operator has asked of it as primary.
 	Ordered Switchover `json:"ordered,omitzero"`
 	// Restarting means that it restarts its database on an operator's order.

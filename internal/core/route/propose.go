@@ -14,6 +14,7 @@ import (
 	"github.com/aiondb/aiondb-ha/fsm/command"
 	"github.com/aiondb/aiondb-ha/internal/core/metadata"
 	"github.com/aiondb/aiondb-ha/internal/core/peers"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/dry"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -75,6 +76,10 @@ func (p *Proposer) Submit(ctx context.Context, c command.Command, revision *uint
 	write, _ := c.(command.KvWrite)
 	e, limit := Entry{data: data}, p.leader.newBudget(ctx)
 	forward := protocol.ForwardRequest{Kind: protocol.ForwardPropose, Payload: data}
+	if dry.Run(ctx) {
+		defer limit.cancel()
+		return Settled(p.rehearse(limit.all, c, data, revision)), true
+	}
 	var first Outcome
 	if revision != nil {
 		e.Holds, forward.Kind = HasRevision(write.Key, *revision), protocol.ForwardProposeIf
@@ -106,6 +111,26 @@ func (p *Proposer) Submit(ctx context.Context, c command.Command, revision *uint
 	}, first != nil
 }
 
+// rehearse applies a command to a copy of the latest state. The result has no index, because there is no entry.
+func (p *Proposer) rehearse(ctx context.Context, c command.Command, data []byte, revision *uint64) (fsm.Result, error) {
+	s, err := p.leader.Latest(ctx)
+	if err != nil {
+		return fsm.Result{}, err
+	}
+	if result, err := p.admit(data); err != nil || result.Refused != "" {
+		return result, cmp.Or(err, result.Err())
+	}
+	if write, _ := c.(command.KvWrite); revision != nil {
+		if err := HasRevision(write.Key, *revision)(s); err != nil {
+			return fsm.Result{}, err
+		}
+	}
+	index, term := s.Applied()
+	result := s.Clone().Apply(index+1, term, c)
+	result.Index = 0
+	return result, result.Err()
+}
+
 // Entry is a canonical command on its way into Raft's log.
 type Entry struct {
 	data  []byte
@@ -133,16 +158,24 @@ func (p *Proposer) CommitHere(ctx context.Context, write command.KvWrite, e Entr
 	return cmp.Or(err, result.Err())
 }
 
+// admit returns an error or a refusal if a command must not enter the log now.
+func (p *Proposer) admit(data []byte) (fsm.Result, error) {
+	if p.cluster.Pledged() { // a single voter still leads
+		return fsm.Result{}, ErrPledged
+	}
+	if name := command.Needs(data); name != "" {
+		if id := p.peers.Snapshot().Lacks(name, p.cluster.Listed()); id != protocol.NoNode {
+			return fsm.Result{Refused: fmt.Sprintf(
+				"node %s may not know the command: start it, and upgrade it if its version is older", id)}, nil
+		}
+	}
+	return fsm.Result{}, nil
+}
+
 // appendHere passes an entry to Raft, if this node leads. Every proposal of a node ends here.
 func (p *Proposer) appendHere(ctx context.Context, e Entry) Outcome {
-	if p.cluster.Pledged() { // a single voter still leads
-		return Settled(fsm.Result{}, ErrPledged)
-	}
-	if name := command.Needs(e.data); name != "" {
-		if id := p.peers.Snapshot().Lacks(name, p.cluster.Listed()); id != protocol.NoNode {
-			return Settled(fsm.Result{Refused: fmt.Sprintf(
-				"node %s may not know the command: start it, and upgrade it if its version is older", id)}, nil)
-		}
+	if result, err := p.admit(e.data); err != nil || result.Refused != "" {
+		return Settled(result, err)
 	}
 	if e.Holds == nil {
 		wait := p.raft.Submit(ctx, e.data)

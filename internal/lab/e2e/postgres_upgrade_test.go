@@ -126,6 +126,7 @@ func upgradePostgres(t *testing.T, old string, ssl bool) {
 	stop(second)
 	start(second, binary)
 	streams(second, withOldPrimary)
+	checkDryOrders(n, n.Node(second), n.Node(third))
 	stop(third)                                                                  // an old primary, a new replica
 	check(errors.Join(n.Switchover(ctx, first, second), load.WaitAcks(ctx, 50))) // and the other way round
 	start(third, binary)

@@ -197,7 +197,7 @@ func (s *site) updatePostgres(l *load, nodes []int) {
 	s.run(1, "sudo aiondb-ha switchover")
 	s.settle(nodes...)
 	l.check("a switchover after the update", true)
-	s.run(1, "sudo aiondb-ha postgres restart /var/lib/aiondb-ha")
+	s.run(1, "sudo aiondb-ha postgres restart")
 	s.settle(nodes...)
 	l.check("the restart of the servers", true)
 	s.wantGuard(nodes...)

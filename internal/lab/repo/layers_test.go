@@ -51,6 +51,7 @@ var layers = map[string][]string{
 		"postgres/internal/decide", "golang.org/x/sys/unix"},
 	"internal/failstop": {"logstore", "internal/durable", "github.com/hashicorp/raft"},
 	"internal/leader":   {"protocol", "failover", "fencing", "internal/plan/ops"},
+	"internal/position": {"protocol"},
 	"internal/pace":     {"protocol"},
 	"internal/pgwire":   {"internal/rawio"},
 	"internal/rawio":    {"golang.org/x/sys/unix"},
@@ -64,6 +65,8 @@ var layers = map[string][]string{
 	"internal/plan/archiving":  {"protocol"},
 	"internal/plan/ops":        {"protocol"},
 	"internal/plan/ops/engine": {"protocol", "internal/plan/ops"},
+	"internal/plan/ops/dry":    {"protocol"},
+	"internal/plan/progress":   {"protocol", "fsm", "internal/plan/ops", "internal/plan/upgrade"},
 	"internal/plan/upgrade":    {"protocol"},
 	"internal/plan":            {"protocol", "fsm", "failover/machine", "internal/plan/ops"},
 	"internal/findings":        {"protocol", "api", "fsm", "internal/plan/...", "internal/findings/codes"},
@@ -71,7 +74,7 @@ var layers = map[string][]string{
 	"internal/core": {"internal/core/...",
 		"internal/custody", "internal/durable", "internal/failstop", "internal/pace", "internal/plan",
 		"internal/plan/succession", "internal/plan/upgrade", "internal/plan/ops/...", "internal/plan/archiving",
-		"internal/findings",
+		"internal/findings", "internal/plan/progress",
 		"protocol", "health", "fencing", "failover", "failover/machine", "failover/consensus", "fsm",
 		"fsm/command", "logstore", "github.com/hashicorp/raft", "github.com/hashicorp/go-hclog"},
 	"logstore":           {"github.com/hashicorp/raft"},
@@ -91,7 +94,8 @@ var layers = map[string][]string{
 	"jsonlstore/logview": {"github.com/hashicorp/raft"},
 }
 
-// unpaced lists the packages that keep their own durations. All others may import internal/pace.
+// unpaced lists the packages that keep their own durations. All others may import internal/pace and
+// internal/position.
 var unpaced = []string{"api", "fencing/...", "jsonlstore/...", "logstore/..."}
 
 // belowRoot lists the internal packages that the root package may use, and that
@@ -148,7 +152,8 @@ func TestImportsPointDown(t *testing.T) {
 			case strings.HasPrefix(ours, "internal/core/") && !matches("internal/core/...", pkg):
 				t.Errorf("%s imports %s: only internal/core may use its rooms", pkg, imp)
 			case !strict || !strings.Contains(imp, "."):
-			case ours == "internal/pace" && !slices.ContainsFunc(unpaced, func(u string) bool { return matches(u, pkg) }):
+			case (ours == "internal/pace" || ours == "internal/position") &&
+				!slices.ContainsFunc(unpaced, func(u string) bool { return matches(u, pkg) }):
 			case !slices.ContainsFunc(allowed,
 				func(a string) bool { return matches(a, ours) || strings.HasPrefix(imp, a+"/") }):
 				t.Errorf("%s imports %s: docs/design/adr/0001-layout.md does not allow it", pkg, imp)

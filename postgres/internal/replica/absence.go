@@ -71,19 +71,32 @@ func (f *Follower) Restart(ctx context.Context) error {
 	return nil
 }
 
-// prepareRestart returns nil if the server may restart now. A replica with a stream that works needs the turn for that.
-func (f *Follower) prepareRestart(ctx context.Context) error {
+// CheckRestart returns an error if no wait would let this replica restart.
+func (f *Follower) CheckRestart() error {
 	if q := f.Role.Look().Quorum; f.Delayed.Load() && f.Relay.Progress().Working &&
 		slices.Contains(q.Nodes, f.Server.Node) && decide.ToLeave(q) == decide.Insist {
 		return errors.New("PostgreSQL was not restarted: each commit needs this replica, and it would confirm none until " +
 			"its delay is over. Unset recovery_min_apply_delay on it for the restart")
 	}
+	return nil
+}
+
+// prepareRestart returns nil if the server may restart now. A replica with a stream that works needs the turn for that.
+func (f *Follower) prepareRestart(ctx context.Context) error {
+	if err := f.CheckRestart(); err != nil {
+		return err
+	}
+	f.NoteRestart("writing a checkpoint", "")
+	defer f.NoteRestart("stopping", "")
 	defer time.AfterFunc(pace.Patience, f.Server.Continue).Stop()
 	_, _ = f.Chores.Query(ctx, session.Forever, "CHECKPOINT") // so that the one of the shutdown is short
 	for began, now := time.Now(), f.Role.Look(); now.Target.Named() && f.Relay.Progress().Working; now = f.Role.Look() {
-		if refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true); refusal == nil {
+		refusal := AskTurn(f.Peers, now.Target, decide.ToLeave(now.Quorum), true)
+		if refusal == nil {
 			break
-		} else if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*f.Server.Distances.To().Work() {
+		}
+		f.NoteRestart(ops.Queued, refusal.Error())
+		if role.Sleep(ctx, pace.Poll) != nil || time.Since(began) > 2*f.Server.Distances.To().Work() {
 			return fmt.Errorf("PostgreSQL was not restarted: %w. See aiondb-ha status, and try again", refusal)
 		}
 	}
@@ -105,7 +118,12 @@ func (f *Follower) vacate(ctx context.Context, prepare func() error) (reopen fun
 }
 
 // OrderCopy notes that an operator wants a new copy of the primary's data, unless that is refused.
-func (f *Follower) OrderCopy() (err error) {
+func (f *Follower) OrderCopy() error { return f.orderCopy(false) }
+
+// CheckCopy returns why OrderCopy would refuse, or nil.
+func (f *Follower) CheckCopy() error { return f.orderCopy(true) }
+
+func (f *Follower) orderCopy(dryRun bool) (err error) {
 	if reason := cmp.Or(f.Store.Look().Origin.Foreign, f.Role.Look().Foreign); reason != "" {
 		return errors.New(f.Server.Keeps(reason, f.Role.Look().Target.Named()))
 	}
@@ -118,7 +136,7 @@ func (f *Follower) OrderCopy() (err error) {
 			err = errors.New("this node is primary: run aiondb-ha switchover first")
 		} else if !cur.Target.Named() {
 			err = errors.New("this node has no primary to copy from: see aiondb-ha status")
-		} else {
+		} else if !dryRun {
 			cur.Recopy = cur.Target.Epoch()
 		}
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/postgres/internal/archive"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
@@ -49,6 +50,10 @@ type Follower struct {
 	Vitals        *role.Shared[health.Vitals]
 	Delayed       *atomic.Bool // recovery_min_apply_delay is set
 	Readers       role.Shared[failover.Vacate]
+
+	// For Progress:
+	restart   role.Shared[ops.Progress]
+	copyWaits role.Shared[error]
 
 	// Guarded by the lock of Role:
 	about        context.Context // of the target that the rest is about
@@ -147,6 +152,7 @@ func (f *Follower) TakeStep() (decide.Step, error) {
 		return decide.Await, err
 	}
 	waits := f.admitCopy(r)
+	f.copyWaits.Set(waits)
 	if waits != nil && r.Unreadable {
 		return decide.CopyAgain, waits
 	}

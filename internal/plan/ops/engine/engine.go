@@ -40,6 +40,12 @@ type Consumed interface {
 	UseForcedAfter(epoch func() protocol.Epoch)
 }
 
+// Progressing is a database that tells how far it has got with its orders.
+type Progressing interface {
+	// Progress describes those that run or wait. It does not block.
+	Progress() []ops.Progress
+}
+
 // Delegating is a database in which one part answers these questions, and implements ops.Engine.
 type Delegating interface{ Operations() ops.Engine }
 
