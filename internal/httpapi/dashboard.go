@@ -38,7 +38,8 @@ type page struct {
 // on the page contain.
 func newPage() page {
 	pageHTML, pageCSS := joined("page.html"), joined("style.css", "history.css")
-	pageJS := joined("dom.js", "links.js", "timeline.js", "failovers.js", "demo.js", "script.js")
+	pageJS := joined("dom.js", "links.js", "timeline.js", "failovers.js", "operations.js", "database.js", "demo.js",
+		"script.js")
 	html := strings.NewReplacer("/*STYLE*/", pageCSS, "/*SCRIPT*/", pageJS).Replace(pageHTML)
 	return page{
 		html: html,

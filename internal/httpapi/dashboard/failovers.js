@@ -1,4 +1,4 @@
-// The failovers: one line each, which opens into its steps.
+// The changes of the primary: one line each, which opens into its steps.
 
 /** @param {Failover[]} all oldest first */
 function renderFailovers(all) {
@@ -30,7 +30,7 @@ function renderFailovers(all) {
 function whyOf(f, before) {
   if (f.first) return "at the first start";
   const silent = f.steps?.find((step) => step.event === "LeaderSilent")?.node;
-  if (silent && silent !== f.node) return `after node ${silent} fell silent`;
+  if (silent && silent !== f.node) return `by a failover, after node ${silent} fell silent`;
   if (before?.node === f.node) return "again";
   if (before && f.cause === "handover") return `by a handover, after node ${before.node}`;
   return before ? `after node ${before.node}` : "by an election";

@@ -2,11 +2,32 @@
 
 interface Overview {
   now_ms: number;
-  status: { primary: number };
+  status: Status;
+  nodes: { primary: boolean; condition?: { version?: string } }[];
   lanes: Record<string, Mark[]>;
   progress: Record<string, number>;
   failovers: Failover[];
   demo?: Demo;
+}
+
+interface Status {
+  primary: number;
+  database: string;
+  engine?: string;
+  replicas?: Replica[];
+  archive?: { lag_bytes: number; lag_seconds: number; last_backup?: string; needs_backup?: boolean };
+}
+
+interface Replica {
+  node_id: number;
+  connected: boolean;
+  loss_ms: number | null;
+}
+
+interface Operation {
+  text: string;
+  step: string;
+  waiting?: string;
 }
 
 interface NodeAddresses {

@@ -135,6 +135,8 @@
       view.nodes = overview.nodes;
       view.lastAnswer = Date.now();
       renderStatus(overview.verdict);
+      renderOperations(overview.status.operations ?? []);
+      renderDatabase(overview);
       renderTimeline(overview);
       renderFailovers(overview.failovers);
       if (overview.demo) renderDemo(overview.demo, actInDemo);
@@ -203,6 +205,7 @@
     const card = {
       role: el("span", { class: "badge" }),
       leader: el("span", { class: "badge", "data-role": "leader", title: "Raft leader" }, "leader"),
+      voteless: el("span", { class: "badge", "data-role": "voteless" }, "no vote"),
       self: el("span", { class: "self" }, "this node"),
       lsn: el("b"),
       lag: el("span"),
@@ -219,7 +222,7 @@
     card.box = el(
       "article",
       { class: "card" },
-      el("header", {}, el("h3", {}, `Node ${id}`), card.role, card.leader, card.self),
+      el("header", {}, el("h3", {}, `Node ${id}`), card.role, card.leader, card.voteless, card.self),
       el("div", { class: "lsn" }, el("div", {}, card.lsn, card.lag), el("div", { class: "track" }, bar)),
       el("dl", {}, fact("epoch", card.epoch), fact("round trip", card.rtt), fact("last seen", card.seen)),
       el("footer", {}, card.address, card.button),
@@ -227,7 +230,7 @@
     return card;
   }
 
-  const hasPostgres = () => (view.status.database || "").startsWith("PostgreSQL");
+  const hasPostgres = () => isPostgres(view.status);
 
   function lsnText(lsn) {
     if (!hasPostgres()) return number(lsn);
@@ -270,6 +273,7 @@
       setAttr(card.role, "data-role", role);
       setText(card.role, role);
       card.leader.hidden = !n.leader || !n.alive;
+      card.voteless.hidden = n.voter;
       card.self.hidden = !self;
       setText(card.lsn, `LSN ${lsnText(n.lsn)}`);
       setText(card.lag, lagText(n));
@@ -378,7 +382,7 @@
     if (event.step_ms > 0) {
       const width = Math.min(1, Math.log10(1 + event.step_ms) / 4);
       const bar = el("rect", { height: "1", width: String(width) });
-      step.title = `${duration(event.since_ms)} since the failover began`;
+      step.title = `${duration(event.since_ms)} since the change of the primary began`;
       step.append(duration(event.step_ms), el("svg", { viewBox: "0 0 1 1", preserveAspectRatio: "none" }, bar));
     }
     const list = $("events");

@@ -148,6 +148,62 @@ async function checkRestricted(page, node, secret) {
   await page.close();
 }
 
+/**
+ * checkOperations drains the primary while no other node may take over, and then lets one.
+ * @type {(page: Page, secret: string) => Promise<void>}
+ */
+async function checkOperations(page, secret) {
+  const env = { AIONDB_HA_AUTH_TOKEN_FILE: secret };
+  const command = (/** @type {string} */ line) =>
+    execFileSync(PROGRAM, [...line.split(" "), "--api", page.url()], { encoding: "utf8", env });
+  assert.match(await page.innerText("#database"), /key-value store/);
+  const { primary } = JSON.parse(command("status --json"));
+  const nodes = [(primary % 3) + 1, ((primary + 1) % 3) + 1, primary];
+  for (const id of nodes) command(`pause --node ${id}`);
+  await page.locator("#operations li", { hasText: /drain of node.*queued.*Waiting: no node to hand over/ }).waitFor();
+  for (const id of nodes.slice(0, 2)) command(`resume --node ${id}`);
+  const planned = page.locator("#failovers summary", { hasText: `by a handover, after node ${primary}` }).first();
+  await page.locator("#running").waitFor({ state: "hidden" });
+  assert.doesNotMatch((await planned.innerText()) + (await page.locator("h2").allInnerTexts()), /failover/i);
+  command(`resume --node ${primary}`);
+}
+
+/**
+ * checkDatabase gives the page what the demo lacks: PostgreSQL, backups and a second site.
+ * @param {Page} page
+ */
+async function checkDatabase(page) {
+  const overview = await (await fetch(`${page.url()}v1/overview`)).json();
+  const replica = overview.nodes.find((/** @type {{ primary: boolean }} */ n) => !n.primary);
+  overview.nodes.push(...[4, 5].map((node_id) => ({ ...replica, node_id, voter: false, alive: node_id === 4 })));
+  Object.assign(overview.status, {
+    database: "PostgreSQL 18.1 with aiondb_guard",
+    archive: { lag_bytes: 1 << 24, lag_seconds: 12, last_backup: new Date(overview.now_ms - 3 * 3600e3) },
+    replicas: [
+      { node_id: 4, connected: true, loss_ms: 340 },
+      { node_id: 5, connected: false, loss_ms: null },
+    ],
+    operations: [
+      { text: "node 4 copies the database", step: "copying, 310 of 900 MB" },
+      { text: "a handover for the priority of node 2", step: "queued", waiting: "node 4 copies <b>the database</b>" },
+    ],
+  });
+  await page.route("**/v1/overview", (route) => route.fulfill({ json: overview }));
+  const shows = (/** @type {RegExp} */ hasText) => page.locator("#database div", { hasText }).waitFor();
+  await shows(/EnginePostgreSQL 18.1/);
+  await shows(/Last backup3 h 0 min ago$/);
+  await shows(/archive12 s behind/);
+  await shows(/Node 4, no votea disaster would lose at most 0.4 s/);
+  await shows(/Node 5, no votecut off; it is not known/);
+  assert.equal(await page.locator('.badge[data-role="voteless"]:visible').count(), 2);
+  assert.match(await page.innerText("#operations"), /Waiting: node 4 copies <b>the/);
+  await inspect(page, "operations");
+  overview.status.archive = { lag_bytes: 0, lag_seconds: 0, needs_backup: true };
+  await shows(/Last backupnone known; take a new one/);
+  await page.unroute("**/v1/overview");
+  await shows(/key-value store/);
+}
+
 test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   const executablePath = process.env.CHROMIUM ?? execFileSync("which", ["chromium"], { encoding: "utf8" }).trim();
   const browser = await chromium.launch({ executablePath, args: ["--disable-gpu", "--disable-quic"] });
@@ -206,9 +262,11 @@ test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   await inspect(page, "node");
   assert.ok(await page.isHidden("#demo"));
   assert.equal((await fetch(`${node}demo/kill/1`, { method: "POST" })).status, 404);
+  const dir = /data and logs in\s+(\S+)/.exec(demo.output)?.[1] ?? "";
+  await checkOperations(page, path.join(dir, "secret"));
+  await checkDatabase(page);
   assert.deepEqual(errors, []);
   await checkLinks(page);
-  const dir = /data and logs in\s+(\S+)/.exec(demo.output)?.[1] ?? "";
   await checkRestricted(await context.newPage(), node, path.join(dir, "secret"));
 
   const relayed = await fetch(`${demo.url}demo/kill/1`, { method: "POST", headers: { Via: "1.1 proxy" } });
