@@ -116,6 +116,12 @@ func (l *living) restore(b life.Backup, target time.Duration, dir string) (life.
 	return parseRows(server.ask(lifeRows))
 }
 
+// unlessAbsentHistory begins a restore_command. It starts no program for a history file that none of some directories
+// has, because PostgreSQL asks for each of the thousand epochs that a recovery skips.
+func unlessAbsentHistory(pattern string) string {
+	return "case %f in *.history) set -- " + pattern + "/%f; test -e $1 || exit 1 ;; esac; exec "
+}
+
 // plainCopies is pg_basebackup, with cp as the archive_command.
 type plainCopies struct {
 	l                *living
@@ -178,7 +184,8 @@ func (p *plainCopies) restore(b life.Backup, target, dir string) (*loneServer, e
 	if err = errors.Join(err, os.WriteFile(dir+"/recovery.signal", nil, 0o644)); err != nil {
 		return nil, err
 	}
-	return p.l.startLone(b.Major, dir, "restore_command=cp "+p.archive+"/%f %p", "recovery_target_time="+target,
+	fetch := unlessAbsentHistory(p.archive) + "cp " + p.archive + "/%f %p"
+	return p.l.startLone(b.Major, dir, "restore_command="+fetch, "recovery_target_time="+target,
 		"recovery_target_action=promote", "recovery_target_timeline="+p.l.timeline(b))
 }
 

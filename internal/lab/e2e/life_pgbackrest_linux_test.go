@@ -103,5 +103,6 @@ func (b *backRest) restore(backup life.Backup, target, dir string) (*loneServer,
 	if _, err := b.run(args...); err != nil {
 		return nil, err
 	}
-	return b.l.startLone(backup.Major, dir)
+	return b.l.startLone(backup.Major, dir,
+		"restore_command="+unlessAbsentHistory(b.archiveDir()+"/life/*")+b.program+" --pg1-path="+dir+" archive-get %f %p")
 }
