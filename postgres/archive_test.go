@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/plan/archiving"
@@ -69,6 +70,13 @@ func (c *cluster) untilArchived(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
 		c.until("the archive", func() error { _, err := os.Stat(c.archived(name)); return err })
+	}
+}
+
+func (c *cluster) untilSpooled(name string, ids ...protocol.NodeID) {
+	c.t.Helper()
+	for _, id := range ids {
+		c.until("the spool", func() error { _, err := os.Stat(c.nodes[id-1].server.Path("unarchived/" + name)); return err })
 	}
 }
 
@@ -160,6 +168,7 @@ func TestArchiveRefusesFiles(t *testing.T) {
 	c.untilWarning(1, "refuses the WAL file "+torn)
 	c.must(1, baseBackup)
 	c.untilAboutArchive(1)
+	c.untilSpooled(torn, 1, 2, 3)
 
 	partial := c.must(1, "INSERT INTO t VALUES (2); SELECT pg_walfile_name(pg_current_wal_insert_lsn())")[0][0]
 	check(t, s.Account().WriteFile(c.archived(partial+wal.PartialSuffix), nil))
@@ -172,6 +181,9 @@ func TestArchiveRefusesFiles(t *testing.T) {
 	if histories, _ := files.List(c.archived(""), "", ".history"); len(histories) != 2 {
 		t.Errorf("the archive has the histories %q", histories)
 	}
+	check(t, os.Remove(c.archived(torn))) // older backups still get their file
+	c.untilRecorded(next)
+	c.untilArchived(torn)
 }
 
 // The replicas learn what a primary without a record has archived. Its spool is sent after its upgrade, without the
@@ -218,5 +230,40 @@ func TestArchiveLibraryGetsInheritedFiles(t *testing.T) {
 	c.untilArchived(name, "00000003.history")
 	if c.untilRecorded(next); wal.IsUnused(c.archived("00000003.history")) {
 		t.Error("the archive has a placeholder")
+	}
+
+	refused := c.must(next, "INSERT INTO t VALUES (3); SELECT pg_walfile_name(pg_current_wal_insert_lsn())")[0][0]
+	check(t, c.nodes[next-1].server.Account().WriteFile(c.archived(refused), nil))
+	c.switchWAL(next)
+	c.untilArchived(c.switchWAL(next))
+	c.untilSpooled(refused, next)
+}
+
+// Only the primary has lost its access to the archive.
+func TestArchiveThroughAReplica(t *testing.T) {
+	c := archivingCluster(t, strings.Replace(strictArchive, "../../down", "../down", 1))
+	check(t, os.Mkdir(c.nodes[0].server.Path("down"), 0o700))
+	first, second := c.switchWAL(1), c.switchWAL(1)
+	c.untilAboutArchive(1, codes.PostgresArchiveFailing)
+	c.untilArchived(first, second)
+	c.untilAnswer(1, "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", "0")
+}
+
+// The command hangs without a failure. The wait of a file counts, and not the age of the epoch.
+func TestArchiveThatLagsIsAFinding(t *testing.T) {
+	c := archivingCluster(t, "archive_command = 'while test -e ../../slow; do sleep 0.2; done'")
+	defer os.Remove(c.makeDir("slow"))
+	name, past := c.switchWAL(1), time.Now().Add(-time.Hour)
+	c.must(1, "INSERT INTO t VALUES (2)")
+	for i, db := range c.nodes {
+		c.untilRows(protocol.NodeID(i+1), "2")
+		check(t, os.Chtimes(db.server.DataPath("pg_wal/"+name), past, past))
+	}
+	c.untilWarning(1, "over a minute behind")
+	c.kill(1)
+	next := c.elect(3, 2, 3)
+	c.untilWarning(next, "since the primary changed")
+	if s := c.nodes[next-1].archive.State(); s.LagSeconds < time.Hour.Seconds() {
+		t.Errorf("the state is %+v", s)
 	}
 }

@@ -14,8 +14,11 @@ const (
 	worksFor = 5 * time.Second
 	// failingFor is how long a replica leaves its files to others after a failure.
 	failingFor = 10 * time.Second
-	// maxRefusals is after how many refusals a dispensable file is given up. An archive that fails at random causes a few.
-	maxRefusals = 12
+	// maxRefusals is after how many refusals a file gets only one attempt in each hopelessRetry. An archive that fails at
+	// random causes a few.
+	maxRefusals, hopelessRetry = 12, 10 * time.Minute
+	// overdueAfter is how long the primary fails alone. Most outages are shorter, and two senders cause second copies.
+	overdueAfter = 20 * time.Second
 )
 
 // Attempts schedules the files that a node sends, by their names. An archive_command does not say why it fails. So a
@@ -23,30 +26,27 @@ const (
 type Attempts struct {
 	files            map[string]attempt
 	accepted, failed time.Time // the last of any file
-	streak           int       // the failures since accepted
+	hurried          time.Time
+	streak           int // the failures since accepted
 }
 
 type attempt struct {
-	failed             time.Time
+	first, failed      time.Time // its first and its last failure
 	failures, refusals int
 }
 
-// Accepted notes that the archive has accepted a file from any node.
+// Accepted notes that the archive has accepted a file.
 func (a *Attempts) Accepted(now time.Time) { a.accepted, a.streak = now, 0 }
 
-// Refusal says from which failure on a file can count as refused.
-type Refusal int
-
-const (
-	Never Refusal = iota // the archive was not asked
-	First                // for a history file, because an idle cluster archives nothing after those
-	Second
-)
+// Hurry ends the wait of each file that has failed so far.
+func (a *Attempts) Hurry(now time.Time) { a.hurried = now }
 
 // Failed notes the end of an attempt.
-func (a *Attempts) Failed(name string, from Refusal, began, now time.Time) {
+func (a *Attempts) Failed(name string, began, now time.Time) {
 	f := a.files[name]
-	if (from == First || from == Second && f.failures > 0) && a.worked(f, began) {
+	if f.failures == 0 {
+		f.first = now
+	} else if a.worked(f, began) {
 		f.refusals++
 	}
 	f.failed, f.failures = now, f.failures+1
@@ -78,12 +78,14 @@ func (a *Attempts) Next(names []string, now time.Time) (next string) {
 
 func (a *Attempts) due(f attempt, now time.Time) bool {
 	wait := min(firstRetry<<min(f.failures, maxRefusals)/2, lastRetry)
-	if a.worked(f, now) {
-		wait = min(firstRetry<<min(f.refusals, maxRefusals)-firstRetry, refusedRetry)
+	if f.refusals >= maxRefusals {
+		wait = hopelessRetry
+	} else if a.worked(f, now) {
+		wait = min(firstRetry<<f.refusals-firstRetry, refusedRetry)
 	} else if f.refusals > 1 || f.failures > maxRefusals {
 		wait = refusedRetry
 	}
-	return now.Sub(f.failed) >= wait
+	return now.Sub(f.failed) >= wait || f.failed.Before(a.hurried)
 }
 
 // Tried reports whether a file has failed.
@@ -93,6 +95,16 @@ func (a *Attempts) Tried(name string) bool { return a.files[name].failures > 0 }
 func (a *Attempts) Refused() (names []string) {
 	for name, f := range a.files {
 		if f.refusals > 0 {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// Overdue returns the files that have failed for long, unless the last attempt of any file has succeeded.
+func (a *Attempts) Overdue(now time.Time) (names []string) {
+	for name, f := range a.files {
+		if a.streak > 0 && now.Sub(f.first) > overdueAfter {
 			names = append(names, name)
 		}
 	}

@@ -56,6 +56,9 @@ func (l Log) Start(s Set) protocol.LSN {
 	return protocol.LSN(l.number(l.End) * l.SegmentSize)
 }
 
+// Grew reports whether a record has got a file of this log. Each new timeline also adds the names before its fork.
+func (l Log) Grew(before, after Set) bool { return len(after.Without(before).Within(l.Files(0))) > 0 }
+
 // Skips reports whether an epoch has no records in this log.
 func (l Log) Skips(epoch protocol.Epoch) bool {
 	return !slices.ContainsFunc(l.Lineage, func(s protocol.Segment) bool { return s.Epoch == epoch })

@@ -27,6 +27,7 @@ type View struct {
 	// Blocked means that this server fails to archive its next file, or has stopped.
 	Blocked bool
 	Refused Set  // the files that the archive refuses from this node, although it accepts others
+	Overdue Set  // see Attempts.Overdue
 	Failing bool // see Attempts.Failing
 }
 
@@ -34,52 +35,69 @@ type View struct {
 type Plan struct {
 	// Owed has the files that the archive lacks, apart from those that are beyond help and that a backup supersedes.
 	Owed Set
-	// Offers has the files of earlier timelines that the archive lacks, and that this node has.
+	// Offers has the files on this node that the archive lacks, and that are delegated or of earlier timelines.
 	Offers Set
+	// Delegated has the segments that the primary has failed to send for long. A replica may have better access.
+	Delegated Set
 	// Send has the files for this node to send, the most urgent first.
 	Send []File
 	// Keep has the segments that must stay in pg_wal.
 	Keep Set
-	// Dispensable has the files that this node may give up if the archive goes on refusing them.
-	Dispensable Set
-	// Lost and Rejected are the holes after the last backup: the segments that no answering node has, and those that the
-	// archive refuses. It may have a whole copy of the latter, or the part that a dying primary has written.
+	// Spool has the refused segments to copy from there. They may wait for ever, and a slot would keep all later WAL.
+	Spool Set
+	// Lost and Rejected are the holes after the last backup: the segments that no answering node has, and the files that
+	// the archive refuses. It may have a whole copy of the latter, or the part that a dying primary has written.
 	Lost, Rejected Set
 	// Backup is the last backup, if it leads to the primary's timeline.
 	Backup Backup
 	// Unreachable means that a recovery or a major upgrade lies between all backups and the primary's timeline.
 	Unreachable bool
 	Horizon     protocol.Epoch // for the Record
+	Waived      Set            // likewise
 }
 
 // Decide returns the plan of a node.
 func Decide(v View) (p Plan) {
 	r, all := v.Record, v.Log.Files(0)
-	has, refused, offered := v.Held.With(v.Spooled...), v.Refused, Set{}
+	// The record cannot note a segment before its horizon, so only a removal from the spool ends the sending of one.
+	v.Held = v.Held.Without(all.Without(v.Log.Files(r.Horizon)).Segments())
+	has, primary := v.Held.With(v.Spooled...), v.Others[v.Primary]
+	if v.Local == v.Primary {
+		primary = Note{Offers: has, Refused: v.Refused}
+	} else if !v.current(primary) {
+		primary = Note{}
+	}
+	refused, offered := v.Refused, Set{}
 	for _, n := range v.Others {
 		if v.current(n) {
 			refused, offered = refused.With(n.Refused...), offered.With(n.Offers...)
 		}
 	}
+	// A replica cannot tell a refusal from its own lack of access, so the primary judges the files that it has.
+	refused = refused.Without(primary.Offers).Without(v.Log.Of(v.Log.Epoch())).With(primary.Refused...)
 	needed := v.Spooled.With(v.Queued...).With(offered...).Within(all)
 	if r.Since != 0 {
 		needed = needed.With(v.Log.Files(max(r.Since, r.Horizon))...)
 	}
 	lacking := needed.Without(r.Files)
-	p.Offers = lacking.Within(has).Without(v.Log.Of(v.Log.Epoch()))
+	p.Offers = lacking.Within(has).Without(v.Log.Of(v.Log.Epoch()).Without(primary.Delegated))
 
 	if v.Log.Lineage.EpochAt(r.Backup.Stop) == r.Backup.Start.Timeline {
 		p.Backup = r.Backup
 	}
-	superseded := Log{v.Log.Lineage, p.Backup.Start.LSN, v.Log.SegmentSize}.Files(0).Segments()
-	// An archive that refuses a history file has one of that name. Only that of the last timeline must be ours.
-	p.Dispensable = superseded.With(all.Histories().Without(SetOf(History(v.Log.Epoch())))...).
-		With(v.Spooled.Without(all)...)
+	superseded := Log{v.Log.Lineage, p.Backup.Start.LSN, v.Log.SegmentSize}.Files(0).Segments().
+		With(Span{To: uint64(min(p.Backup.Start.Timeline+1, v.Log.Epoch()))}) // history files, but never the last
 	lost := lacking.Without(has).Without(offered).Segments()
-	p.Owed = lacking.Without(lost.With(refused...).Within(p.Dispensable))
-	p.Lost, p.Rejected = p.Owed.Within(lost), p.Owed.Within(refused).Segments()
+	p.Waived = refused.With(r.Waived...).Within(superseded)
+	p.Owed = lacking.Without(p.Waived).Without(lost.Within(superseded))
+	p.Lost, p.Rejected = p.Owed.Within(lost), p.Owed.Within(refused).Without(SetOf(History(v.Log.Epoch())))
+	p.Spool = lacking.Within(refused.With(p.Waived...)).Within(v.Held).Without(v.Spooled).Segments()
 	p.Keep = p.Owed.Within(v.Held).Without(v.Spooled).Segments()
-	p.Send = v.order(v.share(lacking.Within(has), p.Offers), lacking.Without(refused))
+	share := v.share(lacking.Within(has), p.Offers)
+	if v.Local == v.Primary && len(v.Overdue.Within(p.Owed)) > 0 {
+		p.Delegated = share.Within(p.Owed).Segments()
+	}
+	p.Send = v.order(share, lacking.Without(refused))
 	p.Send = append(p.Send, v.abandoned(all)...)
 	p.Unreachable = v.unreachable(p.Backup)
 
@@ -95,7 +113,7 @@ func Decide(v View) (p Plan) {
 func (v View) current(n Note) bool { return n.System == v.Record.System && n.Epoch == v.Log.Epoch() }
 
 // share returns the part of the lacking files on this node that it sends. The primary sends all that it has. Any other
-// file falls to the replica with the lowest ID, unless that one fails.
+// file, and a delegated one, falls to the replica with the lowest ID, unless that one fails.
 func (v View) share(has, offers Set) Set {
 	if v.Local == v.Primary {
 		if !v.Settled {
@@ -116,7 +134,7 @@ func (v View) share(has, offers Set) Set {
 	}
 	for id, n := range v.Others {
 		if v.current(n) && (id == v.Primary || v.Failing && !n.Failing || v.Failing == n.Failing && id < v.Local) {
-			offers = offers.Without(n.Offers)
+			offers = offers.Without(n.Offers.Without(n.Delegated))
 		}
 	}
 	return offers

@@ -63,9 +63,59 @@ func TestHoleLastsUntilANewerBackup(t *testing.T) {
 		v.Held, v.Refused = Set{{2, 4, 5}}, Set{{2, 4, 5}}
 		v.Record.Backup = Backup{Start: protocol.Position{Timeline: c.timeline, LSN: c.start}, Stop: c.start + 1}
 		p := Decide(v)
-		expect(t, fmt.Sprint(v.Record.Backup.Start), fmt.Sprint(p.Lost, p.Rejected, p.Dispensable.Has(File{2, 4})), c.want)
-		expect(t, "for older backups", p.Send, "[{2 4}]")
+		expect(t, fmt.Sprint(v.Record.Backup.Start), fmt.Sprint(p.Lost, p.Rejected, p.Waived.Has(File{2, 4})), c.want)
+		expect(t, "for older backups", fmt.Sprint(p.Send, p.Spool), "[{2 4}] [{2 4 5}]")
 	}
+}
+
+func TestWaiverOutlivesARestart(t *testing.T) {
+	v := afterFailover()
+	v.Spooled, v.Refused = Set{{2, 3, 5}}, Set{{2, 3, 5}}
+	v.Record.Backup = Backup{Start: protocol.Position{Timeline: 3, LSN: 61}, Stop: 62}
+	v.Record, v.Refused = v.Record.Merge(Record{Waived: Decide(v).Waived}), nil
+	expect(t, "owed and sent", fmt.Sprint(Decide(v).Owed, Decide(v).Send), "[] [{2 3} {2 4}]")
+	v.Log = logOf(65, 2, 55, 3, 58, 1004)
+	expect(t, "after the loss of that backup", Decide(v).Owed.Within(v.Spooled), "[{2 3 5}]")
+}
+
+// A restore to the latest timeline would silently end before it.
+func TestRefusedHistoryIsAHole(t *testing.T) {
+	v := View{Local: 1, Primary: 1, Log: logOf(58, 2, 55, 4), Settled: true, Refused: SetOf(History(3)),
+		Record: Record{Since: 2, Backup: Backup{Start: protocol.Position{Timeline: 2, LSN: 51}, Stop: 52}}}
+	expect(t, "after the last backup", Decide(v).Rejected, "[{0 3 4}]")
+	v.Record.Backup = Backup{Start: protocol.Position{Timeline: 4, LSN: 56}, Stop: 57}
+	expect(t, "before it", Decide(v).Rejected, "[]")
+}
+
+func TestReplicaSendsForAPrimaryThatFails(t *testing.T) {
+	v := afterFailover()
+	v.Log.End, v.Held, v.Queued, v.Blocked = 85, Set{{2, 4, 5}, {3, 7, 8}}, Set{{3, 7, 8}}, true
+	replica := v
+	replica.Local, replica.Queued = 2, nil
+	sent := func() []File {
+		p := Decide(v)
+		replica.Others = map[protocol.NodeID]Note{1: {Epoch: 3, Offers: p.Offers, Delegated: p.Delegated}}
+		return Decide(replica).Send
+	}
+	expect(t, "at first", sent(), "[]")
+	v.Overdue = v.Queued
+	expect(t, "later", sent(), "[{2 4} {3 7}]")
+	v.Others[2] = Note{Epoch: 3, Offers: Set{{2, 3, 5}}, Refused: Set{{2, 3, 5}, {3, 7, 8}}}
+	expect(t, "the holes if the replica fails too", Decide(v).Rejected, "[{2 3 4}]")
+}
+
+// The record cannot note such a file, so the primary would send it for ever.
+func TestFileBeforeTheHorizonIsLeftToItsSpool(t *testing.T) {
+	v := afterFailover()
+	v.Record.Horizon, v.Held, v.Others[2] = 3, Set{{2, 0, 5}}, Note{Epoch: 3, Offers: Set{{2, 4, 5}}}
+	expect(t, "sent and offered", fmt.Sprint(Decide(v).Send, Decide(v).Offers), "[] []")
+}
+
+// Progress during an outage would turn each failure into a refusal.
+func TestNewTimelineIsNoProgress(t *testing.T) {
+	l := logOf(75, 2, 55, 3)
+	expect(t, "with all files", l.Grew(nil, Marks{Present: Set{{3, 5, 7}}}.Recycled(l, File{})), "false")
+	expect(t, "after a removal", l.Grew(nil, Marks{Present: Set{{3, 6, 7}}}.Recycled(l, File{})), "true")
 }
 
 func TestRecoveryAndUpgradeNeedABackup(t *testing.T) {
@@ -114,7 +164,7 @@ func TestAttempts(t *testing.T) {
 				a.Accepted(now)
 				names = names[:5]
 			} else if name != "" {
-				a.Failed(name, Second, now, now)
+				a.Failed(name, now, now)
 				tries++
 			}
 		}
@@ -130,10 +180,11 @@ func TestAttempts(t *testing.T) {
 		a.Accepted(now)
 		run(1, "none")
 	}
-	a.Accepted(now)
-	a.Failed("unwritten", Never, now, now)
-	expect(t, "a fault of the node", slices.Contains(a.Refused(), "unwritten"), "false")
 	expect(t, "in the end", a.Hopeless("a"), "true")
+	expect(t, "it waits", a.Next(names, now.Add(downRetry)), "")
+	expect(t, "but not for ever", a.Next(names[:1], now.Add(hopelessRetry)), "a")
+	a.Hurry(now)
+	expect(t, "nor before an upgrade", a.Next(names[:1], now.Add(downRetry)), "a")
 }
 
 func FuzzNote(f *testing.F) {

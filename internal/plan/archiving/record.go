@@ -16,8 +16,11 @@ type Record struct {
 	Since protocol.Epoch `json:"since,omitempty"`
 	// Horizon is the timeline below which the record has been forgotten, so that it stays small.
 	Horizon protocol.Epoch `json:"horizon,omitempty"`
-	// Files has what nobody needs to send any more: the archive has accepted it, or a node has given it up.
-	Files  Set    `json:"files,omitempty"`
+	// Files has what the archive has accepted.
+	Files Set `json:"files,omitempty"`
+	// Waived has the refused files that a later backup does not need. They are no finding, but the nodes keep and
+	// retry them for older backups.
+	Waived Set    `json:"waived,omitempty"`
 	Backup Backup `json:"backup,omitzero"` // the latest
 	// Upgraded means that a major upgrade has made this database, so that no backup of its predecessor leads here.
 	Upgraded bool `json:"upgraded,omitempty"`
@@ -40,6 +43,7 @@ func (r Record) Merge(other Record) Record {
 	r.Files = slices.DeleteFunc(r.Files.With(other.Files...), func(s Span) bool {
 		return s.Timeline != 0 && s.Timeline < r.Horizon
 	})
+	r.Waived = r.Waived.With(other.Waived...).Without(r.Files)
 	// Of two times for one backup, the later is that of a copy of its file.
 	order, at := other.Backup.Start.Compare(r.Backup.Start), other.Backup.At
 	if order > 0 || order == 0 && !at.IsZero() && (r.Backup.At.IsZero() || at.Before(r.Backup.At)) {
@@ -52,10 +56,11 @@ func (r Record) Merge(other Record) Record {
 type Note struct {
 	Record
 	// Epoch is that of the primary to which the other fields refer.
-	Epoch   protocol.Epoch `json:"epoch,omitempty"`
-	Offers  Set            `json:"offers,omitempty"`  // see Plan
-	Refused Set            `json:"refused,omitempty"` // see View
-	Failing bool           `json:"failing,omitempty"` // see Attempts.Failing
+	Epoch     protocol.Epoch `json:"epoch,omitempty"`
+	Offers    Set            `json:"offers,omitempty"`    // see Plan
+	Delegated Set            `json:"delegated,omitempty"` // see Plan
+	Refused   Set            `json:"refused,omitempty"`   // see View
+	Failing   bool           `json:"failing,omitempty"`   // see Attempts.Failing
 }
 
 // ParseNote decodes a note, and brings its sets into order.
@@ -64,5 +69,6 @@ func ParseNote(text []byte) (n Note, _ error) {
 		return Note{}, err
 	}
 	n.Files, n.Offers, n.Refused = n.Files.With(), n.Offers.With(), n.Refused.With()
+	n.Waived, n.Delegated = n.Waived.With(), n.Delegated.With()
 	return n, nil
 }

@@ -44,8 +44,9 @@ type Keeper struct {
 	mu       sync.Mutex // held during a round; guards the rest
 	observer observer
 	attempts archiving.Attempts
-	sending  *job  // nil: none
-	failure  error // of the last job that has failed
+	sending  *job      // nil: none
+	failure  error     // of the last job that has failed
+	holed    time.Time // since when each round has seen a hole; zero: the last has not
 }
 
 // New returns the keeper of a server that has not started yet.
@@ -129,7 +130,7 @@ func (k *Keeper) Rescue(ctx context.Context, rewind bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	o := &k.observer
-	if o.glance(k.Cluster.Look()); o.archives() {
+	if o.glance(k.Cluster.Look()); o.archives() || o.mode == "" && o.memory.Since != 0 {
 		if s, err := o.observe(ctx); err == nil { // unreadable WAL is a reason for a copy
 			keep := archiving.Decide(s.View).Keep
 			if rewind {
@@ -186,6 +187,7 @@ func (k *Keeper) Flush(ctx context.Context) error {
 	for began, moved := time.Now(), time.Now(); ; {
 		k.mu.Lock()
 		k.observer.busy = true
+		k.attempts.Hurry(began)
 		k.mu.Unlock()
 		k.wake.Ring()
 		if err := role.Sleep(ctx, pace.Tick); err != nil {

@@ -79,7 +79,7 @@ type sight struct {
 	strange  []string // spooled segments that are damaged, or of another database
 	marks    archiving.Marks
 	follows  bool // the WAL of this node is on the timeline of the primary
-	progress bool // the record has got a file that exists
+	progress bool // the archive has accepted a file since the last observation
 	own      archiving.Log
 }
 
@@ -221,8 +221,11 @@ func (o *observer) observe(ctx context.Context) (s sight, err error) {
 	before := o.memory.Files
 	o.learnFromServer(s)
 	o.learnBackups(present)
-	o.learnFromOthers(&s)
-	s.Record, s.progress = o.memory.Record, len(o.memory.Files.Without(before).Within(s.Log.Files(0))) > 0
+	after := o.memory.Files
+	if o.learnFromOthers(&s); !o.leads() { // what a replica has sent does not show that the primary reaches the archive
+		after = o.memory.Files
+	}
+	s.Record, s.progress = o.memory.Record, s.Log.Grew(before, after)
 
 	s.Held = s.marks.Present.Within(s.own.Files(0)).Segments()
 	if s.follows {

@@ -15,8 +15,12 @@ import (
 const (
 	// stuckAfter is how long a file may wait without a failure. The server's archiver looks at least once a minute.
 	stuckAfter = 70 * time.Second
+	// behindAfter is how far an archive that works may be behind without a warning.
+	behindAfter = time.Minute
 	// lateAfter is how long the files of an earlier primary may wait without a warning. A restore stops at the first.
 	lateAfter = 10 * time.Second
+	// holeAfter is how long a hole lasts before it asks for a base backup. A note that ends it may be on its way.
+	holeAfter = 3 * time.Second
 )
 
 // report is what a round publishes. Nobody changes it afterwards.
@@ -57,7 +61,12 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 	o := &k.observer
 	r := report{at: o.read, owed: plan.Owed, keepFrom: s.own.Start(plan.Keep), kept: plan.Keep.Count()}
 	r.note, _ = json.Marshal(archiving.Note{Record: o.memory.Record, Epoch: o.signs.epoch, Offers: plan.Offers,
-		Refused: s.Refused, Failing: s.Failing}) // as above
+		Delegated: plan.Delegated, Refused: s.Refused, Failing: s.Failing}) // as above
+	if len(plan.Lost)+len(plan.Rejected) == 0 || !s.Settled {
+		k.holed = time.Time{}
+	} else if k.holed = cmp.Or(k.holed, o.read); o.read.Sub(k.holed) < holeAfter {
+		plan.Lost, plan.Rejected = nil, nil
+	}
 	if o.leads() && s.Settled {
 		r.warnings = holes(s, plan)
 	} else if s.OldPrimary && s.Settled && o.peers.Trusted { // that primary knows of no hole
@@ -81,6 +90,9 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 		k.waited(s, late) > lateAfter {
 		r.warnings.Addf(codes.PostgresArchiveIncomplete, "the archive still lacks %s since the primary changed, so a "+
 			"restore would end there: the nodes are sending what they have", s.describe(late))
+	} else if len(plan.Owed) > 0 && r.trouble == "" && k.waited(s, plan.Owed) > behindAfter {
+		r.warnings.Addf(codes.PostgresArchiveIncomplete, "the archive is over a minute behind, and lacks %s: make "+
+			"archive_command faster", s.describe(plan.Owed))
 	}
 	if plan.Unreachable {
 		r.warnings.Add(codes.PostgresBackupNeeded, "no base backup was taken since the last recovery or major upgrade, "+
@@ -133,7 +145,7 @@ func (k *Keeper) failures(s sight, plan archiving.Plan) (warnings codes.List) {
 	case k.sending != nil && time.Since(k.sending.began) > stuckAfter:
 		warnings.Addf(codes.PostgresArchiveStuck, stuck, k.sending.name)
 	}
-	own := archiving.SetOf(plan.Send...).Within(plan.Owed).Without(s.Queued)
+	own := archiving.SetOf(plan.Send...).Within(plan.Owed).Without(s.Queued).Without(s.Others[s.Primary].Delegated)
 	if s.Local == s.Primary {
 		own = own.Without(plan.Rejected)
 	}

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"os"
-	"os/exec"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/plan/archiving"
@@ -43,14 +41,16 @@ func (k *Keeper) round(ctx context.Context) *job {
 			!slices.Contains(k.ownHistories(s), name)
 	})
 	s.Refused, s.Failing = s.set(k.attempts.Refused()), k.attempts.Failing(time.Now())
+	s.Overdue = s.set(k.attempts.Overdue(time.Now()))
 	plan := archiving.Decide(s.View)
-	o.memory.learn(archiving.Record{Horizon: plan.Horizon})
-	removed, err := k.tidySpool(s, plan)
+	o.memory.learn(archiving.Record{Horizon: plan.Horizon, Waived: plan.Waived})
+	removed, err := k.tidySpool(ctx, s, plan)
 	k.report.Set(k.describe(s, plan, errors.Join(err, k.unblock(ctx, s))))
 
 	names := slices.Concat(s.names(plan.Send), k.ownHistories(s), slices.DeleteFunc(slices.Clone(s.spooled),
 		func(name string) bool { _, planned := s.file(name); return planned }))
-	o.busy = len(names)+len(plan.Owed)+len(o.queue) > 0 || !s.Settled || s.Failing
+	o.busy = len(plan.Owed)+len(o.queue) > 0 || !s.Settled || s.Failing ||
+		slices.ContainsFunc(names, func(name string) bool { return !k.attempts.Hopeless(name) })
 	if removed {
 		k.wake.Ring()
 	} else if name := k.attempts.Next(names, time.Now()); name != "" && k.sending == nil {
@@ -95,17 +95,12 @@ func (k *Keeper) unblock(ctx context.Context, s sight) error {
 	return k.spool.take(ctx, taken...)
 }
 
-// tidySpool gives up the dispensable files that the archive goes on refusing, and removes those that it has. It reports
-// whether that has outdated the plan.
-func (k *Keeper) tidySpool(s sight, plan archiving.Plan) (changed bool, err error) {
+// tidySpool adds the segments that the archive refuses, and removes the files that it has. It reports whether that has
+// outdated the plan. A refused file stays, because it may be the only whole copy.
+func (k *Keeper) tidySpool(ctx context.Context, s sight, plan archiving.Plan) (changed bool, err error) {
+	err = k.spool.take(ctx, s.names(slices.Collect(plan.Spool.Without(s.set(k.observer.queue)).All()))...)
 	if k.sending != nil {
-		return false, nil
-	}
-	for _, name := range k.attempts.Refused() {
-		if f, is := s.file(name); k.attempts.Hopeless(name) && (!is || plan.Dispensable.Has(f)) {
-			k.server.Log.Warn("giving up a file that the archive refuses, and that the last backup does not need", "file", name)
-			changed, err = true, errors.Join(err, k.settle(s.naming, name))
-		}
+		return false, err
 	}
 	wanted := s.Log.Files(0)
 	for _, name := range s.spooled {
@@ -121,7 +116,8 @@ func (k *Keeper) tidySpool(s sight, plan archiving.Plan) (changed bool, err erro
 func (k *Keeper) newJob(s sight, name string) *job {
 	f, is := s.file(name)
 	j := &job{name: name, segment: s.naming, began: time.Now(), primary: k.observer.standing.Primacy != nil,
-		inherited: is && !f.IsHistory() && f.Timeline < s.Log.Epoch()}
+		inherited: is && !f.IsHistory() && (f.Timeline < s.Log.Epoch() || s.Local != s.Primary),
+		skipped:   is && f.IsHistory() && s.Log.Skips(protocol.Epoch(f.Number))}
 	isReal := func(path string) bool { return files.Exists(path) && !isPlaceholder(path) }
 	if is && f.IsHistory() && s.follows && !isReal(k.spool.path(name)) && !isReal(k.spool.inWAL(name)) {
 		var promotions protocol.History
@@ -150,24 +146,11 @@ func (k *Keeper) finish(ctx context.Context, j job, err error) {
 	}
 	if err != nil {
 		k.failure = err
-		k.attempts.Failed(j.name, refusalOf(j, err), j.began, time.Now())
+		k.attempts.Failed(j.name, j.began, time.Now())
 	}
 }
 
-// refusalOf returns how a failure counts. A refused history file is no finding, so a fault of this node must not pass
-// for that.
-func refusalOf(j job, err error) archiving.Refusal {
-	var exit *exec.ExitError
-	switch {
-	case !strings.HasSuffix(j.name, historySuffix):
-		return archiving.Second
-	case errors.Is(err, errLibrary) || errors.Is(err, errCommand) && errors.As(err, &exit) && exit.Exited():
-		return archiving.First
-	}
-	return archiving.Never
-}
-
-// settle records that nobody needs to send a file any more.
+// settle records that the archive has a file.
 func (k *Keeper) settle(n naming, name string) (err error) {
 	o := &k.observer
 	// The history files of such a replica may have gone to an archive of its own.

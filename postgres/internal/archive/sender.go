@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -28,17 +30,18 @@ const (
 	sendTimeout, sendTimePerMB = time.Minute, 16 * time.Second
 	// closeGrace is how long a node that shuts down waits for a command. A killed one can leave half a file.
 	closeGrace = 2 * time.Second
+	// maxOvertaken is how many refused files in a row an archive_library gets past. Each attempt rewrites their marks.
+	maxOvertaken = 64
 	// backRestDuplicate is the exit status of pgBackRest for a segment that it has with another checksum.
 	backRestDuplicate = 45
 )
-
-var errCommand, errLibrary = errors.New("archive_command fails"), errors.New("archive_library fails")
 
 // job is one attempt to archive a file.
 type job struct {
 	name      string
 	history   []byte // the contents, if this node has no such file
-	inherited bool   // it is a segment of an earlier primary, whose own copy may differ in unused bytes
+	inherited bool   // it is a segment of another primary, whose own copy may differ in unused bytes
+	skipped   bool   // it is the history of a skipped epoch, for which any file of that name will do
 	primary   bool   // the server runs as primary
 	segment   naming
 	began     time.Time
@@ -78,14 +81,14 @@ func (s sender) send(life context.Context, j job) error {
 	if library != "" {
 		err = s.enqueue(ctx, j, path)
 	} else if err = s.run(ctx, command, j.name, path); err != nil {
-		err = fmt.Errorf("%w for %s: %w", errCommand, j.name, err)
+		err = fmt.Errorf("archive_command fails for %s: %w", j.name, err)
 	}
 	var exit *exec.ExitError
 	if j.inherited && errors.As(err, &exit) && exit.ExitCode() == backRestDuplicate &&
 		strings.Contains(command, "pgbackrest") {
 		return nil
 	}
-	if err != nil && s.hasCopy(ctx, j.name, path) {
+	if err != nil && s.hasCopy(ctx, j, path) {
 		return nil
 	}
 	return err
@@ -129,11 +132,12 @@ func (s sender) run(ctx context.Context, command, name, path string) error {
 	return shell.Run()
 }
 
-// hasCopy reports whether restore_command returns the same bytes as a file has.
-func (s sender) hasCopy(ctx context.Context, name, path string) bool {
+// hasCopy reports whether restore_command returns the file of a job.
+func (s sender) hasCopy(ctx context.Context, j job, path string) bool {
 	command, _ := conf.Show(ctx, s.server.Home, "restore_command") // after an error nothing is confirmed
 	fetched := filepath.Join(filepath.Dir(path), "fetched")
-	return command != "" && s.run(ctx, command, name, fetched) == nil && files.Equal(path, fetched)
+	return command != "" && s.run(ctx, command, j.name, fetched) == nil &&
+		(files.Equal(path, fetched) || j.skipped && files.Exists(fetched))
 }
 
 // enqueue sends a file through the server's queue, because only the server can call an archive_library. It takes the
@@ -143,7 +147,7 @@ func (s sender) enqueue(ctx context.Context, j job, staged string) error {
 	if !j.primary {
 		return errors.New("only a running primary can use archive_library")
 	} else if files.Exists(order) {
-		return fmt.Errorf("%w for %s", errLibrary, j.name)
+		return s.overtake(ctx, j.name)
 	}
 	// A mark does not count while the file is spooled, so none of the following can pass for a success.
 	if err := errors.Join(owner.MakeDir(s.spool.path("")), owner.CopyFile(staged, s.spool.path(j.name))); err != nil {
@@ -157,20 +161,48 @@ func (s sender) enqueue(ctx context.Context, j job, staged string) error {
 			return err
 		}
 	}
-	server, before := s.server.Current(), s.ask(ctx)
+	server := s.server.Current()
 	if err := errors.Join(owner.WriteUnsynced(order, nil), files.Remove(s.spool.status(j.name+done))); err != nil {
 		return err
 	}
-	s.wake(ctx)
-	for role.Sleep(ctx, pace.Poll) == nil && s.server.Current() == server {
-		if now := s.ask(ctx); now.failing == j.name && now.failures != before.failures {
-			break
-		} else if !files.Exists(order) && s.server.Current() == server {
-			return nil
-		}
+	if err := s.await(ctx, server, j.name); err != nil {
+		defer s.wake(ctx)
+		return errors.Join(err, s.spool.markDone(j.name))
+	}
+	return nil
+}
+
+// overtake lets the server try a queued file before the earlier ones, which it would retry for ever. Those have no mark
+// meanwhile, so the server neither removes them nor takes them for archived. After a crash the keeper sends them.
+func (s sender) overtake(ctx context.Context, name string) (err error) {
+	server := s.server.Current()
+	queue, err := s.spool.queue()
+	earlier := slices.DeleteFunc(queue, func(other string) bool { return other >= name })
+	if err != nil || len(earlier) > maxOvertaken {
+		return cmp.Or(err, fmt.Errorf("archive_library fails before %s", name))
 	}
 	defer s.wake(ctx)
-	return errors.Join(fmt.Errorf("%w for %s", errLibrary, j.name), s.spool.markDone(j.name))
+	for _, other := range earlier {
+		if os.Remove(s.spool.status(other+ready)) == nil { // otherwise the server has just archived it
+			defer func() { err = errors.Join(err, s.server.Account().WriteUnsynced(s.spool.status(other+ready), nil)) }()
+		}
+	}
+	return s.await(ctx, server, name)
+}
+
+// await returns the result of a server's next attempt to archive a queued file.
+func (s sender) await(ctx context.Context, server *process.Postmaster, name string) error {
+	before := s.ask(ctx)
+	s.wake(ctx)
+	for role.Sleep(ctx, pace.Poll) == nil && s.server.Current() == server {
+		now := s.ask(ctx)
+		if !files.Exists(s.spool.status(name+ready)) && s.server.Current() == server {
+			return nil
+		} else if now.failures != before.failures && files.Exists(s.spool.status(now.failing+ready)) {
+			break // at this file, or at one that blocks it
+		}
+	}
+	return fmt.Errorf("archive_library fails for %s", name)
 }
 
 // archiver is the state of the server's archiver. It is zero if the server does not answer.
