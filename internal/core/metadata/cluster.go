@@ -66,7 +66,7 @@ func strandedByUpgrade(s *fsm.State, rules machine.Rules) []protocol.NodeID {
 	if len(rules.Maintenance) == 0 {
 		return nil
 	}
-	o := LastUpgrade(s)
+	o := sharedUpgrade(s)
 	successor := !rules.Paused && slices.ContainsFunc(o.Nodes, func(n upgrade.Node) bool {
 		return !slices.Contains(rules.Maintenance, n.ID)
 	})

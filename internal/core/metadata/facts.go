@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fsm"
@@ -62,7 +63,7 @@ func Facts(s *fsm.State, below protocol.Epoch, now time.Time) custody.Facts {
 			f.Database, since = &stored.Database, stored.Epoch
 		}
 	}
-	f = upgraded(f, since, LastUpgrade(s))
+	f = upgraded(f, since, sharedUpgrade(s))
 	if p := PermitInForce(s, f.LastEpoch(), now); p != nil && !p.Lossless {
 		f.Permit = &custody.Permit{Node: p.NodeID, Position: p.Position}
 	}
@@ -120,6 +121,30 @@ const (
 func LastUpgrade(s *fsm.State) upgrade.Order {
 	o, _ := Read[upgrade.Order](s, UpgradeKey)
 	return o
+}
+
+// decodedOrder is a value of the UpgradeKey with its meaning.
+type decodedOrder struct {
+	text  string
+	order upgrade.Order
+}
+
+var lastDecoded atomic.Pointer[decodedOrder]
+
+// sharedUpgrade is LastUpgrade for a caller that does not change the order. A node asks many times a second, and the
+// order is long, so it is decoded only when it has changed.
+func sharedUpgrade(s *fsm.State) upgrade.Order {
+	entry, there := s.KVGet([]byte(UpgradeKey))
+	if !there {
+		return upgrade.Order{}
+	}
+	last := lastDecoded.Load()
+	if last == nil || last.text != string(entry.Value) {
+		last = &decodedOrder{text: string(entry.Value)}
+		_ = json.Unmarshal(entry.Value, &last.order) // as in LastUpgrade
+		lastDecoded.Store(last)
+	}
+	return last.order
 }
 
 // upgraded returns the facts with the database that an order has put in the place of the one stored in an epoch.
