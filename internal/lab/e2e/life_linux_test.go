@@ -46,7 +46,7 @@ var lifeSettings = []string{"archive_mode=on", "archive_timeout=3s", "wal_level=
 	"shared_buffers=8MB", "max_wal_senders=16"}
 
 // frugal saves processor time in six nodes that mostly wait.
-var frugal = []string{"AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=300", "GOMAXPROCS=1", "GOGC=400"}
+var frugal = []string{"AIONDB_HA_HEALTH_CHECK_INTERVAL_MS=300", "GOMAXPROCS=1", "GOGC=400", "GODEBUG=tlsmlkem=0"}
 
 // failoverSlotsSince is the first version of PostgreSQL whose logical slots outlive their primary.
 const failoverSlotsSince = 17
