@@ -99,6 +99,7 @@ const baseBackup = "SELECT pg_backup_start('nightly', true); SELECT pg_backup_st
 // The primary is lost while the archive is down. Its successor has kept one file through a restart and a restartpoint,
 // the other replica one through a new copy, and a third is on no node.
 func TestArchiveOutlivesItsPrimary(t *testing.T) {
+	t.Parallel()
 	c := archivingCluster(t, strictArchive)
 	down := c.makeDir("down")
 	lost, onThird, onSecond := c.switchWAL(1), c.switchWAL(1), c.switchWAL(1)
@@ -154,6 +155,7 @@ func TestArchiveOutlivesItsPrimary(t *testing.T) {
 
 // The archive has a torn copy of one file, and a whole one of another. Later a recovery skips a lost site's timeline.
 func TestArchiveRefusesFiles(t *testing.T) {
+	t.Parallel()
 	c := archivingCluster(t, strictArchive+"restore_command = 'cp ../../archive/%f %p'\naiondb_ha.slot_limit = '6MB'")
 	s, down := c.nodes[0].server, c.makeDir("down")
 	torn, whole, later := c.switchWAL(1), c.switchWAL(1), c.switchWAL(1)
@@ -189,6 +191,7 @@ func TestArchiveRefusesFiles(t *testing.T) {
 // The replicas learn what a primary without a record has archived. Its spool is sent after its upgrade, without the
 // placeholder and the damaged segment in it.
 func TestArchiveBesideAnEarlierRelease(t *testing.T) {
+	t.Parallel()
 	c := archivingCluster(t, strictArchive)
 	c.noting.Store(protocol.NodeID(1), nil)
 	c.must(1, baseBackup)
@@ -216,6 +219,7 @@ func TestArchiveBesideAnEarlierRelease(t *testing.T) {
 }
 
 func TestArchiveLibraryGetsInheritedFiles(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t)
 	dir := c.makeDir("archive")
 	c.work("archive_mode = on\narchive_library = basic_archive\nbasic_archive.archive_directory = '" + dir + "'")
@@ -241,6 +245,7 @@ func TestArchiveLibraryGetsInheritedFiles(t *testing.T) {
 
 // Only the primary has lost its access to the archive.
 func TestArchiveThroughAReplica(t *testing.T) {
+	t.Parallel()
 	c := archivingCluster(t, strings.Replace(strictArchive, "../../down", "../down", 1))
 	check(t, os.Mkdir(c.nodes[0].server.Path("down"), 0o700))
 	first, second := c.switchWAL(1), c.switchWAL(1)
@@ -251,6 +256,7 @@ func TestArchiveThroughAReplica(t *testing.T) {
 
 // The command hangs without a failure. The wait of a file counts, and not the age of the epoch.
 func TestArchiveThatLagsIsAFinding(t *testing.T) {
+	t.Parallel()
 	c := archivingCluster(t, "archive_command = 'while test -e ../../slow; do sleep 0.2; done'")
 	defer os.Remove(c.makeDir("slow"))
 	name, past := c.switchWAL(1), time.Now().Add(-time.Hour)

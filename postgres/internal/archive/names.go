@@ -63,8 +63,11 @@ func (n naming) describe(s archiving.Set) string {
 	if s.Count() == 1 {
 		return "the WAL file " + n.name(s.First())
 	}
-	return fmt.Sprintf("%d WAL files from %s on", s.Count(), n.name(s.First()))
+	return fmt.Sprintf("%d WAL files from %s on", s.Count(), n.name(earliest(s)))
 }
+
+// earliest returns the first segment of a set that is not empty, or else its first file.
+func earliest(s archiving.Set) archiving.File { return append(s.Segments(), s...).First() }
 
 // marked returns the names of the files that have a mark among the entries of archive_status.
 func marked(entries []string, mark string) (names []string) {

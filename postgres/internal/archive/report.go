@@ -107,10 +107,10 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 	return r
 }
 
-// waited returns the age of the first segment of a set, or else of its first file. The primary may have changed several
-// times since. A segment that this node lacks is older than the history of the next timeline.
+// waited returns the age of the earliest file of a set. The primary may have changed several times since.
+// A segment that this node lacks is older than the history of the next timeline.
 func (k *Keeper) waited(s sight, owed archiving.Set) time.Duration {
-	f := append(owed.Segments(), owed...).First()
+	f := earliest(owed)
 	since := cmp.Or(modified(k.spool.inWAL(s.name(f))), modified(k.spool.path(s.name(f))))
 	for _, next := range s.Log.Lineage {
 		if since.IsZero() && !f.IsHistory() && next.Epoch > f.Timeline {
