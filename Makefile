@@ -369,6 +369,10 @@ upgrade-test: bin/testreport ## upgrade a cluster of the last release (OLD=commi
 machines-test: ## follow docs/start/install.md on Debian under systemd-nspawn, then reboot, update and upgrade
 	@GO="$(GO)" tools/machines $(OLD) $(TESTFLAGS)
 
+.PHONY: images-test
+images-test: ## build the container images with buildah, and fail over between nodes that run from them
+	@tools/images
+
 .PHONY: bench-release
 bench-release: ## compare writes, failovers and idle CPU with the last release (OLD=commit); takes four minutes
 	@dir=$$(mktemp -d) && trap 'rm -rf $$dir' EXIT && git archive $(OLD) | tar -x -C $$dir && \
