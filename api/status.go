@@ -202,6 +202,7 @@ const (
 	ProbeReadWrite = "read-write" // the same as ProbePrimary
 	ProbeMaster    = "master"     // the same as ProbePrimary
 	ProbeReadOnly  = "read-only"  // ProbePrimary or ProbeReplica succeeds
+	ProbeInSync    = "in-sync"    // ProbeReady succeeds, and the node has nearly all the WAL that a write quorum has
 )
 
 // Probe is the answer to a probe.

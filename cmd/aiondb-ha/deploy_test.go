@@ -68,6 +68,8 @@ type manifest struct {
 	Metadata struct{ Name string }
 	Spec     struct {
 		Selector map[string]any
+		Sick     string                `yaml:"unhealthyPodEvictionPolicy"`
+		Update   struct{ Type string } `yaml:"updateStrategy"`
 		Template struct {
 			Metadata struct{ Labels map[string]any }
 			Spec     struct {
@@ -81,8 +83,12 @@ type manifest struct {
 }
 
 type container struct {
-	Image    string
-	Args     []string
+	Image     string
+	Args      []string
+	Lifecycle map[string]any
+	Readiness struct {
+		Get struct{ Path string } `yaml:"httpGet"`
+	} `yaml:"readinessProbe"`
 	Env      []struct{ Name, Value string }
 	Security struct {
 		Escalation   *bool `yaml:"allowPrivilegeEscalation"`
@@ -106,7 +112,7 @@ func TestManifests(t *testing.T) {
 	leads := map[string]string{}
 	for _, m := range all {
 		pod := m.Spec.Template.Spec
-		if len(pod.Containers) == 0 {
+		if checkDisruptions(t, m); len(pod.Containers) == 0 {
 			continue
 		}
 		if pod.ServiceLinks == nil || *pod.ServiceLinks || pod.Security["runAsNonRoot"] != true ||
@@ -125,6 +131,18 @@ func TestManifests(t *testing.T) {
 	want := map[string]string{"aiondb-ha": "aiondb-ha", "aiondb-ha-primary": "aiondb-ha-proxy"}
 	if !maps.Equal(leads, want) {
 		t.Errorf("the Services lead to %v", leads)
+	}
+}
+
+func checkDisruptions(t *testing.T, m manifest) {
+	t.Helper()
+	switch c := m.Spec.Template.Spec.Containers; {
+	case m.Kind == "PodDisruptionBudget" && m.Spec.Sick != "AlwaysAllow":
+		t.Errorf("a sick pod of %s can block a drain", m.Metadata.Name)
+	case m.Kind == "StatefulSet" && (m.Spec.Update.Type != "OnDelete" || c[0].Readiness.Get.Path != "/in-sync"):
+		t.Error("an update or an eviction can take a pod that commits need")
+	case m.Kind == "Deployment" && c[0].Readiness.Get.Path != "" && c[0].Lifecycle["preStop"] == nil:
+		t.Errorf("%s stops before it has left its Service", m.Metadata.Name)
 	}
 }
 

@@ -23,6 +23,7 @@ metadata:
   name: aiondb-ha
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app: aiondb-ha}
 ---
@@ -35,6 +36,7 @@ spec:
   replicas: 3
   ordinals: {start: 1}
   podManagementPolicy: Parallel # a new cluster begins when all nodes run
+  updateStrategy: {type: OnDelete} # a rolling update would take a second pod while one is sick; evict them instead
   selector:
     matchLabels: {app: aiondb-ha}
   template:
@@ -95,8 +97,9 @@ spec:
             periodSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /ready, port: api, scheme: HTTPS}
+            httpGet: {path: /in-sync, port: api, scheme: HTTPS}
             periodSeconds: 2
+            successThreshold: 2
           volumeMounts:
             - {name: data, mountPath: /data}
             - {name: secrets, mountPath: /secrets, readOnly: true}
@@ -134,6 +137,7 @@ metadata:
   name: aiondb-ha-proxy
 spec:
   maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {app: aiondb-ha-proxy}
 ---
@@ -190,6 +194,9 @@ spec:
           ports:
             - {name: sql, containerPort: 5432}
             - {name: metrics, containerPort: 7790}
+          lifecycle:
+            preStop: # the Service still sends new connections for a moment
+              exec: {command: [sleep, "10"]}
           readinessProbe:
             httpGet: {path: /ready, port: metrics}
             periodSeconds: 2

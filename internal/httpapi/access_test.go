@@ -69,7 +69,7 @@ func TestScopes(t *testing.T) {
 		"GET /", "GET /v1/session", "POST /v1/session", "DELETE /v1/session", "GET /health", "GET /ready", "GET /primary",
 		"GET /replica", "GET /leader", "OPTIONS /health", "OPTIONS /ready", "OPTIONS /primary", "OPTIONS /replica",
 		"OPTIONS /leader", "GET /read-write", "GET /read-only", "GET /master", "OPTIONS /read-write", "OPTIONS /read-only",
-		"OPTIONS /master",
+		"OPTIONS /master", "GET /in-sync", "OPTIONS /in-sync",
 	}
 	for request, need := range requests(s) {
 		method, path, _ := strings.Cut(request, " ")

@@ -60,7 +60,8 @@ func (w endsAtFlush) Flush() { w.end() }
 var openToStrangers = strings.Fields(`status nodes overview events watchPrimary failovers metrics rules timing
 	reads watchReads putKey getKey deleteKey listKeys writeKeys watch watchSeveral putSetting getSetting deleteSetting
 	listSettings shards assignShard transferShard dashboard session logIn logOut
-	probePrimary probeReadWrite probeMaster probeReplica probeReadOnly probeLeader probeReady probeHealth`)
+	probePrimary probeReadWrite probeMaster probeReplica probeReadOnly probeLeader probeReady probeHealth
+	probeInSync`)
 
 // walk sends the example of every route, and checks that exactly those for which want is false are refused.
 func walk(t *testing.T, f *fakenode.Node, s *service, send sender, want func(route) bool, header ...string) {

@@ -8,6 +8,7 @@ import (
 	"strconv"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // probeRoutes declares the routes for load balancers.
@@ -24,6 +25,7 @@ func (s *service) probeRoutes() []route {
 		probe(api.ProbeReadOnly, "probeReadOnly", "lag", "200 on a primary or replica that serves"),
 		probe(api.ProbeLeader, "probeLeader", "", "200 on the Raft leader"),
 		probe(api.ProbeReady, "probeReady", "", "200 on a node that serves and knows the primary"),
+		probe(api.ProbeInSync, "probeInSync", "lag", "200 on a ready node that is not behind the write quorum"),
 		probe(api.ProbeHealth, "probeHealth", "", "200 on a node that applies commands"),
 	}
 }
@@ -33,7 +35,8 @@ func (s *service) probeRoutes() []route {
 func (s *service) probe(name string) func(http.ResponseWriter, *request) error {
 	return func(w http.ResponseWriter, r *request) error {
 		maxLag := uint64(anyLag)
-		if query := r.URL.Query(); query.Has("lag") && (name == api.ProbeReplica || name == api.ProbeReadOnly) {
+		takesLag := name == api.ProbeReplica || name == api.ProbeReadOnly || name == api.ProbeInSync
+		if query := r.URL.Query(); query.Has("lag") && takesLag {
 			var err error
 			if maxLag, err = parseLag(query.Get("lag")); err != nil {
 				return err
@@ -62,8 +65,55 @@ func (s *service) answerProbe(name string, maxLag uint64) api.Probe {
 		return s.probeReplica(maxLag)
 	case api.ProbeReplica:
 		return s.probeReplica(maxLag)
+	case api.ProbeInSync:
+		if answer := s.backend.Probe(api.ProbeReady); !answer.OK {
+			return answer
+		}
+		return inSync(s.backend.Status().NodeID, s.backend.Nodes(), maxLag)
 	}
 	return s.backend.Probe(name)
+}
+
+// syncLag is the limit of api.ProbeInSync without ?lag=.
+const syncLag = 1 << 20
+
+// inSync compares a node with the write quorum, and not with the primary. So the nodes that commits need pass even in a
+// burst of writes, and any other passes if it could stand in for one of them. Commits do not wait for the replay.
+func inSync(self protocol.NodeID, nodes []api.NodeInfo, maxLag uint64) api.Probe {
+	var own, primary api.NodeInfo
+	var voters, witnesses []protocol.NodeID
+	ends := map[protocol.NodeID]protocol.LSN{}
+	for _, n := range nodes {
+		if n.NodeID == self {
+			own = n
+		}
+		if n.Primary {
+			primary = n
+		}
+		if n.Voter {
+			voters = append(voters, n.NodeID)
+		}
+		if n.Witness {
+			witnesses = append(witnesses, n.NodeID)
+		}
+		if n.Alive {
+			ends[n.NodeID] = n.LSN
+		}
+	}
+	if own.Primary || own.Witness {
+		return api.Probe{OK: true}
+	} else if !primary.Alive || primary.LastSeenMS < 0 {
+		return api.Probe{Reason: "the position of the primary is unknown"}
+	}
+	end := primary.LSN
+	if len(witnesses) == 0 { // otherwise the primary may commit alone
+		end = protocol.NewWriteQuorum(voters, nil).Durable(func(id protocol.NodeID) protocol.LSN { return ends[id] })
+	}
+	if maxLag == anyLag {
+		maxLag = syncLag
+	}
+	behind := uint64(end - min(end, own.LSN))
+	return api.Probe{OK: behind <= maxLag, Reason: fmt.Sprintf("%d LSNs behind the write quorum", behind)}
 }
 
 func (s *service) probeReplica(maxLag uint64) api.Probe {
