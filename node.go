@@ -115,11 +115,28 @@ func Prepare(ctx context.Context, cfg Config) (*Prepared, error) {
 			KeyID:     id.KeyIDs()[0],
 			Logger:    p.config.Logger,
 		})
+		p.tellPeers(ctx, err)
 	}
 	if err != nil {
 		return nil, errors.Join(err, p.mux.Close())
 	}
 	return p, nil
+}
+
+// tellPeers lets the status of the other nodes say why this one cannot use its state directory. err may be nil.
+func (p *Prepared) tellPeers(ctx context.Context, err error) {
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	addrs := p.config.peers()
+	if members := statedir.LastMembers(p.config.StateDir()); !core.Relocated(p.config.Nodes, members) {
+		for id, addr := range members {
+			if id != p.config.NodeID && !slices.Contains(addrs, addr) {
+				addrs = append(addrs, addr)
+			}
+		}
+	}
+	transport.SendNotice(ctx, p.mux, addrs, statedir.NoticeOf(p.config.NodeID, err))
 }
 
 // checkSecret fails if all running nodes have a different secret. If one of them has the
@@ -329,6 +346,7 @@ type Node struct {
 	addresses *transport.AddressBook
 	recorder  *overview.Recorder
 	readers   *core.Readers
+	notices   transport.Notices
 
 	credentials *credentials.Keeper
 	access      *httpapi.Access
@@ -364,7 +382,9 @@ func (p *Prepared) Open(ctx context.Context, db Database) (*Node, error) {
 		return nil, errors.Join(err, p.Close())
 	}
 	if err := n.start(ctx); err != nil {
-		return nil, errors.Join(err, n.core.Abort(), n.closePort(), n.files.Close())
+		aborted := n.core.Abort()
+		p.tellPeers(ctx, err)
+		return nil, errors.Join(err, aborted, n.closePort(), n.files.Close())
 	}
 	context.AfterFunc(n.core.Life(), func() {
 		if n.core.Consensus.Err() != nil {
@@ -454,6 +474,7 @@ func (p *Prepared) construct(db Database) (*Node, error) {
 		RaftLogger:     raftLog,
 	})
 	if err != nil {
+		p.tellPeers(n.life, err)
 		return nil, errors.Join(err, wire.Close(), n.closePort())
 	}
 	if p.files.Lease != nil {
@@ -495,6 +516,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.gossip.Start(); err != nil {
 		return err
 	}
+	n.tasks.Go(func() { n.notices.Receive(n.life, n.mux) })
 	n.tasks.Go(func() { n.recorder.Run(n.life) })
 	n.tasks.Go(func() { n.credentials.Run(n.life) })
 	n.tasks.Go(func() { n.core.Settings.Run(n.life) })

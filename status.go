@@ -110,6 +110,9 @@ func (n *Node) addSurroundings(s *findings.Snapshot) {
 			s.Gossip = append(s.Gossip, findings.Member{NodeID: m.NodeID, Alive: m.Alive, Seen: m.Seen, Reported: m.Reported})
 		}
 	}
+	for _, notice := range n.notices.All() {
+		s.Unstarted = append(s.Unstarted, findings.Unstarted(notice))
+	}
 	if peer, there := n.mux.WrongSecret(); there {
 		s.WrongSecret = peer.String()
 	}

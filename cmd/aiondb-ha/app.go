@@ -124,7 +124,11 @@ func (a *app) run(args []string) int {
 	root.SetOut(a.stdout)
 	root.SetErr(a.stderr)
 	c, err := root.ExecuteContextC(a.ctx)
-	return a.report(c, err)
+	code := a.report(c, err)
+	if failedCheck(c.CommandPath(), args, err) {
+		return int(checkUnknown)
+	}
+	return code
 }
 
 // usageError is a mistake of the user: exit code 2.

@@ -26,9 +26,10 @@ const (
 func (a *app) clusterCommands() []*cobra.Command {
 	return []*cobra.Command{
 		a.remote(&cobra.Command{
-			Use: "status", Short: "show the primary, its epoch, and any problems",
-			Long: "The answer is the view of one node, which does not ask the others.",
-		}, simple(runStatus)),
+			Use: "status", Short: "show how the cluster is, and what to do next",
+			Long: "The verdict and the findings cover all nodes that answer. The other lines and --json are the view of one.\n" +
+				"Without --check, the exit status is 0 whenever that node answers.",
+		}, setupStatus),
 		a.remote(&cobra.Command{
 			Use: "nodes", Short: "list the nodes with role, position, lag and round trip",
 			Long: "The answer is the view of one node.",

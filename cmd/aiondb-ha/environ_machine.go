@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/engines"
@@ -84,6 +85,10 @@ func (a *app) machineHint(err error) string {
 	var answer *api.Error
 	var silence *api.NoAnswerError
 	refused := errors.As(err, &answer) && answer.Code == api.CodeUnauthorized
+	if errors.Is(err, syscall.ECONNREFUSED) && errors.As(err, &silence) && a.configDir != "" &&
+		silence.URL == engines.Getenv(a.machineEnviron(), apiEnv) {
+		return "if the node of this machine does not start, `journalctl -u aiondb-ha` says why"
+	}
 	if a.configDir == "" || !refused && !(errors.As(err, &silence) && strings.HasPrefix(silence.URL, defaultAPI)) {
 		return ""
 	}

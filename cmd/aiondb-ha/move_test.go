@@ -51,7 +51,7 @@ func TestStatusShowsTheLagOfTheArchive(t *testing.T) {
 	f.Current.Database = "PostgreSQL 18.1"
 	f.Current.Archive = &protocol.ArchiveState{CompleteTo: 0x3000000, LagBytes: 32 << 20, LagSeconds: 7}
 	_, stdout, _ := newCLI(t, f).run("", "status")
-	if !strings.Contains(stdout, "complete up to LSN 0/3000000, 3") || !strings.Contains(stdout, "7s behind") {
+	if !strings.Contains(stdout, "complete up to LSN 0/3000000, 3") || !strings.Contains(stdout, "7.0s behind") {
 		t.Error(stdout)
 	}
 }

@@ -5,14 +5,28 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/pflag"
+
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-func runStatus(a *app, in *input) error {
-	return request(a, in, func(c *api.Client) (api.Status, error) { return c.Status(a.ctx) },
-		func(s api.Status) error { return statusTable(s, a.style()).Write(a.stdout, a.style()) })
+func setupStatus(fs *pflag.FlagSet) runner {
+	check := fs.Bool("check", false, "act as a monitoring plugin: exit with 0 (OK), 1 (warning), 2 (critical) or 3")
+	return func(a *app, in *input) error {
+		switch {
+		case *check:
+			return a.checkStatus(in)
+		case in.json:
+			return request(a, in, func(c *api.Client) (api.Status, error) { return c.Status(a.ctx) }, nil)
+		}
+		v, s, err := a.askVerdict(in)
+		if err != nil {
+			return err
+		}
+		return verdictTable(v, a.style()).Append(statusTable(s, a.style())).Write(a.stdout, a.style())
+	}
 }
 
 func statusTable(s api.Status, style term.Style) *term.Table {
@@ -67,6 +81,7 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 			lag = fmt.Sprintf(", %s and %s behind", notation(s.Database).lag(a.LagBytes), millis(int64(a.LagSeconds*1000)))
 		}
 		row("archive", "complete up to LSN %s%s", notation(s.Database).lsn(a.CompleteTo), lag)
+		row("backup", "%s", describeLastBackup(*a, style))
 	}
 	for _, r := range s.Replicas {
 		row("no vote", "%s", describeReplica(r, style))
@@ -108,6 +123,18 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 		row("halted", "%s", style.Red(term.Safe(s.Halted)))
 	}
 	return tab
+}
+
+// describeLastBackup gives the age of the last base backup.
+func describeLastBackup(a protocol.ArchiveState, style term.Style) string {
+	if a.LastBackup.IsZero() {
+		return style.Yellow("none known")
+	}
+	age := millis(max(0, time.Since(a.LastBackup).Milliseconds())) + " ago"
+	if a.NeedsBackup {
+		return style.Yellow(age + ", and a new one is needed")
+	}
+	return age
 }
 
 // since describes when and why a rule was set.

@@ -59,6 +59,9 @@ const (
 	TooFewCopies          = "too_few_copies"
 	TooManyWitnesses      = "too_many_witnesses"
 	FindingsOmitted       = "findings_omitted"
+	RaftLogDamaged        = "raft_log_damaged"
+	NodeStartFailed       = "node_start_failed"
+	NodeInMaintenance     = "node_in_maintenance"
 )
 
 // kind is what all findings with one code have in common.
@@ -66,7 +69,7 @@ type kind struct {
 	code     string
 	severity protocol.Severity // unless the situation gives another
 	next     string            // likewise; "" for the codes of plain strings
-	// begins has how its warnings begin, as the manual lists them. "…" stands for what varies.
+	// begins has how its warnings begin, which identifies those of earlier releases. "…" stands for what varies.
 	begins []string
 	// blocks means that it can keep the cluster without a primary until an operator acts.
 	blocks bool
@@ -114,7 +117,7 @@ var kinds = []kind{
 		next: "open the HA port for UDP too"},
 	{code: TimeoutTooShort, severity: warning, blocks: true,
 		begins: []string{"the health check timeout of … is too short"}, next: "remove the cause, or use a longer timeout"},
-	{code: RaftLogUnwritable, severity: critical, relayed: true,
+	{code: RaftLogUnwritable, severity: critical, relayed: true, blocks: true,
 		begins: []string{"the disk of the state directory takes no more data", "another program has changed the files …"},
 		next:   "free space in the state directory, or restore its files and permissions"},
 	{code: StateTooLarge, severity: warning, begins: []string{"the state directory has …"},
@@ -149,7 +152,7 @@ var kinds = []kind{
 	{code: ReplicaBehind, severity: warning, begins: []string{"node …, a replica without a vote, is far behind"},
 		next: "check its database, and the bandwidth of its link"},
 	{code: UpgradeUnfinished, severity: warning, begins: []string{"the upgrade to version … is not finished"},
-		next: "run `aiondb-ha postgres upgrade`"},
+		next: "run `aiondb-ha postgres upgrade` to follow it, and add `--cancel` if a step hangs"},
 	{code: OtherCluster, severity: warning, begins: []string{"node … belongs to another cluster"},
 		next: "start the node with its own disk, or replace it"},
 	{code: ForeignData, severity: warning, blocks: true,
@@ -179,11 +182,18 @@ var kinds = []kind{
 	{code: TooManyWitnesses, severity: critical, begins: []string{"no write can reach a quorum"},
 		next: "add nodes with data"},
 	{code: FindingsOmitted, severity: warning, next: "run `aiondb-ha status` on that node"},
+	{code: RaftLogDamaged, severity: warning, begins: []string{"node … has a damaged Raft log or state"},
+		next: "run `aiondb-ha log verify` on its machine, and then replace its state as the runbook says"},
+	{code: NodeStartFailed, severity: warning, begins: []string{"node … does not start"},
+		next: "remove the cause on its machine, and start it"},
+	{code: NodeInMaintenance, severity: info, next: "run `aiondb-ha resume --node N` after the maintenance"},
 
-	{code: codes.DatabaseDiskFull, severity: warning,
+	{code: codes.DatabaseDiskFull, severity: warning, blocks: true,
 		next: "free space on that disk, and delete none of the database's files"},
 	{code: codes.DatabaseLogUncompacted, severity: warning, next: "remove the cause before the disk is full"},
 
+	{code: codes.PostgresStartFailed, severity: warning, blocks: true,
+		next: "read the log of PostgreSQL on that machine, and remove the cause"},
 	{code: codes.PostgresPrimaryPortClosed, severity: warning,
 		next: "correct the primary's firewall, or run `aiondb-ha switchover`"},
 	{code: codes.PostgresReadOnly, severity: critical,
@@ -248,7 +258,7 @@ var kinds = []kind{
 		next: "check the free space and the permissions of the node's directory"},
 	{code: codes.PostgresQueryRefused, severity: warning, next: "read the log of PostgreSQL"},
 
-	{code: codes.AionDBStartFailed, severity: warning, next: "read the log of that node, and keep its data"},
+	{code: codes.AionDBStartFailed, severity: warning, blocks: true, next: "read the log of that node, and keep its data"},
 	{code: codes.AionDBSteppedDown, severity: warning,
 		next: "remove the cause, and then the file that the text names"},
 	{code: codes.AionDBStandbyFailed, severity: warning, next: "read the log of that node"},

@@ -8,26 +8,26 @@ import (
 	"testing"
 )
 
-// The guide explains every warning, and no other.
-func TestGuideExplainsWarnings(t *testing.T) {
+// The status and the alerts link to these sections.
+func TestEveryCodeHasASectionInTheRunbook(t *testing.T) {
 	page, err := os.ReadFile("../../docs/runbooks/findings.md")
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, table, _ := strings.Cut(string(page), "\n| warning |")
-	table, _, _ = strings.Cut(table, "\n\n")
-	var explained, all []string
-	for _, row := range regexp.MustCompile(`(?m)^\| ([^|]*[^|-]) \|`).FindAllStringSubmatch(table, -1) {
-		explained = append(explained, row[1])
+	sections := map[string]string{}
+	for _, section := range strings.Split(string(page), "\n### ")[1:] {
+		code, text, _ := strings.Cut(section, "\n\n")
+		if Runbook(code) == "" || sections[code] != "" {
+			t.Errorf("docs/runbooks/findings.md has a section %q, which is no code or has one already", code)
+		}
+		sections[code], _, _ = strings.Cut(text, "\n#")
 	}
 	for _, k := range kinds {
-		all = append(all, k.begins...)
-	}
-	slices.Sort(explained)
-	slices.Sort(all)
-	if !slices.Equal(explained, all) {
-		t.Errorf("the table in docs/runbooks/findings.md has the warnings\n%s\nand the code has\n%s",
-			strings.Join(explained, "\n"), strings.Join(all, "\n"))
+		if advice, has := strings.CutPrefix(strings.ToLower(sections[k.code]), string(k.severity)+". "); !has ||
+			len(strings.Fields(advice)) < 3 {
+			t.Errorf("docs/runbooks/findings.md needs a section \"### %s\" with the word %q, and then what to do",
+				k.code, k.severity+".")
+		}
 	}
 }
 
@@ -57,7 +57,7 @@ func TestTextsOfOlderNodesGetTheirCodes(t *testing.T) {
 	}
 }
 
-func TestEveryCodeIsListedAndInTheGuide(t *testing.T) {
+func TestEveryCodeIsListed(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile(name)
 		if err != nil {
@@ -65,20 +65,13 @@ func TestEveryCodeIsListedAndInTheGuide(t *testing.T) {
 		}
 		return string(text)
 	}
-	guide, source := read("../../docs/runbooks/findings.md"), read("codes.go")+read("codes/codes.go")
+	source := read("codes.go") + read("codes/codes.go")
 	named, listed := []string{DatabaseUpdated}, []string{}
 	for _, constant := range regexp.MustCompile(`= "(\w+)"`).FindAllStringSubmatch(source, -1) {
 		named = append(named, constant[1])
 	}
 	for _, k := range kinds {
 		listed = append(listed, k.code)
-		want := "`" + k.code + "`"
-		if strings.HasPrefix(k.code, "postgres_") || strings.HasPrefix(k.code, "aiondb_") {
-			want = string(k.severity) + " .*" + want
-		}
-		if !regexp.MustCompile(want).MatchString(guide) {
-			t.Errorf("docs/runbooks/findings.md has no line like %s", want)
-		}
 	}
 	slices.Sort(named)
 	slices.Sort(listed)

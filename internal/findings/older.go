@@ -54,3 +54,20 @@ func OfDatabase(c *api.Condition) (all []Finding) {
 	}
 	return all
 }
+
+// JudgeAlone is Judge without the answers of the other nodes, for a status that may come from a release without codes.
+func JudgeAlone(s api.Status, nodes []api.NodeInfo) Verdict {
+	if len(s.Findings) == 0 {
+		blocked := Snapshot{Status: s}.blocked()
+		s.Findings = slices.Concat(Each(NodeHalted, s.NodeID, s.Halted), Each(blocked.Code, blocked.Node, s.Blocked),
+			Received(nil, protocol.NoNode, s.Warnings...))
+		// Those lack their nodes, and Judge finds the silent ones itself.
+		s.Findings = slices.DeleteFunc(s.Findings, func(f Finding) bool { return f.Code == NodeDown })
+	}
+	answers := map[protocol.NodeID][]Finding{}
+	for _, n := range nodes {
+		answers[n.NodeID] = nil
+	}
+	answers[s.NodeID] = s.Findings
+	return Judge(s, nodes, answers)
+}

@@ -102,6 +102,23 @@ func (s Snapshot) resignations() []Finding {
 		"replace it", resigned, succession.Window.Minutes(), stalled))
 }
 
+// unstarted says why members do not start, unless they have given a sign of life since.
+func (s Snapshot) unstarted() (all []Finding) {
+	for _, n := range s.Nodes {
+		for _, u := range s.Unstarted {
+			switch {
+			case u.Node != n.NodeID || n.Alive || n.LastSeenMS >= 0 && n.LastSeenMS < s.Now.Sub(u.At).Milliseconds():
+			case u.Damaged:
+				all = append(all, New(RaftLogDamaged, u.Node,
+					fmt.Sprintf("node %s has a damaged Raft log or state, and does not start: %s", u.Node, u.Cause)))
+			default:
+				all = append(all, New(NodeStartFailed, u.Node, fmt.Sprintf("node %s does not start: %s", u.Node, u.Cause)))
+			}
+		}
+	}
+	return all
+}
+
 // silent names the voters that gossip has found dead, and those that answer only by TCP.
 func (s Snapshot) silent() (all []Finding) {
 	var tcpOnly []protocol.NodeID

@@ -21,6 +21,7 @@ type Snapshot struct {
 	Lost       []protocol.NodeID // the voters that have lost their state directories
 	Reports    []Report          // of this node, and of the other voters that have reported lately
 	Gossip     []Member          // the other nodes
+	Unstarted  []Unstarted
 	NonVoters  []Replica
 	Timeouts   Timeouts
 	Permit     *fsm.Permit // that no promotion has used yet
@@ -55,6 +56,14 @@ type Member struct {
 	Seen, Reported time.Time // its last sign of life, and its last report by UDP
 }
 
+// Unstarted is the last notice of another node that it could not start.
+type Unstarted struct {
+	Node    protocol.NodeID
+	Cause   string
+	Damaged bool
+	At      time.Time
+}
+
 // Replica is a member with data and without a vote.
 type Replica struct {
 	Node   protocol.NodeID
@@ -65,8 +74,8 @@ type Replica struct {
 // Tell returns the status with its findings, its warnings, and the risk of a restart.
 func (s Snapshot) Tell() api.Status {
 	all := slices.Concat(s.databases(), s.serverVersions(), s.resignations(), s.reported(), s.detour(), s.links(),
-		s.silent(), s.Noted, OfCredentials(s.NodeID, s.Credentials, s.Now), s.timing(), s.sites(), s.permit(),
-		s.postponed(), s.lostDirectories(), s.rules())
+		s.unstarted(), s.silent(), s.Noted, OfCredentials(s.NodeID, s.Credentials, s.Now), s.timing(), s.sites(),
+		s.permit(), s.postponed(), s.lostDirectories(), s.rules())
 	told := s.Status
 	told.Warnings = append([]string{}, Texts(all)...) // in JSON an empty list, not null
 	told.RestartRisk, told.RestartRiskOf = s.restartRisk()

@@ -1,9 +1,12 @@
 package findings
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
+	"unicode"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -17,32 +20,48 @@ const (
 )
 
 // Verdict is how the cluster is, in words.
-type Verdict struct {
-	Tone    string   `json:"tone"`
-	Title   string   `json:"title"`
-	Next    string   `json:"next"` // what to do; set if writes do not work
-	Reasons []string `json:"reasons"`
-}
+type Verdict = api.Verdict
 
 // Judge returns the verdict of one node. warnings has the Firsthand findings of every node that has answered.
 func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]Finding) Verdict {
 	list, blocker := reasons(nodes, warnings)
-	v := Verdict{Tone: Bad, Reasons: list}
+	v := Verdict{Tone: Bad, Severity: critical, Reasons: list, Findings: triage(s, nodes, warnings)}
 	if v.Title, v.Next = outage(s, nodes, blocker); v.Title != "" {
 		return v
 	}
-	v.Title = fmt.Sprintf("Node %s is primary", s.Primary)
+	var first Finding
+	if len(v.Findings) > 0 {
+		first = v.Findings[0]
+		v.Next = step(first)
+	}
+	v.Tone, v.Severity, v.Title = Warn, first.Severity, fmt.Sprintf("Node %s is primary", s.Primary)
 	switch spare := min(s.Quorum.Reachable, working(nodes, warnings)) - s.Quorum.Needed; {
 	case spare < 0:
-		v.Title, v.Next = v.Title+", but writes may have stopped", "Too few nodes work. Read the logs of those below."
+		v.Tone, v.Severity, v.Title = Bad, critical, v.Title+", but writes may have stopped"
+		v.Next = "Too few nodes work. " + cmp.Or(v.Next, "Read the logs of those below.")
 	case spare == 0 && s.Quorum.Voters > 1:
-		v.Tone, v.Title = Warn, v.Title+": one more loss stops writes"
-	case len(v.Reasons) > 0:
-		v.Tone, v.Title = Warn, v.Title+", with warnings"
-	default:
+		v.Title, v.Next = v.Title+": one more loss stops writes", cmp.Or(v.Next, "Add a voter with `aiondb-ha node add`.")
+		if v.Severity != critical {
+			v.Severity = warning
+		}
+	case first.Severity == critical:
+		v.Title += ", with a critical finding"
+	case first.Severity == warning:
+		v.Title += ", with warnings"
+	case len(v.Findings) == 0:
 		v.Tone = Good
 	}
 	return v
+}
+
+// step returns the next step of a finding as a sentence.
+func step(f Finding) string {
+	next := []rune(strings.TrimSuffix(cmp.Or(f.Next, "see the first finding"), ".") + ".")
+	if f.Node != protocol.NoNode {
+		return fmt.Sprintf("For node %s: %s", f.Node, string(next))
+	}
+	next[0] = unicode.ToUpper(next[0])
+	return string(next)
 }
 
 func serves(n api.NodeInfo) bool { return n.Condition == nil || n.Condition.Serving }
@@ -62,6 +81,7 @@ func outage(s api.Status, nodes []api.NodeInfo, blocker string) (title, next str
 	i := slices.IndexFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == s.Primary && n.Alive })
 	_, failed := Find(s.Findings, NodeFailed)
 	outside, waits := Find(s.Findings, NotJoined)
+	upgrade, upgrades := Find(s.Findings, UpgradeUnfinished)
 	switch q := s.Quorum; {
 	case failed:
 		return "This node has failed", "Use another node. Repair the disk of this one, and start it again."
@@ -79,12 +99,15 @@ func outage(s api.Status, nodes []api.NodeInfo, blocker string) (title, next str
 		return "No primary, and failover is paused", "Run `aiondb-ha resume`, or choose a node with `aiondb-ha failover`."
 	case i < 0 && blocker != "":
 		return "No primary: writes are paused", "Waiting may not help: " + blocker
+	case upgrades && (i < 0 || !serves(nodes[i])):
+		return "Writes are paused, and a major upgrade is not finished", step(upgrade)
 	case i < 0:
 		return "No primary: writes are paused",
 			"Wait for the election. If this stays, `aiondb-ha events` shows what holds it up."
 	case !serves(nodes[i]):
+		next = cmp.Or(kindOf(nodes[i].Condition.FaultCode).next, kindOf(DatabaseDown).next)
 		return fmt.Sprintf("The database of the primary, node %s, does not serve", s.Primary),
-			"Read the log of that node. If the fault is only there, run `aiondb-ha switchover`."
+			step(Finding{Next: next}) + " If the fault is only there, run `aiondb-ha switchover`."
 	}
 	return "", ""
 }
@@ -102,18 +125,10 @@ func reasons(nodes []api.NodeInfo, warnings map[protocol.NodeID][]Finding) (_ []
 	blocks := map[string]bool{}
 	list, by, answers := []string{}, map[string][]protocol.NodeID{}, 0
 	for _, n := range nodes {
-		if n.Maintenance {
-			list = append(list, fmt.Sprintf("node %s is in maintenance", n.NodeID))
-		}
+		list = append(list, Texts(maintenance(n))...)
 		found, answered := warnings[n.NodeID]
-		if n.Alive && !answered && !n.Voter {
-			list = append(list, fmt.Sprintf("node %s runs, but has no vote and sends no report: if it is new, "+
-				"run `aiondb-ha node add %s`; if it has lost its directory, `aiondb-ha node replace %[1]s`",
-				n.NodeID, n.Address))
-			continue
-		}
 		if !n.Alive || !answered {
-			list = append(list, fmt.Sprintf("node %s does not answer", n.NodeID))
+			list = append(list, silence(n).Text)
 			continue
 		}
 		answers++

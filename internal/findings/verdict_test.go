@@ -31,7 +31,7 @@ func TestVerdicts(t *testing.T) {
 		{"P", quiet, Good, "Node 1 is primary"},
 		{"Prx", quiet, Warn, "one more loss stops writes"},
 		{"Prf", quiet, Warn, "one more loss stops writes"},
-		{"Prrrx", quiet, Warn, "with warnings  [node 5 does not answer]"},
+		{"Prrrx", quiet, Warn, "with warnings For node 5: start it, or repair the network. [node 5 does not answer]"},
 		{"Prr", answers{1: nil, 2: nil}, Warn, "node 3 does not answer"},
 		{"Prr", answers{1: nil, 2: nil, 3: {{Text: "the role command failed"}}}, Warn, "[node 3: the role command failed]"},
 		{"Prr", answers{1: {{Text: "paused"}}, 2: {{Text: "paused"}}, 3: {{Text: "paused"}}}, Warn, "[paused]"},
@@ -48,7 +48,7 @@ func TestVerdicts(t *testing.T) {
 		s := api.Status{Primary: protocol.NodeID(strings.IndexAny(c.nodes, "PF") + 1),
 			Quorum: api.Quorum{Voters: n, Needed: n/2 + 1, Reachable: n - strings.Count(c.nodes, "x")}}
 		v := Judge(s, view(c.nodes), c.warnings)
-		if v.Tone != c.tone || !strings.Contains(fmt.Sprint(v), c.says) || (v.Tone == Bad) != (v.Next != "") {
+		if v.Tone != c.tone || !strings.Contains(fmt.Sprint(v), c.says) || (v.Tone == Good) != (v.Next == "") {
 			t.Errorf("%s: %v, want %s with %q", c.nodes, v, c.tone, c.says)
 		}
 	}

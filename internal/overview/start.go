@@ -40,7 +40,7 @@ func (s Start) soften(v findings.Verdict, status api.Status, uptime time.Duratio
 	if status.Quorum.Voters > 0 { // otherwise the verdict says which nodes to start or add
 		v.Title, v.Next = "The cluster starts for the first time", "Start all nodes, and wait for the first primary."
 	}
-	v.Tone = findings.Warn
+	v.Tone, v.Severity = findings.Warn, protocol.SeverityWarning
 	return v
 }
 

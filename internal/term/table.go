@@ -36,6 +36,12 @@ func (t *Table) Row(cells ...string) *Table {
 	return t
 }
 
+// Append adds the rows of another table. It returns t.
+func (t *Table) Append(other *Table) *Table {
+	t.rows = append(t.rows, other.rows...)
+	return t
+}
+
 // Len returns the number of rows without the header.
 func (t *Table) Len() int { return len(t.rows) }
 

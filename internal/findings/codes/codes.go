@@ -7,6 +7,7 @@ const (
 	DatabaseDiskFull       = "database_disk_full"
 	DatabaseLogUncompacted = "database_log_uncompacted"
 
+	PostgresStartFailed           = "postgres_start_failed"
 	PostgresPrimaryPortClosed     = "postgres_primary_port_closed"
 	PostgresReadOnly              = "postgres_read_only"
 	PostgresConnectionsFull       = "postgres_connections_full"

@@ -248,7 +248,7 @@ func (n *Node) Failovers(context.Context) ([]failover.Failover, map[protocol.Nod
 // Overview implements httpapi.Backend.
 func (n *Node) Overview(ctx context.Context) overview.Overview {
 	all, _ := n.Failovers(ctx)
-	return overview.Overview{Verdict: findings.Judge(n.Status(), n.Nodes(), nil), Status: n.Status(), Nodes: n.Nodes(),
+	return overview.Overview{Verdict: findings.JudgeAlone(n.Status(), n.Nodes()), Status: n.Status(), Nodes: n.Nodes(),
 		Lanes: overview.Lanes{}, Progress: overview.Progress{}, Failovers: overview.Describe(all, overview.Start{})}
 }
 

@@ -34,6 +34,11 @@ type Starter struct {
 
 // Start starts the server with what is installed now, and does not wait until it accepts connections.
 func (s *Starter) Start(ctx context.Context, l process.Launch) (err error) {
+	defer func() {
+		if err != nil && ctx.Err() == nil {
+			s.Server.Failures.Add(1)
+		}
+	}()
 	if l.Programs, err = s.Server.Inspect(); err != nil {
 		return err
 	}

@@ -136,6 +136,9 @@ func (m *Monitor) Condition() failover.Condition {
 	}
 	c.Disconnected = strings.HasPrefix(c.Fault, FaultNoWAL) || c.Fault == faultWithheld
 	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
+	if !v.ready && held.State == data.HasData && held.Copy == nil && m.Server.Failures.Load() > 1 { // one is a crash
+		c.FaultCode = codes.PostgresStartFailed
+	}
 	if full := m.full.Look(); full != "" {
 		c.Fault, c.FaultCode = "the disk of "+full+" is full: free space on it", codes.DatabaseDiskFull
 		c.Disconnected, c.CannotCommit = false, now.Primacy != nil
@@ -217,6 +220,9 @@ func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 func (m *Monitor) Sample(ctx context.Context) {
 	now, p := m.Role.Look(), m.Server.Current()
 	v := Vitals{Server: p, ready: p.Ready(), deaf: p != nil && p.Missed.Load() > 0}
+	if v.ready {
+		m.Server.Failures.Store(0)
+	}
 	elected := now.Primacy != nil
 	if now.Phase == role.Promoting {
 		now.Primacy = nil

@@ -54,6 +54,8 @@ type Server struct {
 	Port int
 	// Exited is called when the server has ended, with nil after Stop. It may take locks.
 	Exited func(error)
+	// Failures counts the crashes and failed starts since the server was last seen to accept connections.
+	Failures atomic.Int32
 
 	mu      sync.Mutex
 	process *Postmaster // nil: it does not run
@@ -113,6 +115,7 @@ func (s *Server) reap(p *Postmaster) {
 	if expected {
 		s.Exited(nil)
 	} else {
+		s.Failures.Add(1)
 		s.Exited(fmt.Errorf("%w: %w: %s (log: %s)", ErrEnded, err, LastComplaint(s.Path(LogFile)), s.Path(LogFile)))
 	}
 	s.mu.Lock()
