@@ -1,5 +1,5 @@
-# Alerts for Prometheus. docs/operate/monitoring.md has a paragraph on each: what it means and what to do.
-# They assume one cluster per job.
+# Alerts for Prometheus. docs/operate/monitoring.md says what each means, and what to do. They assume one cluster per
+# job. Page for the severity critical only: clients fail, or are about to.
 groups:
   - name: aiondb-ha
     rules:
@@ -16,7 +16,12 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "no node of {{ $labels.job }} answers"}
       - alert: AiondbHaDatabaseDown
-        expr: aiondb_ha_database_serving == 0
+        expr: aiondb_ha_database_serving == 0 unless on (job, instance) aiondb_ha_leader == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "clients cannot use the replica {{ $labels.instance }}"}
+      - alert: AiondbHaDatabaseDown
+        expr: aiondb_ha_database_serving == 0 and on (job, instance) aiondb_ha_leader == 1
         for: 1m
         labels: {severity: critical}
         annotations: {summary: "clients cannot use the database of {{ $labels.instance }}"}
@@ -26,10 +31,11 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "no node of {{ $labels.job }} reaches node {{ $labels.node }}"}
       - alert: AiondbHaQuorumAtRisk
+        # The best view counts, because a node that is cut off reaches nobody. A reboot takes less than the delay.
         expr: >-
-          min by (job) (aiondb_ha_voters_reachable - floor(aiondb_ha_voters / 2)) <= 1
+          max by (job) ((aiondb_ha_voters_serving or aiondb_ha_voters_reachable) - floor(aiondb_ha_voters / 2)) <= 1
           and max by (job) (aiondb_ha_voters) > 2
-        for: 5m
+        for: 30m
         labels: {severity: critical}
         annotations: {summary: "the loss of one more voter stops all writes of {{ $labels.job }}"}
       - alert: AiondbHaHalted
@@ -77,8 +83,40 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations: {summary: "an upgrade of {{ $labels.job }} has not been completed for an hour"}
+      - alert: AiondbHaArchiveBehind
+        expr: max by (job) (aiondb_ha_archive_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations: {summary: "the WAL archive of {{ $labels.job }} is {{ $value | humanizeDuration }} behind"}
+      - alert: AiondbHaBackupOld
+        expr: min by (job) (aiondb_ha_last_backup_age_seconds) > 36 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations: {summary: "the age of the last backup of {{ $labels.job }} is {{ $value | humanizeDuration }}"}
+      - alert: AiondbHaCritical
+        # The codes that are left out have alerts above. A node that is cut off has the first two while clients work.
+        expr: >-
+          max by (job, code) (aiondb_ha_findings{severity="critical",
+          code!~"no_primary|no_quorum|database_down|node_halted|node_failed"})
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has the critical finding {{ $labels.code }}"
+          runbook_url: https://github.com/aiondb/aiondb-ha/blob/main/docs/runbooks/findings.md#{{ $labels.code }}
       - alert: AiondbHaWarning
-        expr: aiondb_ha_warnings > 0
+        # Nodes before 0.1.5 only count their warnings.
+        expr: >-
+          max by (job, code) (aiondb_ha_findings{severity="warning"})
+          or (aiondb_ha_warnings > 0 unless on (job, instance) aiondb_ha_findings)
         for: 15m
         labels: {severity: warning}
-        annotations: {summary: "the status of {{ $labels.instance }} has warnings"}
+        annotations:
+          summary: "the status of {{ $labels.job }} warns of {{ or $labels.code $labels.instance }}"
+          runbook_url: https://github.com/aiondb/aiondb-ha/blob/main/docs/runbooks/findings.md#{{ $labels.code }}
+      - alert: AiondbHaReminder
+        expr: max by (job, code) (aiondb_ha_findings{severity="info"})
+        for: 1d
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.job }} has had {{ $labels.code }} for a day"
+          runbook_url: https://github.com/aiondb/aiondb-ha/blob/main/docs/runbooks/findings.md#{{ $labels.code }}

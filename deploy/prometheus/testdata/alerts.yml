@@ -36,3 +36,44 @@ tests:
           - {labels: '{alertname="AiondbHaFailsOverOften", job="bad"}', value: 1}
           - {labels: '{alertname="AiondbHaFallsBehind", job="bad"}', value: 1}
           - {labels: '{alertname="AiondbHaVersionsDiffer", job="bad"}', value: 1}
+  # Only what cannot wait pages.
+  - interval: 5m
+    input_series:
+      - series: 'aiondb_ha_findings{job="read-only", instance="a", code="postgres_read_only", severity="critical"}'
+        values: 1x300
+      - {series: 'aiondb_ha_warnings{job="read-only", instance="a"}', values: 1x300}
+      - series: 'aiondb_ha_findings{job="restart", instance="a", code="postgres_restart_pending", severity="info"}'
+        values: 1x300
+      - {series: 'aiondb_ha_warnings{job="restart", instance="a"}', values: 1x300}
+      - {series: 'aiondb_ha_warnings{job="older", instance="a"}', values: 1x300}
+      - {series: 'aiondb_ha_database_serving{job="primary", instance="a"}', values: 0x300}
+      - {series: 'aiondb_ha_leader{job="primary", instance="a"}', values: 1x300}
+      - series: 'aiondb_ha_findings{job="cut", instance="a", code="replica_cut_off", severity="warning"}'
+        values: 1x300
+      - series: 'aiondb_ha_findings{job="cut", instance="d", code="no_quorum", severity="critical"}'
+        values: 1x300
+      - {series: 'aiondb_ha_database_serving{job="cut", instance="d"}', values: 0x300}
+      - {series: 'aiondb_ha_voters{job="cut", instance="a"}', values: 3x300}
+      - {series: 'aiondb_ha_voters{job="cut", instance="d"}', values: 3x300}
+      - {series: 'aiondb_ha_voters_serving{job="cut", instance="a"}', values: 3x300}
+      - {series: 'aiondb_ha_voters_serving{job="cut", instance="d"}', values: 0x300}
+      - {series: 'aiondb_ha_voters{job="sick", instance="a"}', values: 3x300}
+      - {series: 'aiondb_ha_voters_reachable{job="sick", instance="a"}', values: 3x300}
+      - {series: 'aiondb_ha_voters_serving{job="sick", instance="a"}', values: 2x300}
+      - {series: 'aiondb_ha_archive_lag_seconds{job="good", instance="a"}', values: 5x300}
+      - {series: 'aiondb_ha_last_backup_age_seconds{job="good", instance="a"}', values: 90000x300}
+      - {series: 'aiondb_ha_archive_lag_seconds{job="late", instance="a"}', values: 600x300}
+      - {series: 'aiondb_ha_last_backup_age_seconds{job="late", instance="a"}', values: 200000x300}
+    promql_expr_test:
+      - expr: count by (alertname, job, severity) (ALERTS{alertstate="firing"})
+        eval_time: 1450m
+        exp_samples:
+          - {labels: '{alertname="AiondbHaCritical", job="read-only", severity="critical"}', value: 1}
+          - {labels: '{alertname="AiondbHaDatabaseDown", job="primary", severity="critical"}', value: 1}
+          - {labels: '{alertname="AiondbHaQuorumAtRisk", job="sick", severity="critical"}', value: 1}
+          - {labels: '{alertname="AiondbHaReminder", job="restart", severity="info"}', value: 1}
+          - {labels: '{alertname="AiondbHaWarning", job="older", severity="warning"}', value: 1}
+          - {labels: '{alertname="AiondbHaWarning", job="cut", severity="warning"}', value: 1}
+          - {labels: '{alertname="AiondbHaDatabaseDown", job="cut", severity="warning"}', value: 1}
+          - {labels: '{alertname="AiondbHaArchiveBehind", job="late", severity="warning"}', value: 1}
+          - {labels: '{alertname="AiondbHaBackupOld", job="late", severity="warning"}', value: 1}

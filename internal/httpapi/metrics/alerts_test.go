@@ -18,6 +18,7 @@ import (
 	ha "github.com/aiondb/aiondb-ha"
 	"github.com/aiondb/aiondb-ha/internal/credentials/pki"
 	"github.com/aiondb/aiondb-ha/internal/exporter"
+	"github.com/aiondb/aiondb-ha/internal/httpapi/metrics"
 	"github.com/aiondb/aiondb-ha/internal/lab/embedded"
 	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/internal/transport"
@@ -54,7 +55,11 @@ func TestMetricsOfDashboardAndAlerts(t *testing.T) {
 	}
 	embedded.Await(t, "the round trips are measured",
 		func() bool { return strings.Contains(scrape(t, c.Nodes[1]), "round_trip") })
-	texts := []string{scrape(t, withCertificates(t, c.Config(1)))}
+	rare, err := metrics.Text(occasional.Samples())
+	if err != nil {
+		t.Fatal(err)
+	}
+	texts := []string{string(rare), scrape(t, withCertificates(t, c.Config(1)))}
 	for _, n := range c.Nodes {
 		texts = append(texts, scrapeFrom(t, exporters[n.ID()]))
 	}
@@ -86,16 +91,18 @@ func TestMetricsOfDashboardAndAlerts(t *testing.T) {
 	promtool(t, "", "test", "rules", top+"deploy/prometheus/testdata/alerts.yml")
 }
 
-// Each alert has a paragraph in the guide, and each paragraph an alert.
+// The guide has a row for each rule, with its severity and its delay, and no other.
 func TestAlertsAreExplained(t *testing.T) {
 	guide := readFile(t, top+"docs/operate/monitoring.md")
-	alerts := regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(readFile(t, rulesFile), -1)
+	rule := regexp.MustCompile(`(?s)alert: (\w+).*?(?:for: (\w+)\s+)?labels: {severity: (\w+)`)
+	alerts := rule.FindAllStringSubmatch(readFile(t, rulesFile), -1)
 	for _, alert := range alerts {
-		if !strings.Contains(guide, "\n**"+alert[1]+"**: ") {
-			t.Errorf("docs/operate/monitoring.md has no paragraph **%s**", alert[1])
+		row := "\n| " + alert[1] + " | " + strings.TrimSuffix(alert[3]+", "+alert[2], ", ") + " | "
+		if !strings.Contains(guide, row) {
+			t.Errorf("docs/operate/monitoring.md has no row %q", row)
 		}
 	}
-	if n := strings.Count(guide, "\n**AiondbHa"); n != len(alerts) {
+	if n := strings.Count(guide, "\n| AiondbHa"); n != len(alerts) {
 		t.Errorf("docs/operate/monitoring.md explains %d alerts, but there are %d", n, len(alerts))
 	}
 }

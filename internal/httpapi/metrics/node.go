@@ -4,6 +4,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -59,6 +60,7 @@ func (o Observed) Samples() []Sample {
 	gauge("voters", "Voters of the cluster.", float64(s.Quorum.Voters))
 	gauge("voters_reachable", "Voters that are alive according to gossip and have their state directory.",
 		float64(s.Quorum.Reachable))
+	gauge("voters_serving", "Reachable voters whose database serves, and witnesses.", float64(o.servingVoters()))
 	flag("blocked", "There is no primary as far as this node knows; the status has the reason", s.Blocked != "")
 	gauge("warnings", "Warnings in the status of this node.", float64(len(s.Warnings)))
 	flag("halted", "This node has stopped applying commands", s.Halted != "")
@@ -103,7 +105,32 @@ func (o Observed) Samples() []Sample {
 		flag("api_certificate_fault", "A newer certificate of the API cannot be used", cert.Fault != "")
 	}
 	return slices.Concat(samples, conditionMetrics(s.Condition), archiveMetrics(s.Archive), replicaMetrics(s.Replicas),
-		o.failoverMetrics())
+		o.failoverMetrics(), findingMetrics(s.Findings))
+}
+
+// servingVoters counts the voters that a failover or a write can rely on.
+func (o Observed) servingVoters() (count int) {
+	for _, n := range o.Nodes {
+		if n.Voter && n.Alive && (n.Condition == nil || n.Condition.Serving) {
+			count++
+		}
+	}
+	return min(count, o.Status.Quorum.Reachable)
+}
+
+// findingMetrics counts the findings by code and severity.
+func findingMetrics(all []protocol.Finding) (samples []Sample) {
+	for _, f := range all {
+		// An embedder chooses its codes, and one invalid label would fail the whole scrape.
+		labels := map[string]string{"code": strings.ToValidUTF8(f.Code, "?"), "severity": string(f.Severity)}
+		if i := slices.IndexFunc(samples, func(s Sample) bool { return maps.Equal(s.Labels, labels) }); i >= 0 {
+			samples[i].Value++
+			continue
+		}
+		samples = append(samples, Sample{Name: "aiondb_ha_findings", Type: "gauge", Labels: labels, Value: 1,
+			Help: "Findings in the status of this node; absent without any."})
+	}
+	return samples
 }
 
 // replicaMetrics returns the metrics of the members without a vote. An unknown loss is infinite, so that it raises the
@@ -169,7 +196,13 @@ func archiveMetrics(a *protocol.ArchiveState) []Sample {
 	if a == nil {
 		return nil
 	}
+	age := math.Inf(1) // so that no backup raises the same alert as an old one
+	if !a.LastBackup.IsZero() {
+		age = max(0, time.Since(a.LastBackup).Seconds())
+	}
 	return []Sample{
+		{Name: "aiondb_ha_last_backup_age_seconds", Type: "gauge", Value: age,
+			Help: "Age of the last base backup, +Inf if none is known."},
 		{Name: "aiondb_ha_archive_lag_bytes", Type: "gauge", Value: float64(a.LagBytes),
 			Help: "Size of the complete WAL files that the archive lacks."},
 		{Name: "aiondb_ha_archive_lag_seconds", Type: "gauge", Value: a.LagSeconds,

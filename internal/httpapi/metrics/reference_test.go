@@ -19,6 +19,10 @@ import (
 
 var update = flag.Bool("update", false, "write the generated documents again")
 
+// occasional has the metrics that only some clusters have.
+var occasional = metrics.Observed{Status: api.Status{Replicas: []api.Replica{{}}, Archive: &protocol.ArchiveState{},
+	Findings: []protocol.Finding{{Code: "node_down", Severity: protocol.SeverityWarning}}}}
+
 // docs/reference/metrics.md has a row for every metric that running nodes have.
 func TestMetricsReference(t *testing.T) {
 	c := embedded.Start(t)
@@ -27,10 +31,9 @@ func TestMetricsReference(t *testing.T) {
 		text := scrape(t, primary)
 		return strings.Contains(text, "node_round_trip") && strings.Contains(text, "failover_step")
 	})
-	secondSite := metrics.Observed{Status: api.Status{Replicas: []api.Replica{{}}, Archive: &protocol.ArchiveState{}}}
 	rows := map[string]string{}
 	for _, n := range []*ha.Node{primary, withCertificates(t, c.Config(1))} {
-		for _, s := range append(samples(t, n), secondSite.Samples()...) {
+		for _, s := range append(samples(t, n), occasional.Samples()...) {
 			rows[s.Name] = fmt.Sprintf("| `%s` | %s | %s | %s |\n", s.Name, s.Type,
 				strings.Join(slices.Sorted(maps.Keys(s.Labels)), ", "), s.Help)
 		}
