@@ -5,7 +5,7 @@ Start here: demo build test check lib
 Check the source: format vet lint tidy pin left-out check-results clean
 Test one part: test-long test-as-macos test-c test-rust test-dashboard test-searches test-releases slow-tests upgrade-test machines-test aiondb-test
 Search for faults: torture mutants fuzz sim-day sim-distance sim-liveness sim-operator sim-pairs attach-test crash-images store-agreement flap-test distance-test flood rust-demo
-Test PostgreSQL: postgres-all postgres-versions postgres-minors postgres-test postgres-adoptions postgres-consumers postgres-regress postgres-large postgres-major postgres-life postgres-proxy postgres-reads
+Test PostgreSQL: postgres-all postgres-versions postgres-minors postgres-test postgres-adoptions postgres-consumers postgres-regress postgres-large postgres-major postgres-life postgres-incidents postgres-proxy postgres-reads
 Measure: failover-times balancer-gap backup-times watch-test rust-limits bench-code
 Compare: bench bench-aiondb bench-postgres bench-patroni bench-etcd bench-release bench-postgres-release
 Release: prove release image picture

@@ -95,6 +95,11 @@ postgres-life: $(call pgbin,18)postgres $(call pgbin,17)postgres ## as root, liv
 		AIONDB_TEST_PG_BIN=$(call pgbin,17) AIONDB_TEST_PG_NEXT=$(<D) AIONDB_TEST_PGBACKREST=$(PGBACKREST) \
 		$(GO) test -count=1 -timeout 10h -v -run '^TestLife$$/./$(TOOL)' ./internal/lab/e2e $(TESTFLAGS)
 
+.PHONY: postgres-incidents
+postgres-incidents: $(call pgbin,18)postgres ## as root, check status, alerts and runbook in each incident (INCIDENT=regexp)
+	AIONDB_E2E_INCIDENTS=1 AIONDB_TEST_PG_NEXT=$(<D) \
+		$(GO) test -count=1 -timeout 1h -v -run '^TestIncidents$$/($(INCIDENT))' ./internal/lab/e2e $(TESTFLAGS)
+
 .PHONY: bench-postgres
 bench-postgres: build ## measure with pgbench what a node costs PostgreSQL; BENCHFLAGS=-proxy: what the proxy costs
 	cd bench && GOWORK=off $(GO) run ./postgres $(BENCHFLAGS)
