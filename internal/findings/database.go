@@ -80,3 +80,13 @@ func (s Snapshot) serverVersions() []Finding {
 	return Each(VersionsDiffer, protocol.NoNode, "the servers have different versions: "+strings.Join(each, ", ")+
 		"; an older one may not read what a newer one writes, so finish the upgrade")
 }
+
+// escalateUpgrade makes an unfinished upgrade critical while the primary does not serve, as the likely cause.
+func escalateUpgrade(all []Finding) {
+	stopped := slices.ContainsFunc(all, func(f Finding) bool { return f.Code == DatabaseDown && f.Severity == critical })
+	for i, f := range all {
+		if stopped && f.Code == UpgradeUnfinished {
+			all[i].Severity = critical
+		}
+	}
+}

@@ -76,6 +76,7 @@ func (s Snapshot) Tell() api.Status {
 	all := slices.Concat(s.databases(), s.serverVersions(), s.resignations(), s.reported(), s.detour(), s.links(),
 		s.unstarted(), s.silent(), s.Noted, OfCredentials(s.NodeID, s.Credentials, s.Now), s.timing(), s.sites(),
 		s.permit(), s.postponed(), s.lostDirectories(), s.rules())
+	escalateUpgrade(all)
 	told := s.Status
 	told.Warnings = append([]string{}, Texts(all)...) // in JSON an empty list, not null
 	told.RestartRisk, told.RestartRiskOf = s.restartRisk()

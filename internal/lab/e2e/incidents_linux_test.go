@@ -83,7 +83,8 @@ var incidents = []incident{
 			o.enter(stricken, "sed -i /wrok_mem/d "+o.Node(stricken).PostgresDir()+"/data/postgresql.conf")
 		}},
 	{name: "interrupted_upgrade", code: "upgrade_unfinished", says: `upgrade is not finished\n.*--cancel`,
-		alert: `alertname="AiondbHaNoPrimary"`, pages: []string{"AiondbHaNoPrimary", "AiondbHaDatabaseDown"},
+		alert:  `alertname="AiondbHaCritical", code="upgrade_unfinished"`,
+		pages:  []string{"AiondbHaCritical", "AiondbHaDatabaseDown"},
 		strike: (*onCall).interruptUpgrade},
 }
 
