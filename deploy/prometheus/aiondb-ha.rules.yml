@@ -16,14 +16,10 @@ groups:
         labels: {severity: critical}
         annotations: {summary: "no node of {{ $labels.job }} answers"}
       - alert: AiondbHaDatabaseDown
-        expr: aiondb_ha_database_serving == 0 unless on (job, instance) aiondb_ha_leader == 1
+        # For that of the primary, AiondbHaNoPrimary pages.
+        expr: aiondb_ha_database_serving == 0
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "clients cannot use the replica {{ $labels.instance }}"}
-      - alert: AiondbHaDatabaseDown
-        expr: aiondb_ha_database_serving == 0 and on (job, instance) aiondb_ha_leader == 1
-        for: 1m
-        labels: {severity: critical}
         annotations: {summary: "clients cannot use the database of {{ $labels.instance }}"}
       - alert: AiondbHaNodeLost
         expr: max by (job, node) (aiondb_ha_node_alive) == 0

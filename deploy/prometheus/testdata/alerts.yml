@@ -1,6 +1,6 @@
 # promtool test rules: one cluster that works, and one in which everything is wrong.
 rule_files: [../aiondb-ha.rules.yml]
-evaluation_interval: 1m
+evaluation_interval: 5m
 tests:
   - interval: 1m
     input_series:
@@ -46,8 +46,6 @@ tests:
         values: 1x300
       - {series: 'aiondb_ha_warnings{job="restart", instance="a"}', values: 1x300}
       - {series: 'aiondb_ha_warnings{job="older", instance="a"}', values: 1x300}
-      - {series: 'aiondb_ha_database_serving{job="primary", instance="a"}', values: 0x300}
-      - {series: 'aiondb_ha_leader{job="primary", instance="a"}', values: 1x300}
       - series: 'aiondb_ha_findings{job="cut", instance="a", code="replica_cut_off", severity="warning"}'
         values: 1x300
       - series: 'aiondb_ha_findings{job="cut", instance="d", code="no_quorum", severity="critical"}'
@@ -69,7 +67,6 @@ tests:
         eval_time: 1450m
         exp_samples:
           - {labels: '{alertname="AiondbHaCritical", job="read-only", severity="critical"}', value: 1}
-          - {labels: '{alertname="AiondbHaDatabaseDown", job="primary", severity="critical"}', value: 1}
           - {labels: '{alertname="AiondbHaQuorumAtRisk", job="sick", severity="critical"}', value: 1}
           - {labels: '{alertname="AiondbHaReminder", job="restart", severity="info"}', value: 1}
           - {labels: '{alertname="AiondbHaWarning", job="older", severity="warning"}', value: 1}

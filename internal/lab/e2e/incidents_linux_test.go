@@ -84,7 +84,7 @@ var incidents = []incident{
 		}},
 	{name: "interrupted_upgrade", code: "upgrade_unfinished", says: `upgrade is not finished\n.*--cancel`,
 		alert:  `alertname="AiondbHaCritical", code="upgrade_unfinished"`,
-		pages:  []string{"AiondbHaCritical", "AiondbHaDatabaseDown"},
+		pages:  []string{"AiondbHaCritical", "AiondbHaNoPrimary"},
 		strike: (*onCall).interruptUpgrade},
 }
 
