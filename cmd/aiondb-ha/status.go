@@ -78,9 +78,9 @@ func statusTable(s api.Status, style term.Style) *term.Table {
 	if a := s.Archive; a != nil {
 		lag := ""
 		if a.LagBytes > 0 {
-			lag = fmt.Sprintf(", %s and %s behind", notation(s.Database).lag(a.LagBytes), millis(int64(a.LagSeconds*1000)))
+			lag = fmt.Sprintf(", %s and %s behind", notationOf(s).lag(a.LagBytes), millis(int64(a.LagSeconds*1000)))
 		}
-		row("archive", "complete up to LSN %s%s", notation(s.Database).lsn(a.CompleteTo), lag)
+		row("archive", "complete up to LSN %s%s", notationOf(s).lsn(a.CompleteTo), lag)
 		row("backup", "%s", describeLastBackup(*a, style))
 	}
 	for _, r := range s.Replicas {
