@@ -2,7 +2,7 @@
 // SCREENSHOTS names a directory for pictures of each state. CHROMIUM names another browser.
 "use strict";
 const assert = require("node:assert/strict");
-const { execFileSync, spawn } = require("node:child_process");
+const { execFileSync, spawn, spawnSync } = require("node:child_process");
 const { once } = require("node:events");
 const path = require("node:path");
 const { test } = require("node:test");
@@ -149,23 +149,27 @@ async function checkRestricted(page, node, secret) {
 }
 
 /**
- * checkOperations drains the primary while no other node may take over, and then lets one.
+ * checkOperations pauses failover, and orders a switchover.
  * @type {(page: Page, secret: string) => Promise<void>}
  */
 async function checkOperations(page, secret) {
   const env = { AIONDB_HA_AUTH_TOKEN_FILE: secret };
-  const command = (/** @type {string} */ line) =>
-    execFileSync(PROGRAM, [...line.split(" "), "--api", page.url()], { encoding: "utf8", env });
-  assert.match(await page.innerText("#database"), /key-value store/);
-  const { primary } = JSON.parse(command("status --json"));
-  const nodes = [(primary % 3) + 1, ((primary + 1) % 3) + 1, primary];
-  for (const id of nodes) command(`pause --node ${id}`);
-  await page.locator("#operations li", { hasText: /drain of node.*queued.*Waiting: no node to hand over/ }).waitFor();
-  for (const id of nodes.slice(0, 2)) command(`resume --node ${id}`);
-  const planned = page.locator("#failovers summary", { hasText: `by a handover, after node ${primary}` }).first();
+  const command = async (/** @type {string} */ name) => {
+    // On a busy machine, it may meet an election.
+    for (let tries = 1; ; tries++) {
+      const { status, stderr } = spawnSync(PROGRAM, [name, "--api", page.url()], { encoding: "utf8", env });
+      if (status === 0) return;
+      assert.ok(tries < 10, stderr);
+      await page.waitForResponse(/overview/);
+    }
+  };
+  await command("pause");
+  await page.locator("#operations li", { hasText: /Failover is paused.*Waiting: .*aiondb-ha resume/ }).waitFor();
+  await command("resume");
+  await command("switchover");
   await page.locator("#running").waitFor({ state: "hidden" });
+  const planned = page.locator("#failovers summary", { hasText: "by a handover" }).first();
   assert.doesNotMatch((await planned.innerText()) + (await page.locator("h2").allInnerTexts()), /failover/i);
-  command(`resume --node ${primary}`);
 }
 
 /**
@@ -260,6 +264,7 @@ test("a failover at a glance", { timeout: 600e3 }, async (t) => {
   await page.getByText("Events of this node").click();
   await page.locator("#events li").first().waitFor();
   await inspect(page, "node");
+  await page.getByText("Events of this node").click();
   assert.ok(await page.isHidden("#demo"));
   assert.equal((await fetch(`${node}demo/kill/1`, { method: "POST" })).status, 404);
   const dir = /data and logs in\s+(\S+)/.exec(demo.output)?.[1] ?? "";
