@@ -6,6 +6,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -33,6 +34,8 @@ type peerConn struct {
 	dialed  string        // the dialed address; empty on the accepting side
 	trip    time.Duration // of the handshake, on the dialing side. A proxy on the way would answer TCP's sooner
 	settled atomic.Bool   // a first read has succeeded, so the peer has accepted our certificate
+
+	carried carried
 
 	bulk atomic.Bool // see Write
 	once sync.Once
@@ -91,9 +94,13 @@ func (c *peerConn) session() (*protocol.Sealer, *protocol.Opener, error) {
 func (c *peerConn) ends() bool { return c.proto == ALPNMessage && c.dialed != "" }
 
 // acceptedBy reports whether id would accept this connection: its secret, and the
-// peer's certificate with the dates checked at the time of the handshake.
+// peer's certificate with the dates checked at the time of the handshake. The caller holds Mux.mu.
 func (c *peerConn) acceptedBy(id *Identity) bool {
-	if !id.holds(c.secret) {
+	proven := slices.ContainsFunc(c.carried.secrets, id.holds)
+	if proven && id.certs == nil { // the peer's certificate stands only for a secret
+		return true
+	}
+	if !proven && !id.holds(c.secret) {
 		return false
 	}
 	usage := x509.ExtKeyUsageClientAuth

@@ -51,7 +51,8 @@
 //
 // Open connections stay until their secret or certificate is no longer accepted.
 // The client closes idle message connections right away, so that none is closed
-// later during a request.
+// later during a request. Those of the database go on under the new secret if both
+// ends have it; see carryover.go.
 //
 // # Distance
 //

@@ -79,6 +79,8 @@ type Mux struct {
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
 
+	renewed chan struct{} // wakes carryOver
+
 	nonces nonces
 	served atomic.Pointer[served] // replaced with mu held
 
@@ -145,14 +147,17 @@ func listen(addr string, id *Identity, logger hclog.Logger, handshakeTimeout tim
 		handshakeTimeout: handshakeTimeout,
 		quiet:            logonce.New(time.Now),
 		ctx:              ctx, cancel: cancel,
+		renewed: make(chan struct{}, 1),
 		streams: make(map[string]*streamListener),
 		conns:   make(map[net.Conn]openConn),
 	}
 	m.served.Store(&served{id: id})
 	_, _ = rand.Read(m.instance[:]) // never fails: crypto/rand ends the process instead
-	probes := m.Stream(ALPNProbe)
+	probes, proofs := m.Stream(ALPNProbe), m.Stream(alpnCarry)
 	m.wg.Go(func() { m.acceptLoop(m.tcp) })
 	m.wg.Go(func() { m.answerProbes(probes) })
+	m.wg.Go(func() { m.answerProofs(proofs) })
+	m.wg.Go(m.carryOver)
 	return m, nil
 }
 
@@ -207,6 +212,10 @@ func (m *Mux) Renew(id *Identity) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.serve(id)
+	select {
+	case m.renewed <- struct{}{}:
+	default:
+	}
 	for c, open := range m.conns {
 		if open.peer != nil && !open.peer.ends() && !open.peer.acceptedBy(id) {
 			_ = c.Close() // its owner gets an error and closes it again
@@ -289,12 +298,12 @@ func (m *Mux) unlisten(l *streamListener) {
 	}
 }
 
-// serves reports whether anything but probes has a listener: whether the node takes
+// serves reports whether anything but probes and proofs has a listener: whether the node takes
 // part in the cluster.
 func (m *Mux) serves() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return len(m.streams) > 1
+	return len(m.streams) > 2
 }
 
 // serve makes new connections use id and offer exactly the protocols that have a
