@@ -2,11 +2,13 @@ package httpapi
 
 import (
 	"cmp"
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/subtle"
 	"encoding/base64"
 	"net/http"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -57,6 +59,30 @@ type credential struct {
 	scope   Scope
 	digest  [sha256.Size]byte
 	session []byte // HMAC key
+
+	valid  context.Context // ends when the token is no longer accepted
+	revoke context.CancelFunc
+}
+
+// succeed returns next in place of old, and revokes the credentials that only old has.
+func succeed(old, next []credential) []credential {
+	for i := range next {
+		if at := slices.IndexFunc(old, next[i].equal); at >= 0 {
+			next[i] = old[at]
+		} else {
+			next[i].valid, next[i].revoke = context.WithCancel(context.Background())
+		}
+	}
+	for _, c := range old {
+		if !slices.ContainsFunc(next, c.equal) {
+			c.revoke()
+		}
+	}
+	return next
+}
+
+func (c *credential) equal(other credential) bool {
+	return c.digest == other.digest && c.scope == other.scope
 }
 
 func newCredential(name string, scope Scope, token []byte) credential {
@@ -86,7 +112,7 @@ func NewAccess(secrets [][]byte, tokens credentials.Tokens) *Access {
 }
 
 // SetTokens replaces the tokens. When it returns, the old ones and their sessions
-// are rejected.
+// are rejected, and their streams end.
 func (a *Access) SetTokens(tokens credentials.Tokens) {
 	var list []credential
 	for _, t := range tokens.Admin {
@@ -97,7 +123,7 @@ func (a *Access) SetTokens(tokens credentials.Tokens) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.explicit = list
+	a.explicit = succeed(a.explicit, list)
 	a.required = tokens.Required || len(list) > 0
 }
 
@@ -114,7 +140,7 @@ func (a *Access) SetSecrets(secrets [][]byte) {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.derived = list
+	a.derived = succeed(a.derived, list)
 }
 
 // Required reports whether requests need a token on loopback too. If not, requests
@@ -160,6 +186,8 @@ type proof struct {
 	scope  Scope  // unscoped if there is no valid credential
 	cookie bool   // a cookie, not a bearer token
 	given  bool   // the request has a credential, valid or not
+
+	valid context.Context // see credential; nil without a valid one
 }
 
 // identify checks the bearer token of r, or else its session.
@@ -169,7 +197,7 @@ func (a *Access) identify(r *http.Request) proof {
 		p := proof{given: true}
 		if strings.EqualFold(scheme, "Bearer") {
 			if c := a.token(strings.TrimSpace(text)); c != nil {
-				p.name, p.scope = c.name, c.scope
+				p.name, p.scope, p.valid = c.name, c.scope, c.valid
 			}
 		}
 		return p
@@ -181,7 +209,7 @@ func (a *Access) identify(r *http.Request) proof {
 	p := proof{cookie: true, given: true}
 	c, other := a.session(cookieHalf, cookie.Value), a.session(pageHalf, r.Header.Get(api.SessionHeader))
 	if c != nil && other != nil && c.digest == other.digest {
-		p.name, p.scope = c.name, c.scope
+		p.name, p.scope, p.valid = c.name, c.scope, c.valid
 	}
 	return p
 }

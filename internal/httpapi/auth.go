@@ -105,7 +105,7 @@ func (a *Auth) admit(r *http.Request, need Scope) (grant, *api.Error) {
 	who := a.access.identify(r)
 	if !required {
 		g := grant{scope: ScopeAdmin, proven: who.scope, invalid: who.given && who.scope == unscoped,
-			by: cmp.Or(who.name, localUser)}
+			by: cmp.Or(who.name, localUser), valid: who.valid}
 		if via == otherListener {
 			g.proven = ScopeAdmin
 		}
@@ -126,7 +126,7 @@ func (a *Auth) admit(r *http.Request, need Scope) (grant, *api.Error) {
 		return grant{}, api.Errorf(http.StatusForbidden, api.CodeReadOnly,
 			"this token may only read: %s %s needs an admin token", r.Method, r.URL.Path)
 	}
-	return grant{scope: granted, proven: granted, by: who.name}, nil
+	return grant{scope: granted, proven: granted, by: who.name, valid: who.valid}, nil
 }
 
 // report logs a rejected request, at most once a minute for each source.

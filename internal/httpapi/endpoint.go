@@ -2,7 +2,10 @@ package httpapi
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"net/http"
+	"regexp"
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/api"
@@ -13,6 +16,9 @@ import (
 
 // maxRecordedBody bounds the part of a body that the journal shows, in bytes.
 const maxRecordedBody = 256
+
+var errRevoked = api.Errorf(http.StatusUnauthorized, api.CodeUnauthorized,
+	"the token was revoked during the request, which may be partly done")
 
 // endpoint does for a route what all routes have in common.
 type endpoint struct {
@@ -44,6 +50,13 @@ func (e *endpoint) admit(w http.ResponseWriter, r *request) error {
 		if err := r.receive(w); err != nil {
 			return err
 		}
+	}
+	if valid := grantOf(r.Request).valid; valid != nil && e.need != ScopePublic && e.traits&(unlimited|upload) != 0 {
+		// The client decides how long such a request lasts, so it must end with its token.
+		ctx, cancel := context.WithCancelCause(r.Context())
+		defer cancel(nil)
+		defer context.AfterFunc(valid, func() { cancel(errRevoked) })()
+		r.Request = r.WithContext(ctx)
 	}
 	if e.traits&unlimited != 0 {
 		return e.respond(w, r)
@@ -86,6 +99,9 @@ func (e *endpoint) respond(w http.ResponseWriter, r *request) (err error) {
 		r.Request = r.WithContext(dry.With(r.Context()))
 	}
 	document, err := e.serve(w, r)
+	if errors.Is(err, context.Canceled) && errors.Is(context.Cause(r.Context()), errRevoked) {
+		return errRevoked // the client is still there
+	}
 	if err != nil || document == nil {
 		return err
 	}
@@ -100,9 +116,22 @@ func (e *endpoint) respond(w http.ResponseWriter, r *request) (err error) {
 	return writeJSON(w, http.StatusOK, document)
 }
 
+const settingsPath = "/v1/config/"
+
+// plainName matches the name of a setting up to where a value could begin.
+var plainName = regexp.MustCompile(`^[\w./-]{0,200}`)
+
 // describe returns a request and its outcome as the journal shows them.
 func describe(r *request, err error) string {
+	// More users can read the journal than the settings. An error can quote the value of this setting or of another one,
+	// and a mistyped request can have it in the name or the query.
+	if name, is := strings.CutPrefix(r.URL.Path, settingsPath); is && err != nil {
+		return r.Method + " " + settingsPath + plainName.FindString(name) + ": " + string(classify(err).Code)
+	}
 	what := r.Method + " " + r.URL.RequestURI()
+	if r.Method == http.MethodPut && err != nil && classify(err).Code == api.CodeBadRequest { // it may quote a backup
+		return what + ": " + string(api.CodeBadRequest)
+	}
 	if r.Method != http.MethodPut { // the value of a setting, or a backup
 		text := bytes.ToValidUTF8(bytes.TrimSpace(r.body[:min(len(r.body), maxRecordedBody)]), []byte("?"))
 		what = strings.TrimSpace(what + " " + string(text))

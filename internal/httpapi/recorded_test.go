@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -50,5 +51,24 @@ func TestRequestsAreRecorded(t *testing.T) {
 	send(alice, "POST", "/v1/pause", `{}`)
 	if p := f.Rules().Pause; p == nil || p.By != "alice" {
 		t.Errorf("paused: %+v", p)
+	}
+}
+
+func TestRefusedValueIsNotRecorded(t *testing.T) {
+	f := newFake()
+	f.Err = &fsm.RefusedError{Reason: "not in name=value format: madeup77"}
+	h := serveWith(f, newTestAccess())
+	requests := []string{"PUT /v1/config/a", "DELETE /v1/config/a", "PUT /v1/config/a=madeup77",
+		"PUT /v1/config/a?value=madeup77", "PUT /v1/snapshot"}
+	for i, request := range requests {
+		method, path, _ := strings.Cut(request, " ")
+		w := call(h, method, path, `{"madeup77":1}`+"\n", "Authorization", "Bearer "+adminToken)
+		if i == 0 && !strings.Contains(w.Body.String(), "madeup77") {
+			t.Errorf("the sender does not learn the reason: %s", w.Body)
+		}
+	}
+	if text := strings.Join(f.Requests, "\n"); len(f.Requests) != len(requests) || strings.Contains(text, "madeup77") ||
+		!strings.Contains(text, "PUT /v1/config/a: refused") {
+		t.Errorf("the journal has:\n%s", text)
 	}
 }

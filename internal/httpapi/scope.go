@@ -53,6 +53,8 @@ type grant struct {
 	proven  Scope
 	invalid bool   // the request has a credential that the node does not accept
 	by      string // the sender, for the journal
+
+	valid context.Context // ends when the token is revoked; nil without a token
 }
 
 type grantKey struct{}
