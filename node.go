@@ -255,6 +255,10 @@ func (p *Prepared) DatabaseCertificate(addr net.Addr, known ...string) (func() *
 	return p.keeper.ServeDatabase(p.hosts(addr, known))
 }
 
+// DatabasePasswords returns a password for each cluster secret that the node accepts now, the one in use first. Equal
+// secrets give equal passwords on all nodes. Call it at any time, also after Open.
+func (p *Prepared) DatabasePasswords() []Secret { return p.keeper.Passwords() }
+
 // hosts returns the names and addresses for the certificate of a listener.
 func (p *Prepared) hosts(listener net.Addr, known []string) []string {
 	known = append(known, p.config.AdvertiseAddr)

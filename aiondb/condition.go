@@ -150,6 +150,7 @@ func (db *DB) condition() failover.Condition {
 	}
 	c.CannotCommit = c.CannotCommit || t.stuck.Load() && t.waited() > probeFault
 	warn(codes.AionDBRoleMissing, "", t.server.warning)
+	warn(codes.AionDBRoleOutdated, "it cannot replace the nodes' role from a former secret: ", t.loginFailure.Load())
 	if t.busy.Load() && t.waited() > probeFault {
 		warn(codes.AionDBWorkersBusy, "", "all workers of its AionDB server are busy, so new statements wait")
 	}

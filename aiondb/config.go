@@ -44,6 +44,9 @@ type Config struct {
 	// Certificate returns the current certificate for SQL clients; see ha.Prepared. It is used if Environ requires TLS
 	// and names no files. Default: the files are needed.
 	Certificate func() *tls.Certificate
+	// Passwords returns one value for each accepted cluster secret, the one in use first; see ha.Prepared. The primary
+	// replaces the role of the nodes if it was made under none of them. Default: the role stays.
+	Passwords func() []protocol.Secret
 	// CheckpointBytes is the growth of the server's log between two snapshots. Default: the size of the
 	// database, and at least 8 MiB.
 	CheckpointBytes int64

@@ -89,6 +89,25 @@ func (c *control) connect(ctx context.Context) error {
 	return err
 }
 
+// become replaces the session by one with another role.
+func (c *control) become(ctx context.Context, login mirror.Login) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.login == login {
+		return
+	}
+	if c.login = login; c.conn != nil {
+		_ = c.conn.Close(ctx) // it is closed after an error too
+	}
+	// No client may take the freed slot. The next statement reports a lasting error.
+	for i := 0; i < controlAttempts && ctx.Err() == nil; i++ {
+		if err := c.connect(ctx); err == nil || !transient(err) {
+			return
+		}
+		time.Sleep(pace.PollBusy)
+	}
+}
+
 // query runs statements that may be repeated, and returns all their rows. NULL is "".
 func (c *control) query(ctx context.Context, sql string) ([][]string, error) {
 	return c.repeat(ctx, sql, controlAttempts)

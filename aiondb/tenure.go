@@ -37,6 +37,9 @@ type tenure struct {
 	snapshots atomic.Bool               // it waits for the server's own snapshot
 	asked     atomic.Pointer[time.Time] // since when the probe has waited; nil: it does not
 	held      atomic.Pointer[func()]    // ends the hold of a handover at the gate; nil: there is none
+
+	nextLogin    atomic.Pointer[mirror.Login] // for the mirrors, after the next round
+	loginFailure note                         // of the loginKeeper
 }
 
 func (db *DB) newTenure(p failover.Promotion) *tenure {
@@ -51,7 +54,7 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 		Dial: func(ctx context.Context, client net.Addr, cancels bool) (net.Conn, error) {
 			return t.server.control.dialFor(ctx, client, t.Epoch, cancels)
 		},
-		OwnUser: func() string { return t.server.control.login.User },
+		OwnUser: func() string { return db.mirror.Summary().Login.User },
 		Mark:    func() (uint64, error) { return t.server.control.mark(t.ctx) },
 		Undo:    func(transaction, from, to uint64) { t.server.tail.Undo(transaction, from, to) },
 		Forgets: func(what string) { t.server.forgets.Store(what, nil) },
@@ -64,7 +67,11 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 		AwaitDefinitions: func() { t.gate.AwaitDefinitions(t.ctx) },
 		Overloads:        func(name string) ([]mirror.Overload, error) { return t.server.control.overloads(t.ctx, name) }}
 	t.rounds.run = func() error {
+		login := t.nextLogin.Swap(nil) // first, so that the round has its role
 		err := t.server.tail.Ship(shipping)
+		if err == nil && login != nil {
+			err = mirror.SetLogin(*login, t.append)
+		}
 		if err != nil {
 			t.fail(fmt.Errorf("mirror the server's log: %w", err))
 		}
@@ -137,7 +144,7 @@ func (t *tenure) start(watchers *sync.WaitGroup) error {
 		return err
 	}
 	if db.mirror.Summary().Login.User == "" {
-		if err := mirror.SetLogin(newLogin(), t.append); err != nil {
+		if err := mirror.SetLogin(db.markedLogin(), t.append); err != nil {
 			return err
 		}
 	}
@@ -154,7 +161,7 @@ func (t *tenure) start(watchers *sync.WaitGroup) error {
 	})
 	err := t.server.prepare(t.ctx, db.env)
 	if strings.HasPrefix(stateOf(err), "28") { // somebody has altered the node's role: the next server creates another
-		return errors.Join(err, mirror.SetLogin(newLogin(), t.append))
+		return errors.Join(err, mirror.SetLogin(db.markedLogin(), t.append))
 	}
 	if err != nil {
 		return err

@@ -63,12 +63,13 @@ type rescue struct {
 	cause  string // the error of that server
 }
 
-// takeWayOut renews the mirror whenever a trial has found a fault in it.
+// takeWayOut renews the mirror whenever a trial has found a fault in it. Otherwise it tends the role of the nodes.
 func (t *tenure) takeWayOut() {
-	db, r := t.db, rescue{tenure: t}
+	db, r, logins := t.db, rescue{tenure: t}, loginKeeper{tenure: t}
 	every(t.ctx, maintenanceInterval, func() {
 		if db.way.fault.Load() == nil {
 			r = rescue{tenure: t}
+			logins.tend()
 			return
 		}
 		pauses := db.way.obstacle.Load() != "" && (!r.retry.due() || r.failed == 1+db.mirror.Summary().Rounds)

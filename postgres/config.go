@@ -58,6 +58,10 @@ type Config struct {
 	// Password is the password of the role for replication, the same on all nodes. It is
 	// stored when Dir is new, and never changes afterwards.
 	Password protocol.Secret
+	// Passwords replaces Password, and needs TrustListener. It returns the passwords that the role may have now, at least
+	// one; see ha.Prepared. They consist of ASCII letters, digits, - and _. A primary gives the role the first one. A
+	// password that is not among them opens no session on this server, and its open sessions end.
+	Passwords func() []protocol.Secret
 	// Adopt is the data directory of a server that has been shut down. Open moves it into Dir, if
 	// this node has never had data. Other nodes may adopt the data of its replicas, which were shut
 	// down after it, but no other data. Default: none.
@@ -105,7 +109,9 @@ func (c Config) Validate() error {
 	fault(c.NodeID == protocol.NoNode, "NodeID is 0: IDs count from 1")
 	fault(!filepath.IsAbs(c.Dir), "Dir is %q: name a directory with its full path", c.Dir)
 	fault(c.Adopt != "" && !filepath.IsAbs(c.Adopt), "Adopt is %q: name a directory with its full path", c.Adopt)
-	fault(c.Password.Len() == 0, "Password is empty: replicas need it")
+	fault(c.Password.Len() == 0 && c.Passwords == nil, "Password is empty: replicas need it")
+	fault(c.Passwords != nil && !c.TrustListener, "Passwords is set without TrustListener, which it needs")
+	fault(c.Passwords != nil && len(c.Passwords()) == 0, "Passwords returns none: replicas need one")
 	fault(c.Guard != "" && c.LeaseFile == "", "Guard is set without LeaseFile, which it needs")
 	fault(c.Guard != "" && c.WithoutGuard, "Guard and WithoutGuard contradict each other: set only one")
 	fault((c.Listener == nil) != (c.DialNode == nil), "Listener and DialNode belong together: set both or none")

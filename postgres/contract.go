@@ -163,7 +163,7 @@ func (db *DB) Condition() failover.Condition {
 	obstacle, update := db.updates.Look()
 	c.RestartFault = obstacle
 	c.Findings = slices.Concat(db.archive.Warnings(), port, c.Findings, db.reviewer.Warnings.Look(),
-		db.gate.Warnings.Look(), settings.Warnings, update)
+		db.gate.Warnings.Look(), settings.Warnings, update, db.password.Warnings(db.reviewer.Delayed.Load()))
 	c.Stream, c.StreamReason = db.mover.Way()
 	c.Settings, c.Archive = settings.State, db.archive.State()
 	db.databases.Amend(&c)

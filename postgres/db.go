@@ -20,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/major"
+	"github.com/aiondb/aiondb-ha/postgres/internal/password"
 	"github.com/aiondb/aiondb-ha/postgres/internal/primary"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
@@ -58,6 +59,7 @@ type DB struct {
 	orders     *files.Socket
 	configurer *conf.Configurer
 	applier    *conf.Applier
+	password   *password.Keeper
 	store      *data.Store
 	locator    *data.Locator
 	archive    *archive.Keeper
@@ -112,6 +114,10 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 		db.forwarder = process.NewForwarder(home.Path(process.LogFile), home.Log.Named("server"))
 		db.every(pace.PollSlow, db.forwarder.Forward)
 	}
+	if cfg.Passwords != nil {
+		db.password.Begin(db.store.Look().Restored())
+		db.every(pace.PollSlow, db.password.Tend)
+	}
 	db.running.Go(db.serveOrders)
 	db.running.Go(db.follower.Run)
 	db.running.Go(db.applier.Run)
@@ -134,6 +140,9 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 // prepare makes the files and the relay, and finds out what state the data is in.
 func (db *DB) prepare(ctx context.Context, cfg Config, service *stream.Service) (err error) {
 	s := db.server
+	if cfg.Passwords != nil {
+		cfg.Password = cfg.Passwords()[0]
+	}
 	if err := s.Make(cfg.Password); err != nil {
 		return err
 	}
@@ -169,6 +178,8 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	quick, chores := session.New(r.Life, s, access.Refused), session.New(r.Life, s, access.Refused)
 	db.quick, db.chores, db.configurer = quick, chores, &conf.Configurer{Home: s.Home, Access: access}
 	db.applier = &conf.Applier{Role: r, Server: s, Configurer: db.configurer, Chores: chores, Wake: role.NewBell()}
+	db.password = &password.Keeper{Role: r, Server: s, Access: access, Apply: db.applier.Wake, Quick: quick,
+		Chores: chores, Accepted: cfg.Passwords}
 
 	tenure := &data.Tenure{Home: s.Home, WAL: store.WAL}
 	tenure.Withheld.Store(files.Exists(s.Path(conf.UnconfirmedFile)))
@@ -194,7 +205,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 		Archive: db.archive, Relay: relay, RepairRelay: db.repairRelay, Peers: peers, Quick: quick, Chores: chores,
 		Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed}
 	db.mover = &replica.Mover{Role: r, Server: s, Store: store, Relay: relay, Spares: db.spares, Peers: peers,
-		Quick: quick, Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed}
+		Quick: quick, Vitals: &db.monitor.Vitals, Delayed: &db.reviewer.Delayed, Renewed: &db.password.Renewed}
 
 	streams := &primary.Streams{Role: r, Server: s, Quick: quick, Vitals: &db.monitor.Vitals}
 	db.owner = &primary.Owner{Role: r, Server: s, Store: store, Starter: starter, Locator: db.locator, Tenure: tenure,
@@ -260,6 +271,7 @@ func (db *DB) exited(err error) {
 	if err == nil || db.role.Life.Err() != nil {
 		return
 	}
+	err = conf.Redact(err, db.server.Data(), nil)
 	if p := db.server.Current(); p != nil {
 		db.configurer.NoteExit(p.Launch, err)
 	}

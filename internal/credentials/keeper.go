@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -56,6 +57,8 @@ type Keeper struct {
 	lastFound digest     // of the Set that was read last
 	lastFault string     // of the last look
 
+	passwords atomic.Pointer[[]protocol.Secret]
+
 	mu     sync.Mutex
 	fault  string               // for Status
 	logged string               // the last fault in the log
@@ -70,8 +73,20 @@ func NewKeeper(cfg Config, current Set) (*Keeper, error) {
 		return nil, err
 	}
 	used := current.digest()
-	return &Keeper{cfg: cfg, authority: authority, used: used, lastFound: used,
-		warned: make(map[string]time.Time)}, nil
+	k := &Keeper{cfg: cfg, authority: authority, used: used, lastFound: used, warned: make(map[string]time.Time)}
+	k.derivePasswords(current)
+	return k, nil
+}
+
+// Passwords returns the database password of each accepted secret, the one in use first.
+func (k *Keeper) Passwords() []protocol.Secret { return slices.Clone(*k.passwords.Load()) }
+
+func (k *Keeper) derivePasswords(set Set) {
+	var all []protocol.Secret
+	for _, secret := range set.Secrets() {
+		all = append(all, DerivePassword(secret))
+	}
+	k.passwords.Store(&all)
 }
 
 // ServeAPI returns the TLS configuration of the HTTP API. The certificate comes
@@ -180,7 +195,7 @@ func (k *Keeper) take(atOnce bool) error {
 	return set.API.Unusable
 }
 
-// use passes the credentials to the HA port, gossip and the API.
+// use passes the credentials to the HA port, gossip, the API and the database.
 func (k *Keeper) use(set Set) error {
 	id, err := set.Identity(k.cfg.Node)
 	if err != nil {
@@ -205,6 +220,7 @@ func (k *Keeper) use(set Set) error {
 		return err
 	}
 	k.cfg.Access.SetSecrets(set.Secrets())
+	k.derivePasswords(set)
 	args := []any{"secrets", strings.Join(id.KeyIDs(), " ")}
 	// Unchanged tokens are not set again: the embedder may have replaced them meanwhile.
 	if set.API.Unusable == nil && set.digest().tokens != k.used.tokens {

@@ -67,6 +67,7 @@ func OpenAionDB(host aiondb.Host) func(context.Context, Node, string) (Opened, e
 			return Opened{}, err
 		}
 		cfg.Host, cfg.DialNode, cfg.Logger = host, prepared.DialNode, n.Config.Logger.Named("aiondb")
+		cfg.Passwords = prepared.DatabasePasswords
 		db, err := aiondb.Open(cfg)
 		if err != nil {
 			return Opened{}, err

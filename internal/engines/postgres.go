@@ -74,7 +74,6 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 			return Opened{}, err
 		}
 	}
-	password := credentials.DerivePassword(cfg.Credentials.Secret.Bytes())
 	prepared, err := n.Prepare(ctx, cfg)
 	if err != nil {
 		return Opened{}, err
@@ -88,15 +87,15 @@ func openPostgres(ctx context.Context, n Node, dir string) (Opened, error) {
 		return Opened{}, err
 	}
 	db, err := postgres.Open(ctx, postgres.Config{
-		NodeID:   cfg.NodeID,
-		Dir:      dir,
-		Bin:      n.Settings.PGBin,
-		Addr:     addr.String(),
-		User:     n.Settings.PGUser,
-		Adopt:    n.Settings.PGAdopt,
-		Password: password,
-		Quorum:   protocol.NewWriteQuorum(nodes, nil),
-		Listener: servers, TrustListener: true,
+		NodeID:    cfg.NodeID,
+		Dir:       dir,
+		Bin:       n.Settings.PGBin,
+		Addr:      addr.String(),
+		User:      n.Settings.PGUser,
+		Adopt:     n.Settings.PGAdopt,
+		Passwords: prepared.DatabasePasswords,
+		Quorum:    protocol.NewWriteQuorum(nodes, nil),
+		Listener:  servers, TrustListener: true,
 		DialNode: prepared.DialNode,
 		Guard:    guard, LeaseFile: cfg.LeaseFile, WithoutGuard: n.Settings.PGWithoutGuard,
 		InitOptions: strings.Fields(n.Settings.PGInitdbOptions),

@@ -256,6 +256,8 @@ var kinds = []kind{
 		next: "keep Debian's own server from starting, before the next boot"},
 	{code: codes.PostgresFilesUnwritable, severity: warning,
 		next: "check the free space and the permissions of the node's directory"},
+	{code: codes.PostgresPasswordOutdated, severity: warning,
+		next: "upgrade the primary's node, and let the replicas replay its WAL"},
 	{code: codes.PostgresQueryRefused, severity: warning, next: "read the log of PostgreSQL"},
 
 	{code: codes.AionDBStartFailed, severity: warning, blocks: true, next: "read the log of that node, and keep its data"},
@@ -272,6 +274,7 @@ var kinds = []kind{
 	{code: codes.AionDBAdoptionDiffers, severity: warning, next: "check what the text names, and restart the node"},
 	{code: codes.AionDBCertificateUnusable, severity: warning, next: "correct the files before any restart"},
 	{code: codes.AionDBCertificateExpired, severity: critical, next: "replace the certificate for SQL clients"},
+	{code: codes.AionDBRoleOutdated, severity: warning, next: "end the long transactions, or switch over"},
 	{code: codes.AionDBRoleMissing, severity: warning,
 		next: "correct the bootstrap user and its password on all nodes, and restart them"},
 	{code: codes.AionDBWorkersBusy, severity: warning, next: "look for statements that run long"},

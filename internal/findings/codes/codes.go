@@ -48,6 +48,7 @@ const (
 	PostgresWouldNotStart         = "postgres_would_not_start"
 	PostgresDebianConflict        = "postgres_debian_conflict"
 	PostgresFilesUnwritable       = "postgres_files_unwritable"
+	PostgresPasswordOutdated      = "postgres_password_outdated"
 	PostgresQueryRefused          = "postgres_query_refused"
 
 	AionDBStartFailed         = "aiondb_start_failed"
@@ -62,6 +63,7 @@ const (
 	AionDBCertificateUnusable = "aiondb_certificate_unusable"
 	AionDBCertificateExpired  = "aiondb_certificate_expired"
 	AionDBRoleMissing         = "aiondb_role_missing"
+	AionDBRoleOutdated        = "aiondb_role_outdated"
 	AionDBWorkersBusy         = "aiondb_workers_busy"
 	AionDBObjectsVolatile     = "aiondb_objects_volatile"
 )

@@ -20,8 +20,8 @@ const (
 
 // rooms lists the packages in postgres/internal from the lowest to the highest. Each may import only those before it.
 // A row in layers allows less.
-var rooms = []string{"files", "decide", "wal", "stream", "process", "role", "session", "conf", "data", "health",
-	"archive", "replica", "primary", "major"}
+var rooms = []string{"files", "decide", "wal", "stream", "process", "role", "session", "conf", "password", "data",
+	"health", "archive", "replica", "primary", "major"}
 
 // belowRoom returns what a package in postgres/internal may import. One that is not in rooms may import no room.
 func belowRoom(pkg string) (allowed []string, isRoom bool) {

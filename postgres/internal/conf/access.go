@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -27,6 +28,12 @@ const (
 	AccessRules = "# aiondb-ha needs the next two rules, and puts them back if it is refused.\n" +
 		"local  postgres     " + process.AdminRole + "            peer map=aiondb_ha\n" +
 		"local  replication  " + process.AdminRole + "," + process.ReplicationRole + "  peer map=aiondb_ha\n"
+	// lockoutRule keeps the role for replication from logging in over TCP. The relay does not need that.
+	lockoutRule = "host all,replication " + process.ReplicationRole + " all reject"
+	// IsLockout is the condition for that rule in pg_hba_file_rules.
+	IsLockout = "(database, user_name, auth_method) IS NOT DISTINCT FROM ('{all,replication}'::text[], '{" +
+		process.ReplicationRole + "}'::text[], 'reject')"
+	lockoutLine = lockoutRule + "  # aiondb-ha: while the role has the password of a former secret"
 )
 
 // Access keeps the server open to its node and to the other nodes. It is safe for concurrent use.
@@ -35,6 +42,8 @@ type Access struct {
 	Trusted bool // the nodes authenticate each other
 	// Certificate returns the one that the server should have now. It may be nil.
 	Certificate func() *tls.Certificate
+	// Lockout says that the role for replication may have a revoked password. The next write of the files obeys it.
+	Lockout atomic.Bool
 
 	editing  sync.Mutex // held while a configuration file is edited
 	repaired role.Shared[time.Time]
@@ -61,6 +70,21 @@ func (a *Access) Edit(name string, edit func(string) string) (changed bool, err 
 		return false, nil
 	}
 	return true, owner.WriteFile(path, []byte(edited))
+}
+
+// LockedOut reports whether RulesFile has the rule of a Lockout.
+func (a *Access) LockedOut() bool {
+	text, _ := os.ReadFile(a.Server.DataPath(RulesFile)) // there may be no data yet
+	return strings.Contains(string(text), lockoutLine)
+}
+
+// withLockout returns the text of RulesFile with the rule of a Lockout first, or without it.
+func (a *Access) withLockout(text string) string {
+	text = strings.NewReplacer(lockoutLine+"\n", "", lockoutLine+"\r\n", "").Replace(text)
+	if a.Lockout.Load() {
+		return lockoutLine + "\n" + text
+	}
+	return text
 }
 
 // mapUser adds the user of this process to pg_ident.conf, which may come from another machine.

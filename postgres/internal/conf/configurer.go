@@ -140,7 +140,7 @@ func (c *Configurer) choose(ctx context.Context, nodes int) {
 		return
 	}
 	passed, refused := sortOut(Read(c.Home.Data()), wanted,
-		func(values Values) error { return c.try(ctx, values, nodes) })
+		func(values Values) error { return Redact(c.try(ctx, values, nodes), c.Home.Data(), values) })
 	if ctx.Err() == nil {
 		c.mu.Lock()
 		defer c.mu.Unlock()
@@ -209,8 +209,9 @@ func (c *Configurer) NoteExit(l process.Launch, err error) {
 	}
 	var failure error
 	if names := slices.DeleteFunc(Values(l.Values).Differing(c.started()), IsRule); len(names) > 0 {
+		complaint := errors.New(process.LastComplaint(c.Home.Path(process.LogFile)))
 		failure = fmt.Errorf("PostgreSQL does not start with one of the cluster's values for %s, so it starts with its "+
-			"earlier ones: %s", strings.Join(names, ", "), process.LastComplaint(c.Home.Path(process.LogFile)))
+			"earlier ones: %w", strings.Join(names, ", "), Redact(complaint, c.Home.Data(), l.Values))
 	}
 	c.FellBack.Set(failure)
 }
@@ -225,7 +226,7 @@ func (c *Configurer) write(values Values, replica bool) (changed bool, err error
 	for name, edit := range map[string]func(string) string{
 		File:      func(string) string { return values.Text(timers) },
 		MainFile:  WithInclude,
-		RulesFile: func(text string) string { return values.WithRules(text, AccessRules) },
+		RulesFile: func(text string) string { return c.Access.withLockout(values.WithRules(text, AccessRules)) },
 	} {
 		if name != File && !files.Exists(c.Home.DataPath(name)) { // PostgreSQL says that it is missing
 			continue

@@ -75,7 +75,8 @@ func (c *Configurer) showOnce(ctx context.Context, text string, names []string) 
 func Show(ctx context.Context, home *process.Home, name string) (string, error) {
 	out, err := home.Programs().Command(ctx, "postgres", append([]string{"-C", name}, Args(home.Data())...)...).Output()
 	if err != nil {
-		return "", fmt.Errorf("PostgreSQL rejects its configuration: %w", process.CommandError(nil, err))
+		return "", fmt.Errorf("PostgreSQL rejects its configuration: %w",
+			Redact(process.CommandError(nil, err), home.Data(), nil))
 	}
 	return strings.TrimSpace(string(out)), nil
 }

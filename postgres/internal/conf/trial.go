@@ -152,5 +152,9 @@ func (t Trial) complaint(out []byte) error {
 			said = append(said, decoration.ReplaceAllString(line, ""))
 		}
 	}
-	return fmt.Errorf("PostgreSQL rejects it: %.600s", strings.Join(said, "; "))
+	err := errors.New(strings.Join(said, "; "))
+	if t.Control != "" { // the event log has the errors of an upgrade
+		err = Redact(err, t.Data, nil)
+	}
+	return fmt.Errorf("PostgreSQL rejects it: %.600s", err.Error())
 }

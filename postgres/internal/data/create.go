@@ -169,13 +169,9 @@ func Alone(ctx context.Context, home *process.Home, dir, commands string, more .
 
 // password returns the password for replication as an SQL literal.
 func password(home *process.Home) (string, error) {
-	text, err := os.ReadFile(home.Path(process.PassFile))
+	saved, err := process.Password(home)
 	if err != nil {
 		return "", err
 	}
-	_, password, ok := strings.Cut(strings.TrimSpace(string(text)), ":"+process.ReplicationRole+":")
-	if !ok {
-		return "", fmt.Errorf("%s has no password for %s", home.Path(process.PassFile), process.ReplicationRole)
-	}
-	return pgwire.Quote(password)
+	return pgwire.Quote(string(saved.Bytes()))
 }

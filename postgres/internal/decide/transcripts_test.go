@@ -116,6 +116,8 @@ func TestChooseWay(t *testing.T) {
 		{"it keeps up again", func() { o.KeepsUp = true }, GoBack, WaySetting},
 		{"its disk is slow", func() { o.Setting, o.Behind, o.OnDisk = DirectWay, math.MaxInt64, true }, Rest, ""},
 		{"the network is", func() { o.OnDisk = false }, FallBack, "stood still"},
+		{"a new secret, and the replay lags", func() { o.Behind, o.Outdated, o.KeepsUp = 0, true, false }, Rest, ""},
+		{"it has caught up", func() { o.KeepsUp = true }, GoBack, "secret"},
 	} {
 		c.change()
 		if next, reason := Way(o); next != c.want || !strings.Contains(reason, c.reason) {

@@ -202,7 +202,8 @@ SELECT name, setting FROM pg_settings WHERE name IN ('max_connections', 'max_wor
 	'max_prepared_transactions', 'max_locks_per_transaction', 'data_checksums');
 SELECT '` + guardItem + `', 'on' WHERE current_setting('aiondb_guard.lease_file', true) <> '';
 SELECT 'pg_hba.conf', ROW(type, database, user_name, address, netmask, auth_method, options)::text
-	FROM pg_hba_file_rules WHERE options IS DISTINCT FROM '{map=aiondb_ha}' ORDER BY line_number;
+	FROM pg_hba_file_rules WHERE options IS DISTINCT FROM '{map=aiondb_ha}' AND NOT (` + conf.IsLockout + `)
+	ORDER BY line_number;
 SELECT 'pg_ident.conf', ROW(map_name, sys_name, pg_username)::text FROM pg_ident_file_mappings
 	WHERE map_name <> 'aiondb_ha' ORDER BY line_number`
 

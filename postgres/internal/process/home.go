@@ -113,8 +113,25 @@ func (h *Home) Make(password protocol.Secret) error {
 	if err != nil || files.Exists(h.Path(PassFile)) {
 		return err
 	}
-	line := fmt.Sprintf("*:*:*:%s:%s\n", ReplicationRole, password.Bytes())
-	return errors.Join(owner.WriteFile(h.Path(PassFile), []byte(line)), durable.Sync(filepath.Dir(h.Dir)))
+	return errors.Join(SavePassword(h, password), durable.Sync(filepath.Dir(h.Dir)))
+}
+
+// SavePassword replaces PassFile, from which libpq takes the password of ReplicationRole.
+func SavePassword(h *Home, password protocol.Secret) error {
+	return h.Account().WriteFile(h.Path(PassFile), fmt.Appendf(nil, "*:*:*:%s:%s\n", ReplicationRole, password.Bytes()))
+}
+
+// Password returns the password in PassFile.
+func Password(h *Home) (protocol.Secret, error) {
+	text, err := os.ReadFile(h.Path(PassFile))
+	if err != nil {
+		return protocol.Secret{}, err
+	}
+	_, password, _ := strings.Cut(strings.TrimSpace(string(text)), ":"+ReplicationRole+":")
+	if password == "" {
+		return protocol.Secret{}, fmt.Errorf("%s has no password for %s", h.Path(PassFile), ReplicationRole)
+	}
+	return protocol.NewSecret(password), nil
 }
 
 // CheckVersion rejects a data directory that the programs cannot run.

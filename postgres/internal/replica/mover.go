@@ -35,7 +35,8 @@ type Mover struct {
 	Peers   *session.Peers
 	Quick   *session.Session
 	Vitals  *role.Shared[health.Vitals]
-	Delayed *atomic.Bool // recovery_min_apply_delay is set
+	Delayed *atomic.Bool            // recovery_min_apply_delay is set
+	Renewed *role.Shared[time.Time] // when the password last changed
 
 	// Owned by Tend:
 	about    context.Context // of the target that the failures are about
@@ -44,6 +45,7 @@ type Mover struct {
 	failure  string
 	retryAt  time.Time
 	ended    time.Time // of the last direct stream that was counted
+	moved    time.Time // when the last move to a direct stream began
 	setting  string
 
 	reason role.Shared[string] // see decide.Way
@@ -93,6 +95,7 @@ func (m *Mover) Tend(ctx context.Context) {
 		}
 	case decide.GoDirect:
 		var route stream.Route
+		m.moved = time.Now()
 		if route, err = ProbeDirect(m.Server.Home, t); err == nil {
 			err = m.Relay.Move(t.Current, m.Server.Node, t.Epoch(), route)
 		}
@@ -134,7 +137,7 @@ func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState 
 	o := decide.WayState{Progress: m.Relay.Progress(), Impossible: stream.CanWatch(), Setting: v.Way,
 		Counted: m.Store.Look().Rejoin == nil && m.Store.WAL.Mark().Timeline == t.Epoch(),
 		Settled: time.Since(m.unproven) >= pace.PatienceShort, // that spares a failover the load
-		Delayed: m.Delayed.Load(), KeepsUp: v.KeepsUp}
+		Delayed: m.Delayed.Load(), KeepsUp: v.KeepsUp, Outdated: m.moved.Before(m.Renewed.Look())}
 	if !m.Peers.Trusted {
 		o.Impossible = errors.New("direct streams need nodes that authenticate each other")
 	}
@@ -224,8 +227,8 @@ func explainRefusal(complaint, passwordFile string) string {
 		return "pg_hba.conf of the primary needs the rule `hostssl replication " + process.ReplicationRole +
 			" all scram-sha-256`"
 	case has("password authentication failed"):
-		return "the primary's server refuses the password: give all nodes the same " + passwordFile +
-			", and the role " + process.ReplicationRole + " the password after that file's last colon"
+		return "the primary's server refuses the password: if that lasts, upgrade all nodes, or give the role " +
+			process.ReplicationRole + " the password after the last colon in " + passwordFile
 	}
 	line, _, _ := strings.Cut(strings.TrimPrefix(complaint, "psql: error: "), "\n")
 	return line

@@ -23,8 +23,10 @@ var statements = map[string]*regexp.Regexp{
 	"match":  regexp.MustCompile(`^MATCH .*\[:(\w+)\]`),
 	"roles": regexp.MustCompile(`^SELECT rolname FROM pg_catalog.pg_roles WHERE ` +
 		`(?:lower\(rolname\) = '(.*)'|rolcanlogin .*) LIMIT 1$`),
-	"id":     regexp.MustCompile(`^SELECT pg_catalog\.txid_current\(\)$`),
-	"setval": regexp.MustCompile(`^SELECT setval\('(\w+)_id_seq', (\d+)\)$`),
+	"all roles": regexp.MustCompile(`^SELECT rolname FROM pg_catalog.pg_roles WHERE rolname <> `),
+	"drop role": regexp.MustCompile(`^DROP ROLE IF EXISTS (\w+)$`),
+	"id":        regexp.MustCompile(`^SELECT pg_catalog\.txid_current\(\)$`),
+	"setval":    regexp.MustCompile(`^SELECT setval\('(\w+)_id_seq', (\d+)\)$`),
 	"control": regexp.MustCompile(`^(BEGIN|COMMIT|ROLLBACK TO|ROLLBACK|SAVEPOINT|RELEASE|CHECKPOINT|CREATE EXTENSION|` +
 		`SELECT$|SET default_transaction) ?(\w*)`),
 }
@@ -116,6 +118,12 @@ func (s *session) query(name string, m []string) (rows [][]string, state string,
 				rows = [][]string{{role}}
 			}
 		}
+	case "all roles":
+		for role, password := range s.catalog.under("role ") {
+			if password != nil {
+				rows = append(rows, []string{role})
+			}
+		}
 	case "id":
 		s.begin(s.open)
 		rows = [][]string{{strconv.FormatUint(s.open.id, 10)}}
@@ -176,6 +184,8 @@ func (s *session) change(name string, m []string) (state string) {
 		s.alter(m[1], m[3], m[2] == "DROP")
 	case "role", "label":
 		s.open.catalog[name+" "+m[1]], s.labelled = []string{unquote(m[2])}, s.labelled || name == "label"
+	case "drop role":
+		s.open.catalog["role "+m[1]] = nil
 	case "setval":
 		s.open.catalog["sequence "+m[1]] = []string{m[2]}
 	}
