@@ -53,6 +53,7 @@ func (a *app) proxyCommand() *cobra.Command {
 // proxyFlags are the flags of the proxy that its Config does not have.
 type proxyFlags struct {
 	listen, metrics, cert, key, variables, logFormat string
+	stateDir, renewedDir                             string
 
 	readListen string
 	reads      proxy.ReadConfig
@@ -84,6 +85,10 @@ func setupProxy(fs *pflag.FlagSet) runner {
 		"variables such as app.tenant that sessions set, or none")
 	fs.StringVar((*string)(&cfg.ProcessID), "process-id", string(proxy.KeepProcessID), "`RULE` for the process ID that "+
 		"clients use in pg_cancel_backend after a move: keep the old one, update it, or close the session")
+	fs.StringVar(&f.stateDir, "state-dir", "", "`DIR` where it keeps the members for its next start (default: "+
+		"$STATE_DIRECTORY, or ~/.local/state/aiondb-ha)")
+	fs.StringVar(&f.renewedDir, "renewed-credentials", "", "for systemd: `DIR` with a newer token and CA than those "+
+		"in $CREDENTIALS_DIRECTORY")
 	fs.StringVar(&f.metrics, "metrics", "", "`HOST:PORT` for /metrics and /ready, without TLS or token")
 	fs.StringVar(&f.logFormat, "log-format", "text", "`FORMAT` of the log: text or json")
 	return func(a *app, in *input) error {
@@ -158,6 +163,7 @@ func (a *app) runProxy(in *input, f proxyFlags, cfg proxy.Config) error {
 		defer f.reads.Listener.Close()
 		cfg.Reads = &f.reads
 	}
+	cfg.MembersFile = a.membersFile(f)
 	p, err := proxy.New(cfg)
 	if err != nil {
 		return misused("%v", err)
@@ -187,7 +193,14 @@ func (a *app) runProxy(in *input, f proxyFlags, cfg proxy.Config) error {
 	}
 	cfg.Logger.Info("listening", "address", l.Addr().String(), "nodes", len(nodes))
 	daemon.Announce(a.getenv, cfg.Logger, "READY=1")
-	background.Go(func() { introduce(ctx, nodes, cfg, fail) })
+	background.Go(func() { a.renewProxy(ctx, p, in, a.path(f.renewedDir), cfg) })
+	background.Go(func() {
+		introduce(ctx, nodes, cfg, func(rejection error) {
+			if !p.KnowsCluster() { // otherwise those nodes may have been removed, or the token replaced
+				fail(rejection)
+			}
+		})
+	})
 	if err := p.Serve(ctx, l); err != nil || a.ctx.Err() != nil {
 		return err
 	}

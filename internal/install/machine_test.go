@@ -115,7 +115,8 @@ func TestProxyTakesOnlyItsCluster(t *testing.T) {
 		!strings.Contains(v[flagsVariable], "verify-full") || string(token.Bytes()) != rotated.ReadToken {
 		t.Errorf("the proxy has %v, and perhaps the old token", v)
 	}
-	if slices.Contains(calls, "restart") || !strings.Contains(out.String(), "systemctl restart") {
+	if slices.Contains(calls, "restart") || !slices.Contains(calls, "reload") ||
+		!strings.Contains(out.String(), "systemctl restart") {
 		t.Errorf("systemctl got %q, and the operator: %s", calls, &out)
 	}
 }

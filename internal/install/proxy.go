@@ -85,7 +85,7 @@ func (m *Machine) Proxy(ctx context.Context, inv Invitation, listen string) (err
 		return err
 	}
 	m.say("This machine has a proxy at %s. Its settings are in %s.", listen, m.path(proxyFile))
-	return m.runProxy(ctx, inv, apis, listen, changed)
+	return m.runProxy(ctx, inv, apis, listen, changed, !bytes.Equal(old, files[proxyFile]))
 }
 
 // chooseListen returns where the proxy listens. old is its file of variables, or nil.
@@ -197,7 +197,7 @@ func (m *Machine) writeProxy(files map[string][]byte) (changed bool, err error) 
 }
 
 // runProxy starts the proxy, and says how to use it. It restarts none, because that ends the application's sessions.
-func (m *Machine) runProxy(ctx context.Context, inv Invitation, apis, listen string, changed bool) error {
+func (m *Machine) runProxy(ctx context.Context, inv Invitation, apis, listen string, changed, moved bool) error {
 	authority := m.path(credentials.AuthorityFile)
 	switch {
 	case m.Systemctl != nil:
@@ -206,7 +206,7 @@ func (m *Machine) runProxy(ctx context.Context, inv Invitation, apis, listen str
 			return err
 		}
 		if stale {
-			m.next("let the proxy read the new settings, which ends its sessions", m.command("systemctl", "restart", proxyUnit))
+			m.reloadProxy(ctx, moved)
 			return nil
 		}
 	case m.Service != nil && exists("/run/systemd/system"):
@@ -225,6 +225,20 @@ func (m *Machine) runProxy(ctx context.Context, inv Invitation, apis, listen str
 	m.next("connect with the application's role and database", "psql "+quote("host="+hostOf(listen)+" port="+
 		strconv.Itoa(portOf(listen))+" "+login))
 	return nil
+}
+
+// reloadProxy gives a running proxy the new token and authority. moved says that the nodes' addresses have changed too.
+func (m *Machine) reloadProxy(ctx context.Context, moved bool) {
+	restart := m.command("systemctl", "restart", proxyUnit)
+	if err := m.Systemctl(ctx, "reload", proxyUnit); err != nil {
+		m.Warn("the proxy cannot be reloaded: " + err.Error())
+		m.next("let the proxy read the new settings, which ends its sessions", restart)
+		return
+	}
+	m.say("The running proxy takes the token and the authority within a second, and its sessions go on.")
+	if moved {
+		m.next("only if it reaches no node now, give it the new addresses, which ends its sessions", restart)
+	}
 }
 
 func quoteForLibpq(value string) string {

@@ -13,7 +13,8 @@
 // The files, from the outside in:
 //
 //	proxy.go, listen.go   accept connections, within the limits, and stop
-//	members.go            finds the nodes of the cluster
+//	members.go, memory.go find the nodes of the cluster, and remember them across restarts
+//	credentials.go        replaces the token and the authorities while the proxy runs
 //	feed.go, tracker.go   learn from the nodes where the primary is
 //	drain.go              parks the sessions when a handover is announced
 //	reads.go              the second address: learns from the nodes which replicas serve
@@ -31,5 +32,6 @@
 //	drift.go, sqltext.go  know whether prepared statements would mean the same if they were parsed now, without I/O
 //	chores.go             decides when a session gets a probe, a snapshot or a move
 //	snapshot.go, move.go  read the state of a session, and restore it on another server
+//	shapes.go             knows the types of prepared statements whose tables are locked
 //	reserve.go            knows the state of a busy session, for the death of its server
 package proxy

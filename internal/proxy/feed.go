@@ -100,6 +100,8 @@ func (f *feed) start(ctx context.Context, p *peer) {
 func (f *feed) follow(ctx, wanted context.Context, p *peer) {
 	if client, is := p.Node.(*api.Client); is {
 		defer client.Close()
+	} else if node, is := p.Node.(*remote); is {
+		defer node.close()
 	}
 	for wanted.Err() == nil {
 		err := f.read(ctx, wanted, p)

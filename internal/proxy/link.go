@@ -54,6 +54,7 @@ type link struct {
 
 	// Under session.mu:
 	parameters map[string]string
+	shapes     map[preparation]string // see keepShapes; it is replaced, and never changed
 	report     guardReport
 	resumed    uint64 // view.resumed at the login, or at the last probe
 	lost       bool

@@ -131,7 +131,7 @@ func refusal(err error, address string) *sqlError {
 
 // login makes one attempt to log in to the primary of a view.
 func (s *session) login(ctx context.Context, v *view) (*link, error) {
-	cfg, err := serverConfig(s.proxy.cfg.Server, v.address)
+	cfg, err := serverConfig(s.proxy.keys.Load().server, v.address)
 	if err != nil {
 		return nil, err
 	}

@@ -35,17 +35,16 @@ type peer struct {
 }
 
 // newPeer returns the peer for an address. It connects to nothing yet.
-func newPeer(access api.Config, address string) (*peer, error) {
+func newPeer(keys *keyring, address string) (*peer, error) {
 	u, err := api.ParseAddress(address)
 	if err != nil {
 		return nil, err
 	}
-	access.Addresses = []string{address}
-	client, err := api.NewClient(access)
-	if err != nil {
+	node := &remote{address: address, keys: keys}
+	if _, _, err := node.connect(); err != nil {
 		return nil, err
 	}
-	return &peer{Node: client, url: u}, nil
+	return &peer{Node: node, url: u}, nil
 }
 
 // answered records which node has answered.
@@ -61,23 +60,28 @@ func (p *peer) is(id protocol.NodeID) bool { return p.id.Load() == uint64(id) &&
 // members keeps a stream to each node of the cluster: at the addresses that the proxy was given, and otherwise at those
 // that the nodes announce. One goroutine owns it.
 type members struct {
-	feed   *feed
-	access api.Config
-	given  []*peer
+	feed  *feed
+	keys  *keyring
+	given []*peer
 
 	announced map[protocol.NodeID]string // URLs
 	found     map[protocol.NodeID]*peer  // at those URLs
 	refused   map[protocol.NodeID]string // the last address that was logged as unusable
+
+	file       string                     // see Config.MembersFile
+	remembered map[protocol.NodeID]string // from that file, and not followed yet
+	saved      map[protocol.NodeID]string // what it has
+	unsaved    bool                       // the last write has failed
 }
 
-func newMembers(f *feed, cfg Config) (*members, error) {
-	m := &members{feed: f, access: cfg.API, announced: map[protocol.NodeID]string{}, found: map[protocol.NodeID]*peer{},
-		refused: map[protocol.NodeID]string{}}
+func newMembers(f *feed, keys *keyring, cfg Config) (*members, error) {
+	m := &members{feed: f, keys: keys, announced: map[protocol.NodeID]string{}, found: map[protocol.NodeID]*peer{},
+		refused: map[protocol.NodeID]string{}, file: cfg.MembersFile}
 	for _, node := range cfg.Nodes {
 		m.given = append(m.given, &peer{Node: node})
 	}
 	for _, address := range cfg.API.Addresses {
-		p, err := newPeer(cfg.API, address)
+		p, err := newPeer(keys, address)
 		if err != nil {
 			return nil, err
 		}
@@ -86,6 +90,7 @@ func newMembers(f *feed, cfg Config) (*members, error) {
 	if len(m.given) == 0 {
 		return nil, errors.New("the proxy needs the API of at least one node")
 	}
+	m.load()
 	return m, nil
 }
 
@@ -101,9 +106,11 @@ func (m *members) run(ctx context.Context) {
 	for v, unheard := m.feed.view.Load(), 0; ; {
 		m.ask(ctx, v)
 		m.connect(ctx)
+		m.save()
 		select {
 		case <-tick.C:
 			unheard++
+			m.recall(m.feed.view.Load())
 		case <-v.reign.Done():
 			unheard = 0
 		case <-ctx.Done():
@@ -127,19 +134,20 @@ func (m *members) ask(ctx context.Context, v *view) {
 	if p == nil {
 		return
 	}
-	client, lists := p.Node.(*api.Client)
-	if !lists || p.url == nil {
+	node, lists := p.Node.(*remote)
+	if !lists {
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(v.reign, cancel)() // the node may be frozen
-	nodes, err := client.Nodes(ctx)
+	nodes, err := call(node, func(c *api.Client) ([]api.NodeInfo, error) { return c.Nodes(ctx) })
 	if err != nil { // its stream fails too, and logs that
 		return
 	}
 	nodes = slices.DeleteFunc(nodes, func(n api.NodeInfo) bool { return !n.Voter && n.DatabaseAddress == "" })
 	if primary && !p.shared.Load() {
+		m.remembered = nil
 		maps.DeleteFunc(m.announced, func(id protocol.NodeID, _ string) bool {
 			return !slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == id })
 		})
@@ -184,7 +192,7 @@ func (m *members) mayFollow(u, informant *url.URL, local bool) error {
 		return errors.New("it is on the loopback of another machine")
 	case u.Scheme != "https" && informant.Scheme == "https":
 		return fmt.Errorf("it has no TLS, unlike %s", informant)
-	case u.Scheme != "https" && !loopback && (m.access.Token.Len() > 0 || api.Loopback(informant.Hostname())):
+	case u.Scheme != "https" && !loopback && (m.keys.Load().api.Token.Len() > 0 || api.Loopback(informant.Hostname())):
 		return errors.New("it has no TLS")
 	}
 	return nil
@@ -209,7 +217,7 @@ func (m *members) connect(ctx context.Context) {
 		if m.found[id] != nil || m.reaches(id, address) {
 			continue
 		}
-		if p, err := newPeer(m.access, address); err == nil { // mayFollow has rejected what it would
+		if p, err := newPeer(m.keys, address); err == nil { // mayFollow has rejected what it would
 			m.feed.log.Info("following a member", "node", id.String(), "api", address)
 			m.found[id] = p
 			m.feed.start(ctx, p)

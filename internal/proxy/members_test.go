@@ -4,12 +4,17 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"iter"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/hashicorp/go-hclog"
 
@@ -22,6 +27,8 @@ type apiNode struct {
 	*httptest.Server
 	stream  *node
 	streams atomic.Int32
+	lost    atomic.Bool
+	bearer  atomic.Value // of the last stream
 
 	mu    sync.Mutex
 	knows []api.NodeInfo
@@ -39,6 +46,10 @@ func newAPINode(t *testing.T, id protocol.NodeID) *apiNode {
 		_ = json.NewEncoder(w).Encode(api.Nodes{Nodes: n.knows})
 	})
 	mux.HandleFunc("GET /v1/primary/watch", func(w http.ResponseWriter, r *http.Request) {
+		if n.lost.Load() {
+			panic(http.ErrAbortHandler)
+		}
+		n.bearer.Store(r.Header.Get("Authorization"))
 		n.streams.Add(1)
 		defer n.streams.Add(-1)
 		for state := range n.stream.WatchPrimary(r.Context(), true) {
@@ -66,9 +77,14 @@ func (n *apiNode) know(nodes ...api.NodeInfo) {
 
 // followMembers runs a proxy that was given some addresses. The rig announces through a node.
 func followMembers(t *testing.T, through *apiNode, addresses ...string) *rig {
+	return rememberMembers(t, "", through, addresses...)
+}
+
+// rememberMembers is followMembers with a file for the members.
+func rememberMembers(t *testing.T, file string, through *apiNode, addresses ...string) *rig {
 	r := &rig{t: t, node: through.stream}
 	var err error
-	r.Proxy, err = New(Config{API: api.Config{Addresses: addresses},
+	r.Proxy, err = New(Config{API: api.Config{Addresses: addresses}, MembersFile: file,
 		Logger: hclog.New(&hclog.LoggerOptions{Output: &r.logged})})
 	check(t, err)
 	ctx, stop := context.WithCancel(context.Background())
@@ -151,7 +167,7 @@ func TestAnnouncedAddressIsAsSafeAsTheGivenOne(t *testing.T) {
 		check(t, err)
 		u, err := announcedURL(c.announced)
 		check(t, err)
-		m := &members{access: api.Config{Token: protocol.NewSecret([]byte(c.token))}}
+		m := &members{keys: newKeyring(api.Config{Token: protocol.NewSecret([]byte(c.token))}, "")}
 		if err := m.mayFollow(u, informant, c.local); (err == nil) != c.want {
 			t.Errorf("%+v: %v", c, err)
 		}
@@ -167,4 +183,76 @@ func TestAddressOfABalancerStandsForNoNode(t *testing.T) {
 	if p.answered(2); m.reaches(1, "") || m.reaches(2, "") {
 		t.Error("the address stands for a node although another has answered there")
 	}
+}
+
+func TestMembersOutliveARestart(t *testing.T) {
+	t.Parallel()
+	first, second, file := newAPINode(t, 1), newAPINode(t, 2), t.TempDir()+"/state/members"
+	first.know(first.info(), second.info())
+	t.Run("before", func(t *testing.T) {
+		rememberMembers(t, file, first, first.URL)
+		eventually(t, "it has saved the members", func() bool { _, err := os.Stat(file); return err == nil })
+	})
+	first.lost.Store(true)
+	r := rememberMembers(t, file, second, first.URL)
+	eventually(t, "it finds the primary", func() bool { return r.feed.view.Load().takesLogins() })
+}
+
+func TestWhichMembersAreRecalled(t *testing.T) {
+	const saved = `{"given": ["https://a:1"], "members": {"2": "https://b:1", "3": "http://c:1", "4": "https://[::1]:1"}}`
+	for _, c := range []struct {
+		text, given string
+		answers     bool
+		want        int
+	}{
+		{saved, "a:1", false, 1}, {saved, "b:1", false, 1}, {saved, "a:1", true, 0}, {saved, "other:1", false, 0},
+		{saved[:50], "a:1", false, 0}, {"", "a:1", false, 0}, {"\ufeff" + saved + "\r\n", "a:1", false, 1},
+	} {
+		file := t.TempDir() + "/members"
+		check(t, os.WriteFile(file, []byte(c.text), 0o600))
+		p, err := New(Config{API: api.Config{Addresses: []string{c.given}}, MembersFile: file}) // it connects to nothing
+		check(t, err)
+		if c.answers {
+			p.feed.update(t.Context(), func(all *tracker) {
+				all.hear(p.members.given[0], api.PrimaryState{Node: 1, Primary: 1, Epoch: 1, Address: "a:2",
+					Phase: api.PhaseServing}, time.Now())
+			})
+		}
+		if p.members.recall(p.feed.view.Load()); len(p.members.announced) != c.want {
+			t.Errorf("%+v: it follows %v", c, p.members.announced)
+		}
+	}
+}
+
+func TestStreamsTakeANewToken(t *testing.T) {
+	t.Parallel()
+	given, found := newAPINode(t, 1), newAPINode(t, 2)
+	given.know(given.info(), found.info())
+	r := followMembers(t, given, given.URL)
+	eventually(t, "it follows both", func() bool { return found.streams.Load() == 1 })
+	if r.Renew(api.Config{}, "nonsense") == nil {
+		t.Error("it takes settings with which no login would work")
+	}
+	check(t, r.Renew(api.Config{Token: protocol.NewSecret("new")}, ""))
+	for _, n := range []*apiNode{given, found} {
+		eventually(t, "one stream has it", func() bool { return n.bearer.Load() == "Bearer new" && n.streams.Load() == 1 })
+	}
+	if log := r.logged.String(); strings.Contains(log, "no news") {
+		t.Errorf("it has taken a node for lost: %s", log)
+	}
+}
+
+func TestNewTokenDoesNotEndADrain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := &remote{address: "127.0.0.1:1", keys: newKeyring(api.Config{}, "")}
+		open := func(_ *api.Client, ctx context.Context, _ bool) iter.Seq2[context.Context, error] {
+			return func(yield func(context.Context, error) bool) { yield(ctx, nil) }
+		}
+		for stream := range watch(t.Context(), node, true, open, func(context.Context) bool { return true }) {
+			node.keys.set(api.Config{}, "")
+			if synctest.Wait(); stream.Err() != nil {
+				t.Fatal("the stream that the node awaits has ended")
+			}
+		}
+	})
 }

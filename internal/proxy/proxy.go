@@ -37,6 +37,8 @@ type Config struct {
 	// API has the addresses of one node or more. The proxy finds the other members there, and uses the same credentials
 	// for them.
 	API api.Config
+	// MembersFile keeps those members for the next start. Default: none.
+	MembersFile string
 	// Nodes are streams that the proxy follows besides. It asks them for no members.
 	Nodes []Node
 	// Server has the settings for connections to the servers, in libpq's form: "sslmode=verify-full sslrootcert=FILE".
@@ -65,10 +67,13 @@ type Proxy struct {
 	log     hclog.Logger
 	perUser hclog.Logger // for lines that each session can cause
 	feed    *feed
+	keys    *keyring
 	members *members
 	reads   *reads // nil without an address for reads
 	metrics *metrics
 	exposed bool // other machines can connect
+
+	remembers bool // it has begun with members of its last run
 
 	sessions    registry
 	chores      budget
@@ -103,15 +108,18 @@ func New(cfg Config) (*Proxy, error) {
 	cfg.Wait, cfg.StopWait = cmp.Or(cfg.Wait, DefaultWait), cmp.Or(cfg.StopWait, DefaultStopWait)
 	cfg.Logger = cmp.Or(cfg.Logger, hclog.NewNullLogger())
 	p := newProxy(cfg, liveness)
-	if p.members, err = newMembers(p.feed, cfg); err != nil {
+	p.keys = newKeyring(cfg.API, cfg.Server)
+	if p.members, err = newMembers(p.feed, p.keys, cfg); err != nil {
 		return nil, err
 	}
+	p.remembers = len(p.members.remembered) > 0
 	p.metrics = newMetrics(p)
 	p.feed.park, p.feed.changed = p.park, p.rouse
 	if cfg.Reads != nil {
 		reads := *cfg.Reads
 		reads.Wait = cmp.Or(reads.Wait, DefaultReadWait)
 		p.reads = newReads(p, reads)
+		p.reads.front.keys = p.keys
 	}
 	return p, nil
 }
@@ -194,6 +202,10 @@ func (p *Proxy) accept(ctx context.Context, l net.Listener) {
 	defer time.AfterFunc(p.cfg.StopWait, abort).Stop()
 	clients.Wait()
 }
+
+// KnowsCluster reports whether the proxy has heard of a primary, or remembers members. It then does not depend on the
+// nodes that it was given.
+func (p *Proxy) KnowsCluster() bool { return p.remembers || p.feed.view.Load().epoch > 0 }
 
 // openSessions returns the number of sessions at both addresses.
 func (p *Proxy) openSessions() int64 {

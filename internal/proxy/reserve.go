@@ -125,6 +125,7 @@ func (s *session) gather() {
 		r.draft = state
 	default:
 		state.shapes = string(answer.shapes)
+		s.link.keepShapes(state)
 		r.state, r.of = state, r.draftOf
 	}
 }

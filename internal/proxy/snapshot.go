@@ -42,6 +42,7 @@ const (
 	rowSettings = "settings"
 	rowIdentity = "identity"
 	rowDefaults = "defaults"
+	rowPrepared = "prepared"
 )
 
 // The statements of a snapshot. The session's search_path may lead anywhere, so names have their schema unless
@@ -91,6 +92,7 @@ from pg_stat_get_activity(pg_backend_pid())`
 	// objectsSQL leaves out the libraries that only the start of a server can load.
 	objectsSQL = `select case when from_sql then 'q' else 'p' end, name, statement,
  array_to_string(parameter_types::oid[], ' ') from pg_prepared_statements where name <> $1
+union all select 'prepared', name, extract(epoch from prepare_time)::text, '' from pg_prepared_statements
 union all select 'x', 'temporary objects', '', '' where pg_my_temp_schema() <> 0 and exists (
  select from pg_depend where refclassid = 'pg_namespace'::regclass and refobjid = pg_my_temp_schema())
 union all select 'h', 'a cursor WITH HOLD', '', '' where exists (select from pg_cursors where is_holdable)
@@ -124,10 +126,11 @@ type snapshot struct {
 	failed   bool   // the obstacle is an error of the server, which another session can cure
 
 	user, role string
-	identity   string   // the OIDs of the database and the roles
-	items      []item   // sorted
-	libraries  []string // see kindLibrary
-	shapes     string   // the parameter and result types of the named statements
+	identity   string            // the OIDs of the database and the roles
+	items      []item            // sorted
+	libraries  []string          // see kindLibrary
+	shapes     string            // the parameter and result types of the named statements
+	prepared   map[string]string // when each of those was prepared on its link
 
 	hasUnnamed bool   // the unnamed statement moves
 	unnamed    string // its types
@@ -324,6 +327,11 @@ func (state *snapshot) addRows(rows [][]string, hasGuard bool) error {
 			}
 		case rowIdentity:
 			state.user, state.role, state.identity = row[1], row[2], row[3]
+		case rowPrepared:
+			if state.prepared == nil {
+				state.prepared = map[string]string{}
+			}
+			state.prepared[row[1]] = row[2]
 		case kindLibrary:
 			state.libraries = append(state.libraries, row[1])
 		case kindPrepare, kindParse, kindObstacle, kindHeld:
@@ -391,11 +399,22 @@ func (s *session) readStatements(l *link, state *snapshot, hasUnnamed bool) erro
 		needed |= inputsOf(unnamed.Query)
 	}
 	state.addFacts(needed, l.parameters)
+	mayLeave := l.seat != nil && l == s.link
 	s.mu.Unlock()
 	if state.obstacle != "" { // Describe could make the server parse a statement again
 		return nil
 	}
-	return state.describe(l, state.hasUnnamed && describable(unnamed.Query))
+	withUnnamed := state.hasUnnamed && describable(unnamed.Query)
+	err := state.describe(l, withUnnamed)
+	if mayLeave && hasCode(err, codeLocked) {
+		err = s.describeBesideLock(l, state, withUnnamed)
+	}
+	if err == nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		l.keepShapes(state)
+	}
+	return err
 }
 
 // addFacts adds the parameters that the prepared statements need, because the next server may have another
@@ -413,11 +432,8 @@ func (state *snapshot) addFacts(needed inputs, parameters map[string]string) {
 
 // describeMessages returns the messages that ask for the types of the named statements, or nil.
 func (state *snapshot) describeMessages() (messages []byte) {
-	for _, it := range state.items {
-		// The grammar allows only queries after PREPARE.
-		if it.kind == kindPrepare || it.kind == kindParse && describable(it.value) {
-			messages = encode(messages, &pgproto3.Describe{ObjectType: 'S', Name: it.name})
-		}
+	for _, it := range state.described() {
+		messages = encode(messages, &pgproto3.Describe{ObjectType: 'S', Name: it.name})
 	}
 	if messages == nil {
 		return nil

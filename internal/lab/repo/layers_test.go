@@ -60,7 +60,7 @@ var layers = map[string][]string{
 	"internal/custody":  {"protocol"},
 	"internal/proxy": {"protocol", "api", "internal/logonce", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5",
 		"github.com/prometheus/client_golang", "golang.org/x/sys/unix", "github.com/xdg-go/stringprep", "golang.org/x/text",
-		"internal/rawio"},
+		"internal/rawio", "internal/durable"},
 	"internal/plan/succession": {"protocol", "election", "internal/plan/ops"},
 	"internal/plan/archiving":  {"protocol"},
 	"internal/plan/ops":        {"protocol"},
