@@ -59,6 +59,7 @@ func buildAndRun(m *testing.M) int {
 	defer os.RemoveAll(dir)
 	binary = filepath.Join(dir, "aiondb-ha")
 	_ = os.Setenv(binaryEnv, binary)
+	_ = os.Setenv("XDG_STATE_HOME", dir) // for the proxies
 	args := []string{"build", "-o", binary}
 	if raceDetector {
 		args = append(args, "-race")
