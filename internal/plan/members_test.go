@@ -169,6 +169,9 @@ func (c club) command(m Members, n int, verb string) club {
 		if !o.Removes && !o.Witness && setOf(seated)&silent != 0 { // it comes for a voter that is down
 			spare = 0
 		}
+		if before, _ := c.goal(); !(c.voters | before | voters).has(n) { // no vote changes
+			spare = 0
+		}
 		to.never((err == nil) != (writable && 2*(running.len()-spare) > voters.len()),
 			"an order endangers the quorum, or a safe one is refused")
 		early := o.Removes && voters&open != 0 && 2*(running.len()-spare) <= voters.len()
