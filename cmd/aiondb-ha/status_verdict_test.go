@@ -3,6 +3,7 @@ package main
 import (
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -71,5 +72,16 @@ func TestCheckWithoutAVerdictIsUnknown(t *testing.T) {
 		if code != 3 || errs == "" && !strings.HasPrefix(out, "UNKNOWN: ") {
 			t.Errorf("%s: exit %d: %s%s", flags, code, out, errs)
 		}
+	}
+}
+
+func TestStatusOfAStoppedServiceNamesItsLog(t *testing.T) {
+	var out strings.Builder
+	a := &app{ctx: t.Context(), stdout: &out, stderr: &out, configDir: t.TempDir()}
+	config := `{"node_id": 1, "cluster_nodes": "127.0.0.1:7600", "api_addr": "` +
+		strings.TrimPrefix(nowhere(t), "http://") + `"}`
+	must(t, os.WriteFile(a.configDir+"/config.json", []byte(config), 0o600))
+	if code := a.run([]string{"status"}); code != 1 || !strings.Contains(out.String(), "journalctl") {
+		t.Errorf("exit %d: %s", code, out.String())
 	}
 }

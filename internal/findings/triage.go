@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
@@ -70,7 +71,9 @@ func triage(s api.Status, nodes []api.NodeInfo, answers map[protocol.NodeID][]Fi
 			if (f.Code == NoPrimary || f.Code == NoQuorum) && s.Primary != protocol.NoNode { // only that node lacks it
 				f.Severity, f.Next = warning, fmt.Sprintf("if this stays, check the links of node %s", n.NodeID)
 			}
-			f.Text = fmt.Sprintf("node %s: %s", n.NodeID, f.Text)
+			if name := "node " + n.NodeID.String(); f.Node != n.NodeID || !strings.Contains(f.Text, name+" ") {
+				f.Text = name + ": " + f.Text
+			}
 			all = append(all, f)
 		}
 	}

@@ -194,7 +194,7 @@ func runbookCommands(t *testing.T, link string) (commands []string) {
 // follow runs the commands of the runbook about a node, each once, on the machines that their comments name.
 func (o *onCall) follow(link string, about protocol.NodeID) {
 	for _, line := range runbookCommands(o.t, link) {
-		command, where, _ := strings.Cut(line, " # ")
+		command, where, _ := strings.Cut(strings.ReplaceAll(line, " 2 ", " "+about.String()+" "), " # ")
 		var machines []protocol.NodeID
 		switch where {
 		case "":
@@ -215,7 +215,7 @@ func (o *onCall) follow(link string, about protocol.NodeID) {
 			if words := strings.Fields(command); words[0] == "systemctl" && words[2] == "aiondb-ha" {
 				o.systemctl(words[1], id)
 			} else {
-				o.enter(id, o.localize(id, strings.ReplaceAll(command, " 2 ", " "+about.String()+" ")))
+				o.enter(id, o.localize(id, command))
 			}
 		}
 	}
