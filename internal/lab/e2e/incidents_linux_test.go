@@ -207,9 +207,14 @@ func (o *onCall) damageRaftLog() {
 		text[bytes.IndexByte(text, '\n')+20] ^= 1
 		return os.WriteFile(path, text, 0o600)
 	})
-	o.Excuse(stricken)
-	if o.WaitExit(within(o.t, patience), stricken) == nil || o.Running(stricken) {
-		o.t.Fatal("the node has not refused its log")
+	const restarts = 3 // systemd would go on for ever
+	for i := 0; ; i++ {
+		if o.Excuse(stricken); o.WaitExit(within(o.t, patience), stricken) == nil || o.Running(stricken) {
+			o.t.Fatal("the node has not refused its log")
+		} else if i == restarts {
+			return
+		}
+		o.must(o.Start(stricken))
 	}
 }
 
