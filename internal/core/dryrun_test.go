@@ -13,6 +13,16 @@ import (
 
 func TestDryRunStoresNothing(t *testing.T) {
 	inRig(t, func(r *rig) {
+		r.primary.answer.Store(new(answerer(func(m protocol.Message) (protocol.Message, error) {
+			if request, _ := m.(protocol.ForwardRequest); request.Kind == protocol.ForwardSwitchover {
+				t.Error("the primary has got an order") // the rig passes the context on, and a network does not
+			}
+			from := r.replica.id
+			if beat, is := m.(protocol.Heartbeat); is {
+				from = beat.NodeID
+			}
+			return r.primary.HandleMessage(r.Context(), from, m)
+		})))
 		r.exchange()
 		time.Sleep(time.Second)
 		index, times := r.primary.Consensus.Raft().LastIndex(), r.primary.times.Load()
