@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -133,6 +134,7 @@ func tryInitOptions(ctx context.Context, home *process.Home, given []string) (fi
 // sentence each, and the reason for a refusal. The server may still run. It uses only the fields Dir, Bin,
 // User and Adopt, and leaves the data as it is.
 func CheckAdoption(ctx context.Context, cfg Config) (changes []string, refusal error) {
+	cfg.User = cmp.Or(cfg.User, ownerName(cfg.Adopt))
 	s, err := newHome(cfg)
 	if err != nil {
 		return nil, err

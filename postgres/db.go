@@ -214,7 +214,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	db.handover = &primary.Handover{Role: r, Server: s, Starter: starter, Quick: quick, Chores: chores, Owner: db.owner,
 		Slots: slots}
 	db.operations = operations{r, db.reviewer, db.handover, db.follower, new(atomic.Int32),
-		&health.BackupWatch{Role: r, Quick: quick}}
+		&health.BackupWatch{Role: r, Quick: quick}, inheritance{s.Home}}
 	db.upgrader = &major.Upgrader{Role: r, Server: s, Store: store, Archive: db.archive, Owner: db.owner, Peers: peers,
 		Chores: chores}
 

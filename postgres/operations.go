@@ -24,6 +24,7 @@ type operations struct {
 	follower *replica.Follower
 	restarts *atomic.Int32 // the ordered ones that are under way
 	backups  *health.BackupWatch
+	inheritance
 }
 
 var (

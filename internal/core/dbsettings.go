@@ -10,12 +10,14 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/route"
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
 )
 
 // DatabaseSettings connects a failover.Configurable database to its part of the replicated settings.
 type DatabaseSettings struct {
-	fsm    *fsm.FSM
-	leader *route.Router
+	fsm      *fsm.FSM
+	leader   *route.Router
+	proposer *route.Proposer
 
 	db failover.Configurable // nil: the database takes no settings
 }
@@ -62,11 +64,38 @@ func (d DatabaseSettings) Check(ctx context.Context, c command.Command) error {
 	return nil
 }
 
+// inherit commits the settings that have come with the data of a new cluster, and adds them to all. So the database
+// never runs without its access rules. A value that an operator has set meanwhile stays.
+func (d DatabaseSettings) inherit(ctx context.Context, all map[string]string) error {
+	db, inherits := engine.As[engine.Inheriting](d.db)
+	if !inherits {
+		return nil
+	}
+	values, err := db.InheritedSettings()
+	if err != nil || values == nil {
+		return err
+	}
+	for name, value := range values {
+		if _, has := all[name]; has {
+			continue
+		}
+		all[name] = value
+		update := command.UpdateConfig{Key: failover.DatabaseSettings + name, Value: value}
+		if _, err := d.proposer.Propose(ctx, update, nil); err != nil {
+			return err
+		}
+	}
+	return db.ForgetInherited()
+}
+
 // Run gives the database its settings until ctx ends. It reads them with a quorum, because a node that has just started
 // would otherwise pass through older ones.
 func (d DatabaseSettings) Run(ctx context.Context) {
 	for d.db != nil && ctx.Err() == nil {
 		all, index, err := d.read(ctx)
+		if err == nil {
+			err = d.inherit(ctx, all)
+		}
 		var watcher *fsm.Watcher
 		if err == nil {
 			d.db.UseSettings(all)

@@ -144,7 +144,7 @@ func (n *Node) buildAdvisers() {
 // buildActors makes the owners that act through the driver and Raft. Each gets only owners that are made before it.
 func (n *Node) buildActors() {
 	cfg := n.cfg
-	n.Settings = DatabaseSettings{fsm: n.FSM, leader: n.leader}
+	n.Settings = DatabaseSettings{fsm: n.FSM, leader: n.leader, proposer: n.proposer}
 	n.Handovers = &Handovers{local: cfg.Local, cfg: cfg, driver: n.Driver, calls: n.calls, leader: n.leader,
 		ordered: &n.ordered, operations: n.operations}
 	n.Timing = &Timekeeper{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, fsm: n.FSM, raft: n.Consensus,

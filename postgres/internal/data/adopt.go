@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -28,12 +29,12 @@ const adoptedNote = "# Added by aiondb-ha. The rest is as it was before."
 
 // adopted checks and prepares a database that another server has made. The node itself connects as the
 // superuser. Former replicas no longer come, so their slots would keep all WAL for ever.
-const adopted = `
-DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '` + process.AdminRole +
+const adopted = hasSuperuser + roles +
+	"SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical'\n"
+
+const hasSuperuser = `DO $$ BEGIN IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = '` + process.AdminRole +
 	`' AND rolsuper AND rolcanlogin) THEN RAISE 'there is no superuser ` + process.AdminRole +
-	`: start the server, create it, and shut the server down'; END IF; END $$` +
-	roles + `SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_type = 'physical'
-`
+	`: start the server, create it, and shut the server down'; END IF; END $$`
 
 // Adoption is what the checks have found out about a directory.
 type Adoption struct {
@@ -42,6 +43,40 @@ type Adoption struct {
 	end     protocol.Position
 	Config  string            // the path of postgresql.conf
 	files   map[string]string // to write
+
+	droppedKey string // see dropCertificate
+}
+
+// setting returns the value that a setting will have.
+func (a Adoption) setting(name string) string {
+	altered, loaded := a.files[alteredFile]
+	if !loaded {
+		altered, _ = conf.ReadFile(filepath.Join(a.From, alteredFile), 0, func(string) {}) // it need not exist
+	}
+	return conf.Setting(a.files[conf.MainFile]+"\n"+a.files[conf.File]+"\n"+altered, name)
+}
+
+// unset turns the settings whose names match a pattern into comments.
+func (a Adoption) unset(names string) {
+	line := regexp.MustCompile(`(?mi)^[ \t]*(` + names + `)[ \t=']`)
+	for _, name := range []string{conf.MainFile, conf.File, alteredFile} {
+		if text, there := a.files[name]; there {
+			a.files[name] = line.ReplaceAllString(text, "# before the adoption: $0")
+		}
+	}
+}
+
+// write writes the files. postgresql.conf is the last, because it has the note.
+func (a Adoption) write(owner files.Account) error {
+	names := slices.DeleteFunc(slices.Sorted(maps.Keys(a.files)), func(name string) bool { return name == conf.MainFile })
+	for _, name := range append(names, conf.MainFile) {
+		if text, there := a.files[name]; there {
+			if err := owner.WriteFile(filepath.Join(a.From, name), []byte(text)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // adopt takes over the data of a server that has been shut down, a primary or a replica. The directory
@@ -63,7 +98,7 @@ func (st *Store) adopt(ctx context.Context, dir string) error {
 		return err
 	}
 	if !a.Replica { // which gets this from its primary
-		commands := fmt.Sprintf(strings.TrimPrefix(adopted, "\n"), password)
+		commands := fmt.Sprintf(adopted, password)
 		// Its checkpoint must not remove WAL that replicas lack.
 		if err := errors.Join(files.Remove(filepath.Join(a.From, process.PIDFile)),
 			Alone(ctx, st.Server.Home, a.From, commands, "config_file", a.Config, "wal_keep_size", "1TB")); err != nil {
@@ -72,12 +107,10 @@ func (st *Store) adopt(ctx context.Context, dir string) error {
 	} else if err := removeSlots(physicalSlots(a.From)); err != nil { // Patroni keeps some on replicas, too
 		return err
 	}
-	for _, name := range []string{"pg_ident.conf", "pg_hba.conf", "postgresql.conf"} { // the last one has the note
-		if text, there := a.files[name]; there {
-			if err := st.Server.Account().WriteFile(filepath.Join(a.From, name), []byte(text)); err != nil {
-				return err
-			}
-		}
+	if err := a.write(st.Server.Account()); err != nil {
+		return err
+	} else if err := provideCertificate(ctx, st.Server.Home, a.From); err != nil {
+		return err
 	}
 	if err := errors.Join(st.Server.Programs().SyncData(ctx, a.From), files.Remove(st.Server.Data())); err != nil {
 		return err
@@ -154,6 +187,9 @@ func CheckAdoption(ctx context.Context, home *process.Home, dir, begun string) (
 	state := fields["Database cluster state"]
 	a.Config, a.Replica = findConfig(a.From), state == "shut down in recovery" || state == "in archive recovery"
 	a.files, err = adoptedFiles(home, a.Config)
+	if filepath.Base(a.setting(keySetting)) == debianKey {
+		a.dropCertificate()
+	}
 	faults := []error{err, checkMovable(a.From, home.Dir)}
 	if pids := process.OfServer(a.From); len(pids) > 0 {
 		faults = append(faults, fmt.Errorf("the server runs as process %d: shut it down, and keep it from starting again",
@@ -228,5 +264,5 @@ func (a Adoption) Losses() (losses []string) {
 		losses = append(losses, fmt.Sprintf("unlogged tables, indexes and sequences (%d) are emptied by the adoption and "+
 			"by every change of the primary: ALTER TABLE with SET LOGGED keeps their rows", unlogged))
 	}
-	return losses
+	return append(losses, a.lossesOfTLS()...)
 }

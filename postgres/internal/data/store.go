@@ -65,6 +65,9 @@ func Open(ctx context.Context, s *process.Server, adopt string, initOptions []st
 	if err := errors.Join(st.Finish(), st.reload()); err != nil {
 		return nil, err
 	}
+	if adopt == "" && files.Exists(s.Path(StagedDir)) {
+		adopt = s.Path(StagedDir)
+	}
 	switch h := st.Look(); {
 	case adopt == "":
 	case h.State == NoData && !h.Origin.Discarded:

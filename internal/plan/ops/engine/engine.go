@@ -46,6 +46,13 @@ type Progressing interface {
 	Progress() []ops.Progress
 }
 
+// Inheriting is a database whose data can come with the settings of a former cluster, as after a restore.
+type Inheriting interface {
+	// InheritedSettings returns them until ForgetInherited, which follows their commit. Otherwise it returns nil.
+	InheritedSettings() (map[string]string, error)
+	ForgetInherited() error
+}
+
 // Delegating is a database in which one part answers these questions, and implements ops.Engine.
 type Delegating interface{ Operations() ops.Engine }
 
