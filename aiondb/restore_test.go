@@ -32,6 +32,7 @@ func TestIncompleteBackupIsRefused(t *testing.T) {
 			adopting(t, cut).wantRefusal(cut, name)
 			_, err := Tool{}.CheckBackup(t.Context(), cut)
 			wantError(t, err, name)
+			wantError(t, StageAdoption(t.Context(), cut, t.TempDir()), name)
 		}
 		onlyRows := g.copyOf(backup, "[^w]*")
 		adopting(t, onlyRows).wantRefusal(onlyRows, "incomplete")
@@ -40,9 +41,14 @@ func TestIncompleteBackupIsRefused(t *testing.T) {
 		if err != nil || found != (BackupCheck{Listed: backup == whole, Checked: true}) {
 			t.Errorf("%+v, %v", found, err)
 		}
-		restored := adopting(t, backup)
+		staged := t.TempDir()
+		g.Must(StageAdoption(t.Context(), backup, staged))
+		g.Must(StageAdoption(t.Context(), backup, staged)) // as after an interruption
+		restored := adopting(t, staged)
 		restored.Start(1)
 		restored.promote(1).Want("SELECT n FROM t", "1")
+		wantError(t, StageAdoption(t.Context(), backup, staged), "is in use")
+		wantError(t, CheckAdoption(staged), "out of date")
 	}
 }
 
