@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -24,15 +25,18 @@ const stepEvery = 2 * time.Second
 
 func (a *app) backupCommand() *cobra.Command {
 	return a.data(&cobra.Command{
-		Use: "backup DIR COPY", Short: "copy the AionDB database of a running node",
-		Long: "DIR is the data directory of any node with data, or that of a linked server. The node keeps running, and\n" +
+		Use: "backup [DIR] [COPY]", Short: "back up the database of a running node",
+		Long: "PostgreSQL takes no arguments. Run the command on the primary's machine, after setup backup.\n" +
+			"\n" +
+			"AionDB takes both.\n" +
+			"DIR is the data directory of any node with data, or that of a linked server. The node keeps running, and\n" +
 			"nothing in DIR is locked or changed. Run the command as the node's user. DIR can also be a directory that\n" +
 			"was set aside, such as aiondb.discarded-TIME.\n" +
 			"\n" +
 			"The new directory COPY has every write that was acknowledged before the command began. It gets its name\n" +
-			"when a server has started from its files. To restore it, start a new cluster with --aiondb-adopt COPY.\n" +
+			"when a server has started from its files. To restore it, use setup init with --adopt COPY.\n" +
 			"For the cluster's own state, use snapshot save.",
-		Example: "aiondb-ha backup /var/lib/aiondb-ha /var/backups/aiondb/monday",
+		Example: "sudo aiondb-ha backup\naiondb-ha backup /var/lib/aiondb-ha /var/backups/aiondb/monday",
 	}, setupBackup)
 }
 
@@ -40,7 +44,17 @@ func setupBackup(fs *pflag.FlagSet) runner {
 	flags := addToolFlags(fs)
 	force := fs.Bool("force", false, "copy a node that is stopped or may lack acknowledged writes")
 	salvage := fs.Bool("salvage", false, "if no server starts from the data, leave out the rows that it cannot read")
+	withBackRest := setupPostgresBackup(fs)
 	return func(a *app, in *input) error {
+		given := func(names ...string) bool { return slices.ContainsFunc(names, fs.Changed) }
+		if len(in.args) == 0 && !given("force", "salvage", "unchecked", "aiondb-bin") {
+			return withBackRest(a, in)
+		} else if len(in.args) < 2 || given("dir", "if-primary", "is-due") {
+			return misused("want DIR COPY for AionDB, or neither for PostgreSQL, each with its own flags")
+		}
+		if in.dir = in.args[0]; a.engineOf(in) == engines.Postgres.Name {
+			return errors.New("DIR and COPY are for AionDB, and the node has the engine postgres: run `aiondb-ha backup`")
+		}
 		dir, err := mirrorDir(in.args[0])
 		if err = cmp.Or(err, checkRootOwns(in.args[1])); err != nil {
 			return err

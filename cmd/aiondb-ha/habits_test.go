@@ -27,11 +27,11 @@ var (
 		"backup", "doctor", "postgres show", "postgres check-adoption", "postgres install-guard", "log cat", "log verify",
 		"log tail", "log stat", "log backup", "log migrate", "status", "nodes", "events", "kv get", "kv list", "kv watch",
 		"config get", "config list", "shards", "snapshot save", "snapshot inspect", "completion", "version",
-		"setup init", "setup join",
 		"serve", // it has --check
 	}
 	// printNoData print a log, a script or instructions.
-	printNoData = []string{"serve", "proxy", "completion", "setup init", "setup join", "setup proxy", "setup invite"}
+	printNoData = []string{"serve", "proxy", "completion", "setup init", "setup join", "setup proxy", "setup invite",
+		"setup backup"}
 	// needNoCluster are the commands of PostgreSQL that cannot meet another engine.
 	needNoCluster = []string{"postgres check-adoption", "postgres install-guard"}
 )

@@ -25,14 +25,21 @@ func (a *app) setupCommand() *cobra.Command {
 			Long: "List all machines, this one included, each with :PORT unless its HA port is 7600. The command writes the\n" +
 				"settings and the secrets, starts the service, and writes node.invitation and proxy.invitation into the\n" +
 				"current directory. " + safe,
-			Example: "sudo aiondb-ha setup init 10.0.0.1,10.0.0.2,10.0.0.3 --engine postgres"}, setupInit),
+			Example: "sudo aiondb-ha setup init 10.0.0.1,10.0.0.2,10.0.0.3 --engine postgres\n" +
+				"sudo aiondb-ha setup init db1,db2,db3 --engine postgres --adopt /var/lib/postgresql/15/main\n" +
+				"sudo aiondb-ha setup init db1,db2,db3 --engine postgres --restore /mnt/backup"}, withDryRun(setupInit)),
 		a.command(&cobra.Command{Use: "join FILE", Short: "make this machine a node, with an invitation",
 			Long: "FILE is node.invitation, or - for standard input. A machine that is not in the first list is added to the\n" +
 				"running cluster. " + safe + "\n\nA new voter ends the sessions of clients that do not use the proxy.",
-			Example: "sudo aiondb-ha setup join node.invitation"}, setupJoin),
+			Example: "sudo aiondb-ha setup join node.invitation"}, withDryRun(setupJoin)),
 		a.command(&cobra.Command{Use: "proxy FILE", Short: "start the proxy on an application's machine, with an invitation",
 			Long:    "FILE is proxy.invitation, or - for standard input. " + safe,
 			Example: "sudo aiondb-ha setup proxy proxy.invitation"}, setupSetupProxy),
+		a.command(&cobra.Command{Use: "backup REPOSITORY", Short: "set up nightly backups of PostgreSQL with pgBackRest",
+			Long: "REPOSITORY is a directory that all machines share, or s3://BUCKET/PATH. Run this on each data node,\n" +
+				"one after the other. For a directory it restarts the node. On the last one it switches the WAL archive on,\n" +
+				"and restarts the servers. " + safe + endsSessions,
+			Example: "sudo aiondb-ha setup backup /mnt/backup"}, withDryRun(setupSetupBackup)),
 		a.command(&cobra.Command{Use: "invite node|proxy", Short: "write a new invitation, on the machine of any node",
 			Long:    "The file in the current directory has the present nodes and the present secret.",
 			Example: "sudo aiondb-ha setup invite node", ValidArgs: []string{"node", "proxy"}}, setupInvite))
@@ -57,7 +64,7 @@ func machineFlags(fs *pflag.FlagSet, starts bool) func(*app) (*install.Machine, 
 		if m.Offline = *noStart; m.Offline {
 			m.Systemctl = nil
 		}
-		m.Out, m.Warn = a.stdout, func(text string) { a.warn([]string{text}) }
+		m.DryRun, m.Out, m.Warn = a.dryRun(), a.stdout, func(text string) { a.warn([]string{text}) }
 		return m, nil
 	}
 }
@@ -92,7 +99,7 @@ func setupInit(fs *pflag.FlagSet) runner {
 	port := fs.Uint16("data-port", 0, "`PORT` of the database on all nodes (default: HA port + 200)")
 	fs.BoolVar(&f.Unencrypted, "unencrypted-storage", false, "let AionDB keep its files on disks without dm-crypt")
 	f.Shared = optionFlags(fs, install.SharedOptions)
-	own, machine := ownFlags(fs), machineFlags(fs, true)
+	source, own, machine := sourceFlags(fs), ownFlags(fs), machineFlags(fs, true)
 	return func(a *app, in *input) error {
 		f.Nodes, f.Engine, f.DataPort = textinput.List(in.args[0]), settings.ParseEngine(*engine), int(*port)
 		if _, err := engines.Named(f.Engine); err != nil || *engine == "" {
@@ -100,6 +107,10 @@ func setupInit(fs *pflag.FlagSet) runner {
 		}
 		if len(f.Nodes) == 0 || f.Unencrypted && f.Engine != settings.EngineAionDB {
 			return misused("want at least one HOST, and --unencrypted-storage only with --engine aiondb")
+		}
+		var err error
+		if f.Source, err = source(a, f.Engine); err != nil {
+			return err
 		}
 		m, err := machine(a)
 		if err != nil {

@@ -44,7 +44,7 @@ func (s *site) run(n int, line string) (code int, output string) {
 	args := strings.Fields(line)
 	if args[0] == "setup" {
 		args = append(args, "--dir", s.machine(n))
-		if args[1] != "invite" && args[1] != "proxy" {
+		if args[1] == "init" || args[1] == "join" {
 			args = append(args, "--address", s.address(n))
 		}
 	}
@@ -119,6 +119,7 @@ func TestSetupMakesACluster(t *testing.T) {
 	s.want(2, found, 1, "only one machine founds a cluster")
 	s.want(4, join, 1, "Others can join when all of them run")
 	s.want(2, join, 0, "node 2")
+	s.want(2, join, 0, "dashboard is at https://"+strings.Replace(s.address(2), s.port, s.apiPort(), 1))
 	s.serve(2)
 	s.want(3, join, 0, "node 3")
 	stop3 := s.serve(3)

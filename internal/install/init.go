@@ -28,6 +28,7 @@ type Founding struct {
 	Shared      map[string]string // see SharedOptions
 	DataPort    int               // default: 200 above the HA port
 	Unencrypted bool              // AionDB may have its files outside of dm-crypt
+	Source      Source
 }
 
 // Init makes this machine the first node of a new cluster, and writes the invitations for the others.
@@ -51,7 +52,9 @@ func (m *Machine) Init(ctx context.Context, f Founding, own Own) (err error) {
 	if err != nil {
 		return err
 	}
-	m.introduce(s)
+	if m.introduce(s); m.DryRun {
+		return nil
+	}
 	for _, kind := range kindsOf(inv.Engine) {
 		if err := m.writeInvitation(inv, kind, s); err != nil {
 			return err
@@ -78,7 +81,10 @@ func (m *Machine) readFounder(ctx context.Context, inv Invitation, f Founding, o
 		return s, err
 	}
 	variables, err := m.sharedAionDB()
-	switch {
+	switch m.DataDir = s.Node.DataDir; {
+	case f.Source.String() != "" && f.Source.String() != m.readIntake().From:
+		return s, fmt.Errorf("this machine has a node already, which has not begun with %s: nothing was changed. Use new "+
+			"machines, or see docs/postgresql/backup.md#reusing-machines", f.Source)
 	case f.DataPort != 0 && f.DataPort != portOf(s.DataAddr):
 		return s, m.differs("data_addr")
 	case f.Unencrypted && err == nil && variables[aiondbUnencrypted] == "":
@@ -104,9 +110,20 @@ func (m *Machine) found(ctx context.Context, inv *Invitation, f Founding, own Ow
 		inv.AionDB = newAionDB(f.Unencrypted)
 		maps.Copy(inv.AionDB, has)
 	}
-	if err := errors.Join(err, inv.validate(), m.checkUnused(*inv)); err != nil {
+	if f.Engine == settings.EnginePostgres && f.Source.Adopt != "" {
+		m.placeBeside(f.Source.Adopt)
+	}
+	if !m.resumes(f.Source) {
+		err = errors.Join(err, m.checkUnused(*inv))
+	}
+	if err := errors.Join(err, inv.validate()); err != nil {
 		return s, err
 	}
+	data, err := m.inspect(ctx, f.Engine, f.Source)
+	if err != nil {
+		return s, err
+	}
+	inv.Major = data.Major
 	v, err := m.planFounder(ctx, inv, own)
 	if err != nil {
 		return s, err
@@ -125,6 +142,9 @@ func (m *Machine) found(ctx context.Context, inv *Invitation, f Founding, own Ow
 	}
 	if n := len(inv.Founders); n < 3 {
 		m.Warn(fmt.Sprintf("a cluster of %d stops when one machine fails: add nodes until it has three", n))
+	}
+	if err := data.bring(ctx, v); err != nil {
+		return s, err
 	}
 	return m.write(*inv, v)
 }
@@ -198,6 +218,9 @@ func (m *Machine) invitation(ctx context.Context, s settings.Settings) (inv Invi
 		inv.Major = majorOf(ctx, postgres.BinInUse(filepath.Join(s.Node.DataDir, engines.Postgres.Dir), s.PGBin))
 	}
 	if inv.AionDB, err = m.sharedAionDB(); err != nil {
+		return inv, err
+	}
+	if inv.Backup, err = m.readBackup(); err != nil {
 		return inv, err
 	}
 	inv.APIs = inv.present(ctx, s)

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/aiondb/aiondb-ha/internal/backrest"
 	"github.com/aiondb/aiondb-ha/internal/credentials"
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/settings"
@@ -46,6 +47,7 @@ type Invitation struct {
 	DataPort int               `json:"data_port,omitempty"`
 	Major    int               `json:"postgres_major,omitempty"` // 0: unknown
 	AionDB   map[string]string `json:"aiondb,omitempty"`         // see aiondbVariables
+	Backup   backrest.Options  `json:"backup,omitempty"`
 
 	// For a proxy:
 	ReadToken string `json:"read_token,omitempty"`
@@ -144,7 +146,7 @@ func (inv Invitation) validate() error {
 	case inv.Kind == ForProxy && (token.Validate() != nil || len(inv.authorities()) == 0):
 		return errors.New("it has no token or no authority")
 	}
-	return nil
+	return inv.Backup.Validate()
 }
 
 // forProxy returns the part of a node's invitation that can only read. It trusts the authorities of more secrets too.

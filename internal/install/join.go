@@ -26,7 +26,9 @@ func (m *Machine) Join(ctx context.Context, inv Invitation, own Own) (err error)
 	if err != nil {
 		return err
 	}
-	m.introduce(s)
+	if m.introduce(s); m.DryRun {
+		return nil
+	}
 	return m.run(ctx, inv, s, own)
 }
 
@@ -117,7 +119,10 @@ func (m *Machine) enterLate(ctx context.Context, inv Invitation, own Own, peer a
 	if err == nil {
 		err = errors.Join(m.check(ctx, inv, v), checkHAPort(ctx, contact))
 	}
-	if err == nil && at < 0 {
+	if err == nil {
+		err = m.joinBackups(ctx, inv, v, peer)
+	}
+	if err == nil && at < 0 && !m.DryRun {
 		id, err = claim(ctx, peer.client, id, address)
 		v["node-id"] = id.String()
 	}

@@ -50,6 +50,8 @@ type Machine struct {
 	Systemctl func(ctx context.Context, args ...string) error
 	// Offline makes a cluster that does not answer a warning, where the set-up can do without it.
 	Offline bool
+	// DryRun ends the set-up of a node or of backups after the checks that change nothing.
+	DryRun bool
 
 	// Here is the directory for new invitations, and Caller their owner.
 	Here   string

@@ -146,11 +146,11 @@ func (m *Machine) check(ctx context.Context, inv Invitation, v values) error {
 
 // checkUnused rejects a machine that has data but no settings, or the secret of another cluster.
 func (m *Machine) checkUnused(inv Invitation) error {
-	entries, err := os.ReadDir(m.DataDir)
+	empty, err := isEmpty(m.DataDir, "old", sourceFile) // the manual moves a former cluster there
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
-	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() != "lost+found" }) {
+	if err == nil && !empty {
 		return fmt.Errorf("%s has data, and %s is missing: restore that file, or move the data away if no cluster needs it",
 			m.DataDir, m.path(ConfigFile))
 	}
@@ -179,11 +179,13 @@ func (m *Machine) readSecret() ([]byte, error) {
 
 // write writes the files of a new node, and returns the settings as the node will read them.
 func (m *Machine) write(inv Invitation, v values) (settings.Settings, error) {
+	if m.DryRun {
+		return v.load(anySecret)
+	}
 	v["auth-token-file"] = m.path(secretFile)
 	variables, err := m.planAionDB(inv)
 	if err == nil {
-		const enter = 0o711 // PostgreSQL's user must pass, if the node runs as root
-		err = os.MkdirAll(m.ConfigDir, enter)
+		err = os.MkdirAll(m.ConfigDir, passable)
 	}
 	if err == nil && !exists(m.path(secretFile)) {
 		err = m.create(secretFile, append(slices.Clip(inv.Secret), '\n'))
@@ -194,8 +196,8 @@ func (m *Machine) write(inv Invitation, v values) (settings.Settings, error) {
 	if err == nil && variables != nil {
 		err = m.placeForNode(aiondbFile, variables, os.Rename) // it has all that the old file has
 	}
-	if owner := m.serviceOwner(); err == nil && m.Service != nil && !exists(m.DataDir) { // also without systemd
-		err = errors.Join(os.Mkdir(m.DataDir, 0o700), os.Lchown(m.DataDir, owner.UID, owner.GID))
+	if err == nil && m.Service != nil { // also without systemd
+		err = m.makeDataDir()
 	}
 	if err == nil {
 		err = m.create(ConfigFile, v.text())
@@ -204,6 +206,15 @@ func (m *Machine) write(inv Invitation, v values) (settings.Settings, error) {
 		return settings.Settings{}, err
 	}
 	return m.read(nil)
+}
+
+// makeDataDir creates the data directory, and gives it to the service. It may be a new mount.
+func (m *Machine) makeDataDir() error {
+	if m.Service == nil {
+		return os.MkdirAll(m.DataDir, passable)
+	}
+	owner := m.serviceOwner()
+	return errors.Join(os.MkdirAll(m.DataDir, 0o700), os.Lchown(m.DataDir, owner.UID, owner.GID))
 }
 
 // read returns the settings of the node on this machine. It fails if the operator asks for others.

@@ -22,7 +22,15 @@ import (
 const beginPatience = 2 * time.Minute
 
 func (m *Machine) introduce(s settings.Settings) {
+	if m.DryRun {
+		m.say("This machine would run node %s at %s, with its data in %s.", s.Node.NodeID, addressOf(s), s.Node.DataDir)
+		return
+	}
 	m.say("This machine is node %s at %s. Its settings are in %s.", s.Node.NodeID, addressOf(s), m.path(ConfigFile))
+	if s.APITLS {
+		m.say("Its dashboard is at https://%s/, with the token from `%s`.", atPort(addressOf(s), portOf(s.APIAddr)),
+			m.command("aiondb-ha", "token", "--api-read", "--config", m.path(ConfigFile)))
+	}
 }
 
 // next prints a step and its command.

@@ -57,6 +57,7 @@ var layers = map[string][]string{
 	"internal/rawio":    {"golang.org/x/sys/unix"},
 	"internal/priority": {"protocol", "golang.org/x/sys/unix"},
 	"postgres/guard":    {},
+	"internal/backrest": {"protocol", "internal/plan/archiving", "internal/textinput"},
 	"internal/custody":  {"protocol"},
 	"internal/proxy": {"protocol", "api", "internal/logonce", "github.com/hashicorp/go-hclog", "github.com/jackc/pgx/v5",
 		"github.com/prometheus/client_golang", "golang.org/x/sys/unix", "github.com/xdg-go/stringprep", "golang.org/x/text",

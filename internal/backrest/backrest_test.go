@@ -1,0 +1,152 @@
+package backrest
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/aiondb/aiondb-ha/internal/lab/resave"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantError wants none for "".
+func wantError(t *testing.T, err error, text string) {
+	t.Helper()
+	if (err == nil) != (text == "") || !strings.Contains(fmt.Sprint(err), text) {
+		t.Fatalf("got the error %v, want %q", err, text)
+	}
+}
+
+const sampleOptions = "[global]\nrepo1-s3-key = AKID\nrepo1-s3-key-secret=a/b+c==\n"
+
+func TestOptions(t *testing.T) {
+	want := Options{"repo1-s3-key": "AKID", "repo1-s3-key-secret": "a/b+c=="}
+	for seed := range uint64(200) {
+		raw := resave.File(rand.New(rand.NewPCG(seed, 0)), sampleOptions, "#")
+		if got, err := ParseOptions(raw); !maps.Equal(got, want) {
+			t.Fatalf("%q: got %q, %v", raw, got, err)
+		}
+	}
+	for _, bad := range []string{"AKID", "archive-push-queue-max=1GB", "repo1-s3-key=", "repo1-s3-key=AKID2", "[AKID]"} {
+		_, err := ParseOptions([]byte(sampleOptions + bad))
+		if wantError(t, err, "line 4"); strings.Contains(err.Error(), "AKID") {
+			t.Errorf("the error has the key: %v", err)
+		}
+	}
+	for _, bad := range []string{"", "backup", "s3://", "s3://key:secret@bucket/x", "/a\nb", "/a ", "https://host/x"} {
+		_, err := At(bad)
+		wantError(t, err, "full path")
+	}
+	s3, err := At("s3://bucket/shop/")
+	must(t, err)
+	_, err = s3.With(want)
+	wantError(t, err, "needs repo1-s3-endpoint, repo1-s3-region:")
+	_, err = s3.With(Options{repoPath: "/other"})
+	wantError(t, err, "another repository than s3://bucket/shop:")
+	wantError(t, Tool{Options: want}.failure("info", err, "ERROR: AKID a/b+c=="), "<redacted> <redacted>")
+}
+
+func TestTargetNeedsAZone(t *testing.T) {
+	var target Target
+	for _, text := range []string{"2030-01-31 14:05:00+01", "2030-01-31T13:05:00Z", "2030-01-31 13:05:00.000 UTC",
+		"2030-01-31 18:35+05:30", " '2030-01-31 08:05:00 -0500'"} {
+		if must(t, target.Set(text)); target.String() != "2030-01-31 13:05:00+00" {
+			t.Errorf("%q is %s", text, target)
+		}
+	}
+	for _, text := range []string{"", "2030-01-31 14:05:00", "2030-01-31", "01/02/2030 14:05Z", "2030-01-31 14:05 CST",
+		"0/0", "0001-01-01 00:00Z"} {
+		wantError(t, target.Set(text), "with its zone")
+	}
+}
+
+func FuzzTexts(f *testing.F) {
+	for _, seed := range []string{sampleOptions, "2030-01-31 14:05:00.5+01", "1\t0/9\tx\n2\t0/5\ty",
+		"LOG:  redo done at 0/1"} {
+		f.Add(seed)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		if o, err := ParseOptions([]byte(text)); err == nil {
+			must(t, o.Validate())
+		}
+		if target := new(Target); target.Set(text) == nil && target.isEnd() {
+			t.Error("a target means the end")
+		}
+		for i, l := 1, ancestors(text); i < len(l); i++ {
+			if l[i].End < l[i-1].End {
+				t.Errorf("the forks descend: %v", l)
+			}
+		}
+		new(replayed).read(text)
+	})
+}
+
+func TestWhichBackupIsDue(t *testing.T) {
+	b := Backup{Type: "full", Annotation: map[string]string{settingsNote: "a"}}
+	b.Archive.Stop, b.Database.ID = "000000020000000000000003", 1
+	s := Stanza{DB: []Database{{1, "15"}}, Backup: []Backup{b}}
+	for _, c := range []struct {
+		p         Primary
+		hours     time.Duration
+		due, kind string
+	}{
+		{Primary{"15", 9, "a", false}, 24, "", "diff"},
+		{Primary{"15", 2, "a", false}, 27, "a day old", "diff"},
+		{Primary{"15", 2, "a", false}, 7*24 - 3, "a day old", "full"},
+		{Primary{"15", 2, "b", false}, 1, "settings", "diff"},
+		{Primary{"15", 3, "a", true}, 1, "does not lead", "diff"},
+		{Primary{"15", 1003, "a", false}, 1, "recovery", "full"},
+		{Primary{"18", 3, "a", false}, 1, "upgrade", "full"},
+	} {
+		now := b.ended().Add(c.hours * time.Hour)
+		if due := s.due(c.p, now); (due == "") != (c.due == "") || !strings.Contains(due, c.due) ||
+			s.nextType(c.p, now) != c.kind {
+			t.Errorf("%+v: got %q and %s", c, due, s.nextType(c.p, now))
+		}
+	}
+}
+
+// Timeline 5 leaves timeline 1 within the file 4.
+func TestReplayMustReachItsTarget(t *testing.T) {
+	const size = 1 << 20
+	file := func(timeline, n int) string { return fmt.Sprintf("%08X%016X", timeline, n) }
+	for _, c := range []struct {
+		last, file string
+		target     Target
+		want       string
+	}{
+		{file(5, 6), file(5, 6), Target{}, ""},
+		{file(5, 6), file(5, 5), Target{}, "missing or unreadable"},
+		{file(5, 6), file(5, 6), Target{LSN: 9 * size}, "no commit after"},
+		{"", file(1, 3), Target{}, ""},
+		{"", file(1, 2), Target{}, "missing or unreadable"},
+		{"", file(1, 4), Target{}, "abandoned"},
+	} {
+		p := Plan{target: c.target, branch: branch{timeline: 5, last: c.last,
+			lineage: protocol.Lineage{{Epoch: 1, End: 4*size + 100}, {Epoch: 5, End: protocol.MaxLSN}}}}
+		wantError(t, p.judge(replayed{segmentBytes: size, file: c.file, lsn: protocol.LSN(field(c.file, 2)*size + 200),
+			promoted: true}), c.want)
+	}
+}
+
+func TestSkippedEpochsAreNotFetched(t *testing.T) {
+	p := Plan{branch: branch{lineage: protocol.Lineage{{Epoch: 2}, {Epoch: 0x3EB}}}}
+	for name, want := range map[string]bool{"00000002.history": true, "00000003.history": false, "000003EA.history": false,
+		"000003EB.history": true, "000000020000000000000005": true} {
+		script := strings.NewReplacer("%f", name, "pgbackrest", "true").Replace(p.restoreCommand())
+		if out, err := exec.Command("sh", "-c", script).CombinedOutput(); (err == nil) != want || len(out) > 0 {
+			t.Errorf("%s: %v: %s", name, err, out)
+		}
+	}
+}
