@@ -314,4 +314,14 @@ func TestAionDB(t *testing.T) {
 	if out := s.run(1, psql+"-c 'SELECT word FROM greetings'"); out != "hello\n" {
 		t.Errorf("after a reboot the table has %q", out)
 	}
+
+	s.run(1, "sudo install -d -o aiondb-ha /backup; sudo grep BOOTSTRAP /etc/aiondb-ha/aiondb.env >before")
+	s.follow(1, commandsIn(section(t, "aiondb/backup.md", "Back up")))
+	s.follow(1, commandsIn(section(t, backupPage, "Reusing machines")))
+	restore := commandsIn(section(t, "aiondb/backup.md", "Restore"))[0]
+	s.run(1, strings.Replace(restore, ",10.0.0.2,10.0.0.3", " --unencrypted-storage", 1))
+	if out := s.run(1, `. ./before; PGPASSWORD=$AIONDB_BOOTSTRAP_PASSWORD \
+		psql -At 'host=10.0.0.1 port=7800 user=admin dbname=default' -c 'SELECT word FROM greetings'`); out != "hello\n" {
+		t.Errorf("after a restore the table has %q", out)
+	}
 }

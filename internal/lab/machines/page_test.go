@@ -43,6 +43,8 @@ func commandsIn(text string) (commands []string) {
 		case open:
 			commands[len(commands)-1] += line
 			open = line != "END\n"
+		case len(commands) > 0 && strings.HasSuffix(commands[len(commands)-1], "\\\n"):
+			commands[len(commands)-1] += line
 		default:
 			commands, open = append(commands, line), strings.HasSuffix(line, "<<END\n")
 		}

@@ -123,8 +123,7 @@ func newSite(t *testing.T) *site {
 			}
 		}
 		for n := range s.machines {
-			s.cut(n)
-			s.host("ip link del m%[1]d; ip netns del m%[1]d; umount %[2]s", n, s.disk(n))
+			s.destroy(n)
 		}
 		s.host("ip link del br0; rm -r %s", s.dir)
 	})
@@ -164,7 +163,7 @@ func (s *site) disk(n int) string { return filepath.Join(s.dir, strconv.Itoa(n),
 
 func (s *site) group(n int) string { return filepath.Join(os.Getenv(groupEnv), strconv.Itoa(n)) }
 
-// create makes bare machines that have the package in the home directory, and boots them.
+// create makes bare machines that have the package in the home directory, and boots them. They share /mnt.
 func (s *site) create(numbers ...int) {
 	for _, n := range numbers {
 		s.host(`mkdir -p %[2]s; cd %[2]s/..; mkdir upper work
@@ -172,12 +171,20 @@ func (s *site) create(numbers ...int) {
 			echo m%[1]d >disk/etc/hostname; : >disk/etc/resolv.conf
 			printf '127.0.0.1 localhost\n127.0.1.1 m%[1]d\n' >disk/etc/hosts
 			cp "$%[4]s"/*.deb disk/home/admin/
+			mkdir -p ../shared; mount --bind ../shared disk/mnt
 			ip netns add m%[1]d; ip link add m%[1]d master br0 up type veth peer name eth0 netns m%[1]d
 			ip -n m%[1]d address add 10.0.0.%[1]d/24 dev eth0; ip -n m%[1]d link set eth0 up; ip -n m%[1]d link set lo up`,
 			n, s.disk(n), rootEnv, newEnv)
 		s.machines[n] = nil
 	}
 	s.boot(numbers...)
+}
+
+// destroy removes a machine with its disk.
+func (s *site) destroy(n int) {
+	s.cut(n)
+	s.host("ip link del m%[1]d; ip netns del m%[1]d; umount -R %[2]s; rm -r %[3]s", n, s.disk(n), filepath.Dir(s.disk(n)))
+	delete(s.machines, n)
 }
 
 // inGroup returns a command that runs in a control group.
