@@ -133,7 +133,7 @@ type Server struct {
 
 // Text returns pgbackrest.conf for a node.
 func (o Options) Text(stanza string, s Server) []byte {
-	all := Options{"repo1-bundle": "y", "compress-type": "zst"}
+	all := Options{"repo1-bundle": "y", "compress-type": "lz4"} // not every build has zst
 	if o[retention] == "" {
 		all.Keep(DefaultKeepDays)
 	}

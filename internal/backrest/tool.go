@@ -3,6 +3,7 @@ package backrest
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/json"
@@ -66,7 +67,7 @@ func (t Tool) run(ctx context.Context, verb string, args ...string) ([]byte, err
 	var complaint bytes.Buffer
 	cmd.Stderr = &complaint
 	out, err := cmd.Output()
-	return out, t.failure(verb, err, complaint.String())
+	return out, t.failure(verb, err, cmp.Or(complaint.String(), string(out)))
 }
 
 var percentDone = regexp.MustCompile(`, (\d+)\.\d\d%\)`)
@@ -77,10 +78,12 @@ func (t Tool) copy(ctx context.Context, verb string, args ...string) error {
 		"--log-level-stderr=warn", "--no-log-timestamp"}, args...)...)
 	var complaint bytes.Buffer
 	cmd.Stderr = &complaint
-	progress := t.progress()
+	progress, early := t.progress(), ""
 	err := eachLine(cmd, &cmd.Stdout, func(line string) {
 		if found := percentDone.FindStringSubmatch(line); found != nil {
 			progress("Copying: %s %%", found[1])
+		} else if strings.Contains(line, "ERROR: [") { // one in the options comes before they redirect the log
+			early = line
 		}
 	})
 	if err == nil { // such as a page with a wrong checksum
@@ -88,7 +91,7 @@ func (t Tool) copy(ctx context.Context, verb string, args ...string) error {
 			t.Say("pgBackRest: %s", t.Options.redact(strings.TrimSpace(line)))
 		}
 	}
-	return t.failure(verb, err, complaint.String())
+	return t.failure(verb, err, cmp.Or(complaint.String(), early))
 }
 
 // progress returns a Say that leaves out the lines that follow too soon.

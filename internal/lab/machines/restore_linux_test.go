@@ -64,7 +64,7 @@ func TestRestore(t *testing.T) {
 	before := s.query("SELECT now()")[0]
 	s.query("DROP TABLE orders")
 	file := s.query("SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
-	s.run(primary, "until sudo find /mnt/backup | grep "+file+"-.*zst$; do sleep 2; done")
+	s.run(primary, "until sudo find /mnt/backup | grep "+file+"-.*lz4$; do sleep 2; done")
 	for n := range s.machines {
 		s.destroy(n)
 	}
