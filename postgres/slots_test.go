@@ -233,8 +233,10 @@ func TestLogicalSlotIsHeldAfterALoss(t *testing.T) {
 	c.reopen(1) // the cluster has another permit by now
 	c.elect(5, 1, 2, 3)
 	c.expectHeld(1, "after a restart")
-	c.untilAnswer(1, "SELECT string_agg(slot_name || ' ' || plugin, ', ' ORDER BY slot_name) FROM pg_replication_slots",
-		"changes aiondb_ha_held:test_decoding, later test_decoding, stale aiondb_ha_held:test_decoding")
+	held := c.must(1, "SELECT slot_name FROM pg_replication_slots WHERE plugin <> 'test_decoding' ORDER BY 1")
+	if !slices.Equal(slices.Concat(held...), []string{"changes", "stale"}) {
+		t.Fatalf("the held slots are %q", held)
+	}
 	c.untilWarning(1, "the logical slot changes is held")
 	_, release, _ := strings.Cut(contentOf("../docs/postgresql/replication.md"), "```sql\n")
 	release, _, _ = strings.Cut(release, "```")

@@ -38,7 +38,8 @@ const (
 		WHERE NOT temporary AND NOT starts_with(slot_name, '` + stream.MemberPrefix + `')`
 	// logicalOriginals lists the logical ones, with catalog_xmin as a transaction ID of 64 bits. For that, next only has
 	// to be later by less than 2^32.
-	logicalOriginals = `SELECT slot_name, restart_lsn, next - ((next - catalog_xmin::text::int8) & 4294967295)
+	logicalOriginals = `SELECT slot_name, restart_lsn, next - ((next - catalog_xmin::text::int8) & 4294967295),
+		plugin, confirmed_flush_lsn
 		FROM pg_replication_slots, (SELECT pg_snapshot_xmax(pg_current_snapshot())::text::int8 + 1073741824) n(next)
 		WHERE failover AND NOT temporary AND invalidation_reason IS NULL AND confirmed_flush_lsn IS NOT NULL ORDER BY 1`
 )
@@ -233,9 +234,12 @@ func (sl *Slots) tendLogical(t role.Target, theirs [][]string) (lacking []string
 	ctx, cancel := context.WithTimeout(t.Current, sl.Server.Distances.To(t.Primary).Work())
 	defer cancel()
 	var needed horizon
+	upTo := holdUpTo(append(slices.Clone(t.Lineage), protocol.Segment{Epoch: t.Epoch() + 1}),
+		lastForced(sl.Server.Home, sl.Role.Look()))
 	look := func() error {
-		own, err := sl.Chores.Query(t.Current, pace.Patience,
-			"SELECT slot_name, temporary OR invalidation_reason IS NOT NULL FROM pg_replication_slots WHERE synced")
+		own, err := sl.Chores.Query(t.Current, pace.Patience, `SELECT slot_name,
+			temporary OR invalidation_reason IS NOT NULL, plugin, confirmed_flush_lsn FROM pg_replication_slots WHERE synced`)
+		own = slices.DeleteFunc(own, func(row []string) bool { return missesDecision(row, theirs, upTo) })
 		lacking, needed = planAnchor(own, theirs, sl.hasWAL)
 		return err
 	}
@@ -286,7 +290,7 @@ func planAnchor(copies, theirs [][]string, hasWAL func(protocol.LSN) bool) (lack
 		usable[row[0]] = row[1] == "f"
 	}
 	for _, row := range theirs {
-		if len(row) != 3 || usable[row[0]] {
+		if len(row) < 3 || usable[row[0]] {
 			continue
 		}
 		lacking = append(lacking, row[0])

@@ -2,10 +2,12 @@ package primary
 
 import (
 	"slices"
+	"strings"
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -46,15 +48,31 @@ func noteForced(home *process.Home, now role.Standing) (after protocol.Epoch) {
 	return after
 }
 
+// lastForced returns the last epoch after which an operator has accepted a loss, or 0.
+func lastForced(home *process.Home, now role.Standing) protocol.Epoch {
+	forced := noteForced(home, now)
+	if forced == 0 {
+		_ = home.Load(forcedFile, &forced) // a damaged file must not prevent every failover
+	}
+	return forced
+}
+
+// missesDecision reports whether a promotion would hold the copy of a slot, although an operator has replaced or
+// released the original. PostgreSQL looks at an idle slot only every 30 s. Each row begins with the name, and ends with
+// the plugin and the confirmed position.
+func missesDecision(own []string, originals [][]string, upTo protocol.LSN) bool {
+	held := func(row []string) bool {
+		return strings.HasPrefix(row[len(row)-2], data.HeldPrefix) || upTo != 0 && wal.LSNOrZero(row[len(row)-1]) <= upTo
+	}
+	return held(own) &&
+		slices.ContainsFunc(originals, func(row []string) bool { return len(row) > 2 && row[0] == own[0] && !held(row) })
+}
+
 // planHold makes the next start hold the slots that need it, and reports whether a running server must restart for it.
 func (p *promoter) planHold() (restart bool) {
 	s := p.owner.Server
-	forced := noteForced(s.Home, p.owner.Role.Look())
-	if forced == 0 {
-		_ = s.Load(forcedFile, &forced) // a damaged file must not prevent every failover
-	}
 	lineage := append(slices.Clone(p.ancestors), protocol.Segment{Epoch: p.primacy.Epoch})
-	p.launch.HoldUpTo = holdUpTo(lineage, forced)
+	p.launch.HoldUpTo = holdUpTo(lineage, lastForced(s.Home, p.owner.Role.Look()))
 	slots, err := data.SlotsToHold(s.Data(), p.launch.HoldUpTo) // the start reports the error
 	// PostgreSQL may be about to complete its first copy of a slot.
 	copying := p.launch.HoldUpTo == protocol.MaxLSN && p.server != nil && p.server.Launch.SyncsSlots()

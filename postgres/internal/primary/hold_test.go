@@ -31,3 +31,16 @@ func TestWhichForksHoldSlots(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyThatMissesTheDecision(t *testing.T) {
+	held, old := []string{"s", "aiondb_ha_held:p", "0/30"}, []string{"s", "p", "0/10"}
+	fresh, other := []string{"s", "p", "0/30"}, []string{"t", "p", "0/30"}
+	for _, c := range []struct {
+		own, original []string
+		misses        bool
+	}{{held, fresh, true}, {old, fresh, true}, {old, held, false}, {fresh, fresh, false}, {held, other, false}} {
+		if missesDecision(c.own, [][]string{c.original}, 0x20) != c.misses {
+			t.Errorf("want %+v", c)
+		}
+	}
+}
