@@ -77,8 +77,7 @@ func (s *subscriber) catchUp() (c life.Consumer) {
 	s.l.note(func(r *life.Record) { wanted = slices.Clone(r.Commits[max(0, len(r.Commits)-lifeClients):]) })
 	known := len(s.logged())
 	holdsAtPace(s.l.t, time.Minute, lifePace, func() bool {
-		// The reload wakes the launcher, which can miss the end of a worker that fails at once.
-		rows, err := parseRows(s.ask("select where not pg_reload_conf(); " + lifeRows))
+		rows, err := parseRows(s.ask(lifeRows))
 		s.l.must(err)
 		c = life.Consumer{Began: s.began, Rows: rows}
 		refusals := slices.DeleteFunc(slotRefused.FindAllString(s.logged()[known:], -1),

@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -20,12 +21,16 @@ func (c *Cluster) SignalServer(id protocol.NodeID, sig syscall.Signal) error {
 	if err != nil || server == 0 {
 		return err
 	}
-	// The first process starts the others, so it stops first.
+	// The first process starts the others, so it stops first. A killed one no longer lists them.
+	children := fmt.Sprintf("/proc/%d/task/%[1]d/children", server)
+	before, _ := os.ReadFile(children) // it may have ended
 	if err := syscall.Kill(server, sig); err != nil && !errors.Is(err, syscall.ESRCH) {
 		return fmt.Errorf("signal %d to the SQL server of node %d: %w", int(sig), id, err)
 	}
-	text, _ := os.ReadFile(fmt.Sprintf("/proc/%d/task/%[1]d/children", server)) // it may have ended
-	for _, field := range strings.Fields(string(text)) {
+	after, _ := os.ReadFile(children)
+	pids := strings.Fields(string(before) + " " + string(after))
+	slices.Sort(pids)
+	for _, field := range slices.Compact(pids) {
 		if child, err := strconv.Atoi(field); err == nil {
 			_ = syscall.Kill(child, sig) // a session may have ended
 		}
