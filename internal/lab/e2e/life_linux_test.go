@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/lab/layout"
 	"github.com/aiondb/aiondb-ha/internal/lab/life"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
@@ -229,6 +230,9 @@ func (l *living) comeToRest(stopWriting func()) {
 		}
 		_, _ = l.onPrimary("select pg_log_standby_snapshot()") // the copies of a new slot would wait 15 s for one
 		s, err := l.sample()
+		if l.old < failoverSlotsSince && slices.Contains(s.Codes, codes.PostgresSlotLeftOver) {
+			l.consumer.dropLeftSlots()
+		}
 		return err == nil && len(s.Codes) == 0
 	}
 	const archiverRetry = 75 * time.Second // PostgreSQL pauses for a minute after three failures

@@ -57,6 +57,13 @@ func (s *subscriber) createSlot() error {
 	return err
 }
 
+// dropLeftSlots drops the slot on former primaries, as the status advises. That goes on warning after a failure.
+func (s *subscriber) dropLeftSlots() {
+	for _, n := range s.l.Nodes() {
+		_, _ = s.l.ask(n.ID, "select pg_drop_replication_slot('life') where pg_is_in_recovery()")
+	}
+}
+
 func (s *subscriber) subscribe() {
 	var hosts, ports []string
 	for _, n := range s.l.Nodes() { // a later node on the same machine has the same socket
