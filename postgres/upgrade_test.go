@@ -66,8 +66,7 @@ func TestPointInTimeRestore(t *testing.T) {
 	primary = c.elect(6, 2, 3)
 	c.must(primary, "CREATE TABLE later ()")
 	archive := c.nodes[1].server.Path("archive")
-	last := filepath.Join(archive, c.switchWAL(primary))
-	c.untilAnswer(primary, "SELECT last_archived_wal FROM pg_stat_archiver", filepath.Base(last))
+	c.untilRecorded(primary) // the histories of unused epochs follow the WAL
 	check(t, errors.Join(c.nodes[1].Close(), c.nodes[2].Close()))
 
 	check(t, s.Account().WriteFile(filepath.Join(backup, "recovery.signal"), nil))

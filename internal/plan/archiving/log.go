@@ -56,6 +56,16 @@ func (l Log) Start(s Set) protocol.LSN {
 	return protocol.LSN(l.number(l.End) * l.SegmentSize)
 }
 
+// Reach returns how far a restore gets without some files. It passes no fork whose history files are incomplete.
+func (l Log) Reach(lacking Set) protocol.LSN {
+	for i, s := range l.Lineage[1:] {
+		if len(lacking.Within(l.Of(s.Epoch).Histories())) > 0 {
+			l.End = min(l.End, l.Lineage[i].End)
+		}
+	}
+	return min(l.Start(lacking), l.Start(nil))
+}
+
 // Grew reports whether a record has got a file of this log. Each new timeline also adds the names before its fork.
 func (l Log) Grew(before, after Set) bool { return len(after.Without(before).Within(l.Files(0))) > 0 }
 

@@ -132,6 +132,9 @@ func TestRecoveryAndUpgradeNeedABackup(t *testing.T) {
 func TestHistoriesOfSkippedEpochs(t *testing.T) {
 	l := logOf(75, 1, 5, 2, 55, 5, 65, 1006)
 	expect(t, "the files", l.Files(0).Histories(), "[{0 2 6} {0 1006 1007}]")
+	expect(t, "a restore with all", l.Reach(nil), "70")
+	expect(t, "without that of an unused epoch", l.Reach(SetOf(History(3))), "50")
+	expect(t, "and an earlier segment", l.Reach(SetOf(History(3), File{2, 4})), "40")
 	promotions := protocol.History{{Epoch: 2}, {Epoch: 3, Parent: 2, LSN: 58}, {Epoch: 5, Parent: 2, LSN: 55}}
 	expect(t, "an abandoned timeline", l.Ancestors(3, promotions), "[{1 5} {2 58}]")
 	expect(t, "an unused epoch", l.Ancestors(4, promotions), "[{1 5} {2 55}]")

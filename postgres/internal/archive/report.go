@@ -98,7 +98,7 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 		r.warnings.Add(codes.PostgresBackupNeeded, "no base backup was taken since the last recovery or major upgrade, "+
 			"and a restore of an older one from the archive ends before that: take a base backup")
 	}
-	r.state = &protocol.ArchiveState{CompleteTo: s.Log.Start(plan.Owed), LastBackup: plan.Backup.At,
+	r.state = &protocol.ArchiveState{CompleteTo: s.Log.Reach(plan.Owed), LastBackup: plan.Backup.At,
 		NeedsBackup: needsBackup}
 	if waiting := plan.Owed.Segments(); len(waiting) > 0 {
 		r.state.LagBytes = waiting.Count() * s.Log.SegmentSize
