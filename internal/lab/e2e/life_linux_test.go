@@ -83,6 +83,7 @@ type living struct {
 	lastPrimary atomic.Uint64
 	acked       atomic.Int64
 	dismissed   sync.Map // has the nodes whose removal was ordered
+	commands    sync.Map // has the node of each running command, by the address of its context.CancelFunc
 
 	// power orders the starts and kills of nodes. off has those that only the operator's repair may start or replace.
 	power sync.Mutex
@@ -307,6 +308,8 @@ func (l *living) onPrimary(query string) ([]string, error) {
 func (l *living) program(id protocol.NodeID, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(l.t.Context(), postgresPatience)
 	defer cancel()
+	l.commands.Store(&cancel, id)
+	defer l.commands.Delete(&cancel)
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Env = slices.Concat(os.Environ(), l.tool.environ(l.Node(id)),
 		[]string{"NO_COLOR=1", "AIONDB_HA_API_TOKEN=" + l.token, "AIONDB_HA_API_ADDR=" + l.Node(id).APIAddr})

@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -93,6 +94,11 @@ func (l *living) powerOff(f fate, ids ...protocol.NodeID) (err error) {
 	for _, id := range ids {
 		err = errors.Join(err, l.SignalServer(id, syscall.SIGSTOP), l.SignalServer(id, syscall.SIGKILL))
 		_ = l.Kill(id)
+	}
+	for cancel, id := range l.commands.Range { // a command ends with its machine, and does not wait for the repair
+		if f != 0 && slices.Contains(ids, id.(protocol.NodeID)) {
+			(*cancel.(*context.CancelFunc))()
+		}
 	}
 	return err
 }
