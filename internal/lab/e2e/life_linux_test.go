@@ -69,6 +69,14 @@ func TestLife(t *testing.T) {
 	}
 }
 
+// shortLife is a seed without an upgrade. It loses a primary for good while the archive lags.
+const shortLife = 8
+
+func TestShortLife(t *testing.T) {
+	slow(t)
+	live(t, shortLife, newPlainCopies)
+}
+
 // living is a cluster in TestLife. Methods that return an error may run in any goroutine.
 type living struct {
 	*twoSites
