@@ -39,7 +39,7 @@ func TestBackupsRestoreACluster(t *testing.T) {
 			t.Fatal(errs)
 		}
 	}
-	s.dir, err = os.MkdirTemp("", "aiondb-ha-pg-") // short, and open to the user of PostgreSQL
+	s.dir, err = os.MkdirTemp("", "pg-") // short, and open to the user of PostgreSQL
 	t.Cleanup(func() { os.RemoveAll(s.dir) })
 	repo := s.dir + "/repo"
 	must(err, os.Chmod(s.dir, 0o711), os.Mkdir(repo, 0o750))
