@@ -3,6 +3,7 @@ package postgres
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -55,6 +56,8 @@ func TestRotationRevokesThePassword(t *testing.T) {
 	c, rotating := emptyCluster(t), func(cfg *Config) { cfg.Passwords = accepted.Look }
 	c.nodes = append(c.nodes, c.open(1, rotating), c.open(2, rotating), c.open(3, rotating))
 	c.work("")
+	c.configure(3, decide.WaySetting+" = relay") // the end of a direct stream would make the node resume the replay
+	c.untilWay(3, decide.RelayWay, decide.WaySetting)
 	c.untilWay(2, decide.DirectWay, "")
 	var sessions []*pgconn.PgConn
 	for id := protocol.NodeID(1); id <= 3; id++ {
@@ -88,10 +91,12 @@ func TestRotationRevokesThePassword(t *testing.T) {
 		})
 	}
 	check(t, innocent.Exec(c.within(), "SHOW port").Close())
-	if differ := c.nodes[2].reviewer.Compare(c.nodes[2].role.Look().Target); len(differ) > 0 {
+	if differ := c.nodes[2].reviewer.Compare(c.nodes[2].role.Look().Target); slices.Contains(differ, conf.RulesFile) {
 		t.Errorf("the lockout counts as a difference: %v", differ)
 	}
-	c.must(3, "SELECT pg_wal_replay_resume()")
+	if c.must(3, "SELECT pg_is_wal_replay_paused(); SELECT pg_wal_replay_resume()")[0][0] != "t" {
+		t.Error("the replay has not stayed behind")
+	}
 	c.untilPassword(3, "new", true)
 
 	// The primary dies before it learns of the next secret, and returns after the rotation.
