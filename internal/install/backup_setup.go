@@ -68,7 +68,7 @@ func (b *Backups) SetUp(ctx context.Context, r Repository, restart func(dataDir 
 		return err
 	}
 	m.say("This machine reaches %s. pgBackRest's settings are in %s.", own.Location, m.path(backrestFile))
-	value, _ := json.Marshal(own) //nolint:gosec // G117: the token only names a file; and texts cannot fail
+	value, _ := json.Marshal(own) // texts cannot fail
 	if _, err := b.client.Put(ctx, probeKey(b.status.NodeID), value); err != nil {
 		return err
 	}

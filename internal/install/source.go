@@ -148,7 +148,7 @@ func (in *intake) bring(ctx context.Context, v values) error {
 		return err
 	}
 	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil { //nolint:gosec // a descriptor
+	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		return fmt.Errorf("another set-up works in %s: %w: wait for it", m.DataDir, err)
 	} else if err := in.save(); err != nil {
 		return err

@@ -56,7 +56,7 @@ type sender struct {
 
 // send returns nil if the archive has the file afterwards.
 func (s sender) send(life context.Context, j job) error {
-	timeout := sendTimeout + time.Duration(j.segment>>20)*sendTimePerMB //nolint:gosec // at most 1 GB
+	timeout := sendTimeout + time.Duration(j.segment>>20)*sendTimePerMB
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(life), timeout)
 	defer cancel()
 	defer context.AfterFunc(life, func() { time.AfterFunc(closeGrace, cancel) })()
