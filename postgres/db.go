@@ -230,6 +230,7 @@ func (db *DB) furnish(cfg Config, service *stream.Service) {
 	}
 	db.usher = stream.OpenUsher(cfg.Listener, host)
 	db.handover.Usher, db.monitor.Usher = db.usher, db.usher // a replica uses neither
+	db.password.Seated = db.usher.Seated
 }
 
 // repairRelay makes the directory of the relay again, with what is in it, if somebody has removed or changed it.

@@ -56,8 +56,7 @@ func TestRotationRevokesThePassword(t *testing.T) {
 	c, rotating := emptyCluster(t), func(cfg *Config) { cfg.Passwords = accepted.Look }
 	c.nodes = append(c.nodes, c.open(1, rotating), c.open(2, rotating), c.open(3, rotating))
 	c.work("")
-	c.configure(3, decide.WaySetting+" = relay") // the end of a direct stream would make the node resume the replay
-	c.untilWay(3, decide.RelayWay, decide.WaySetting)
+	c.untilWay(3, decide.DirectWay, "")
 	c.untilWay(2, decide.DirectWay, "")
 	var sessions []*pgconn.PgConn
 	for id := protocol.NodeID(1); id <= 3; id++ {
@@ -68,6 +67,8 @@ func TestRotationRevokesThePassword(t *testing.T) {
 		}
 	}
 	c.must(3, "SELECT pg_wal_replay_pause()")
+	const askReceiver = "SELECT pid FROM pg_stat_wal_receiver"
+	receiver := c.must(3, askReceiver)[0][0]
 
 	accept("new", "old")
 	c.untilPassword(2, "new", true)
@@ -80,6 +81,9 @@ func TestRotationRevokesThePassword(t *testing.T) {
 	innocent, err := c.loginForWAL(2, "new", "false")
 	check(t, errors.Join(err, sessions[1].Exec(c.within(), "SHOW port").Close()))
 
+	// A session does not stay by taking the name of a node's stream.
+	check(t, sessions[1].Exec(c.within(), "SET application_name = "+c.nodes[0].server.Names().Direct(2)).Close())
+
 	accept("new")
 	for i, conn := range sessions {
 		c.untilPassword(protocol.NodeID(i/2+1), "old", false) // node 3 has not replayed the change
@@ -91,6 +95,7 @@ func TestRotationRevokesThePassword(t *testing.T) {
 		})
 	}
 	check(t, innocent.Exec(c.within(), "SHOW port").Close())
+	c.untilAnswer(3, askReceiver, receiver)
 	if differ := c.nodes[2].reviewer.Compare(c.nodes[2].role.Look().Target); slices.Contains(differ, conf.RulesFile) {
 		t.Errorf("the lockout counts as a difference: %v", differ)
 	}

@@ -29,8 +29,8 @@ type WayState struct {
 	Delayed bool // the replica replays late on purpose
 	KeepsUp bool // it has replayed the WAL that it had a moment ago
 	OnDisk  bool // its receiver waits for the disk
-	// Outdated means that the direct stream began before a change of the password. The end of the former secret would
-	// cut all such streams at once, so they begin again in turn.
+	// Outdated means that the direct stream began before a change of the password. Such streams begin again in turn,
+	// when that costs no wait for the replay.
 	Outdated bool
 
 	Failure string // of the last move or direct stream, if the next attempt is not due
@@ -50,7 +50,7 @@ func Way(o WayState) (_ Step, reason string) {
 		return FallBack, "the direct stream stood still"
 	case o.Direct && keepRelay && o.KeepsUp && o.Failure == "":
 		return GoBack, reason
-	case o.Direct && o.Outdated && o.KeepsUp && o.Failure == "":
+	case o.Direct && o.Outdated && !o.Delayed && o.KeepsUp && o.Failure == "":
 		return GoBack, "the secret has changed, and the replica will move again"
 	case o.Direct:
 		return Rest, ""

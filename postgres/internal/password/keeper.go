@@ -33,8 +33,12 @@ const (
 	// alterRole waits for no quorum. If a failover loses the change, the next primary repeats it.
 	alterRole = noWait + "SET LOCAL synchronous_commit = local; SET LOCAL log_min_error_statement = panic; ALTER ROLE " +
 		process.ReplicationRole + " PASSWORD '%s'"
-	endSessions = `SELECT client_addr, pg_terminate_backend(pid) FROM pg_stat_get_activity(NULL)
-		WHERE usesysid = %d AND client_addr IS NOT NULL AND (%s)`
+	// endSessions spares a stream for which its node vouches, unless a second session claims its name. A replica whose
+	// replay is late could not open another stream, and commits may need it.
+	endSessions = `SELECT client_addr, CASE WHEN application_name = ANY ('{%s}') AND namesakes = 1 THEN false
+			ELSE pg_terminate_backend(pid) END
+		FROM (SELECT *, count(*) OVER (PARTITION BY application_name) AS namesakes FROM pg_stat_get_activity(NULL)
+			WHERE usesysid = %d AND client_addr IS NOT NULL) a WHERE %s`
 )
 
 // Keeper keeps the role, its sessions and the node's password file to the accepted passwords.
@@ -45,6 +49,7 @@ type Keeper struct {
 	Apply         role.Bell // has the server's files written
 	Quick, Chores *session.Session
 	Accepted      func() []protocol.Secret // the one in use first
+	Seated        func() []string          // the direct streams of nodes that have an accepted secret
 
 	// Renewed is when the password for new streams last changed.
 	Renewed role.Shared[time.Time]
@@ -170,9 +175,12 @@ func (k *Keeper) endSessions(ctx context.Context, accepted []protocol.Secret) {
 	if len(spans) == 0 || k.oid == 0 {
 		return
 	}
-	rows, err := k.Quick.Query(ctx, pace.PatienceBrief, fmt.Sprintf(endSessions, k.oid, strings.Join(spans, " OR ")))
+	rows, err := k.Quick.Query(ctx, pace.PatienceBrief,
+		fmt.Sprintf(endSessions, strings.Join(k.Seated(), ","), k.oid, strings.Join(spans, " OR ")))
 	for _, row := range rows {
-		k.Server.Log.Info("ending a session with a former password", "role", process.ReplicationRole, "client", row[0])
+		if row[1] == "t" {
+			k.Server.Log.Info("ending a session with a former password", "role", process.ReplicationRole, "client", row[0])
+		}
 	}
 	if err == nil && len(rows) == 0 {
 		k.history.forget(accepted, time.Now())

@@ -157,3 +157,15 @@ func (u *Usher) Tell(beat func(name string) Beat) {
 		}
 	}
 }
+
+// Seated returns the names of the direct streams whose nodes are connected. They consist of letters, digits and _.
+func (u *Usher) Seated() (names []string) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, s := range u.senders {
+		if s.direct != "" {
+			names = append(names, s.direct)
+		}
+	}
+	return names
+}
