@@ -99,6 +99,7 @@ func TestHandover(t *testing.T) {
 		run  func(*cluster)
 	}{
 		{"the work of clients is seen", workOfClientsIsSeen},
+		{"a blocked replay is a warning", blockedReplayIsAWarning},
 		{"a backup from a replica is seen", backupFromAReplicaIsSeen},
 		{"commits get their answers", commitsGetTheirAnswers},
 		{"an open transaction ends", openTransactionEnds},
@@ -193,6 +194,22 @@ func workOfClientsIsSeen(c *cluster) {
 	}
 	c.stallBackup()
 	sees(time.Millisecond, 1, 0)
+}
+
+func blockedReplayIsAWarning(c *cluster) {
+	replica := c.nodes[1]
+	conn, err := pgwire.Connect(c.within(), replica.server.Dir, replica.server.Port, AdminRole, "postgres")
+	check(c.t, err)
+	defer conn.Close()
+	_, err = conn.Query(c.within(), "BEGIN; TABLE t")
+	check(c.t, err)
+	c.must(1, "BEGIN; LOCK t; COMMIT")
+	c.until("the warning", func() error {
+		if all := fmt.Sprint(replica.Condition().Findings); !strings.Contains(all, "waits for a query") {
+			return fmt.Errorf("the findings are %s", all)
+		}
+		return nil
+	})
 }
 
 func backupFromAReplicaIsSeen(c *cluster) {

@@ -99,6 +99,8 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 		if cancel(); err != nil && followPrimary(a.ctx, c, left) {
 			err = nil
 			continue
+		} else if err != nil && a.dryRun() {
+			return fmt.Errorf("it would stop at node %s, and nothing was changed: %s", n.NodeID, term.Safe(err.Error()))
 		} else if err != nil {
 			return fmt.Errorf("stopped at node %s, after %d of %d: %s", n.NodeID, len(finished), len(nodes),
 				term.Safe(err.Error()))

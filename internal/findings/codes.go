@@ -212,6 +212,8 @@ var kinds = []kind{
 	{code: codes.PostgresNotDurable, severity: warning, next: "turn on fsync and full_page_writes"},
 	{code: codes.PostgresSubscriptionAsync, severity: warning,
 		next: "run ALTER SUBSCRIPTION with SET (synchronous_commit = on)"},
+	{code: codes.PostgresReplayBlocked, severity: warning,
+		next: "end the long transactions on that server, or lower max_standby_streaming_delay"},
 	{code: codes.PostgresReplayDelayed, severity: info, next: "unset recovery_min_apply_delay, unless you want it"},
 	{code: codes.PostgresReplayPaused, severity: warning, next: "run SELECT pg_wal_replay_resume() on that server"},
 	{code: codes.PostgresBackupCatchingUp, severity: warning,

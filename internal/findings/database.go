@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/plan/ops"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -47,6 +48,11 @@ func (s Snapshot) databases() (all []Finding) {
 		if fault := New(code, n.NodeID, DatabaseFault(n.NodeID, n.Condition)); fault.Text != "" {
 			if n.NodeID == s.Primary {
 				fault.Severity = critical
+			}
+			if code == DatabaseDown && slices.ContainsFunc(s.Running, func(o ops.Operation) bool {
+				return o.Kind == ops.ServerRestart && o.Node == n.NodeID
+			}) {
+				fault.Next = "wait for the restart that an operator has ordered"
 			}
 			all = append(all, fault)
 		}

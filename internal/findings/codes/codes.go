@@ -19,6 +19,7 @@ const (
 	PostgresCollationChanged      = "postgres_collation_changed"
 	PostgresNotDurable            = "postgres_not_durable"
 	PostgresSubscriptionAsync     = "postgres_subscription_async"
+	PostgresReplayBlocked         = "postgres_replay_blocked"
 	PostgresReplayDelayed         = "postgres_replay_delayed"
 	PostgresReplayPaused          = "postgres_replay_paused"
 	PostgresBackupCatchingUp      = "postgres_backup_catching_up"

@@ -78,6 +78,7 @@ type Reviewer struct {
 	reviews     int
 	reviewed    protocol.LSN // the end of the WAL when the slots were last tended
 	differences []string
+	blockedAt   string // where the replay waited for a query at the last check
 	rival       string // see conf.DebianRival
 	ignored     string // see conf.IgnoredTarget
 }
@@ -127,6 +128,16 @@ func (r *Reviewer) Review(ctx context.Context) {
 	r.Warnings.Set(warnings)
 }
 
+// replayBlocked reports whether the replay has waited for a query at the same position since the last check.
+func (r *Reviewer) replayBlocked(ctx context.Context) bool {
+	const ask = `SELECT pg_last_wal_replay_lsn() FROM pg_stat_get_activity(NULL)
+		WHERE backend_type = 'startup' AND (` + ReplayWaits + `)`
+	before := r.blockedAt
+	rows, _ := r.Chores.Poll(ctx, pace.Patience, ask) // the next query reports an error
+	r.blockedAt = strings.Join(slices.Concat(rows...), "")
+	return before != "" && before == r.blockedAt
+}
+
 func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launch) (warnings codes.List, _ error) {
 	for _, c := range checks {
 		rows, err := r.Chores.Poll(ctx, pace.Patience, c.query)
@@ -139,6 +150,9 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 		if len(rows) > 0 {
 			warnings.Addf(c.code, c.warning, strings.Join(slices.Concat(rows...), ", "))
 		}
+	}
+	if now.Primacy == nil && r.replayBlocked(ctx) {
+		warnings.Add(codes.PostgresReplayBlocked, "the replay of WAL waits for a query, so reads get old data or wait")
 	}
 	outgrown, err := r.Outgrown(ctx, now.DataNodes(r.Server.Node))
 	if warnings = append(warnings, outgrown...); err != nil {
