@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -146,7 +147,16 @@ func TestArchiveOutlivesItsPrimary(t *testing.T) {
 	if l, err := (wal.Dir{Path: c.archived("")}).Lineage(4); err != nil || len(l) != 3 || l[1].End != c.history[1].LSN {
 		t.Errorf("the history of an unused epoch is %v, %v", l, err)
 	}
-	c.must(next, baseBackup)
+	db := c.nodes[next-1]
+	unfinished := db.server.Path(archiving.Unfinished)
+	check(t, os.MkdirAll(unfinished, 0o700))
+	c.must(next, "SELECT pg_backup_start('pgBackRest backup', true); SELECT pg_backup_stop()")
+	rounds, cancel := context.WithTimeout(c.within(), time.Second)
+	defer cancel()
+	if db.archive.Flush(rounds) == nil || !db.Condition().Archive.NeedsBackup {
+		t.Error("a backup counts although its tool has not finished")
+	}
+	check(t, os.Remove(unfinished))
 	c.untilAboutArchive(next)
 	c.reopen(1) // older backups still get their file
 	c.demote(1, 5, next)

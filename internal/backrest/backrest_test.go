@@ -101,13 +101,13 @@ func TestWhichBackupIsDue(t *testing.T) {
 		hours     time.Duration
 		due, kind string
 	}{
-		{Primary{"15", 9, "a", false}, 24, "", "diff"},
-		{Primary{"15", 2, "a", false}, 27, "a day old", "diff"},
-		{Primary{"15", 2, "a", false}, 7*24 - 3, "a day old", "full"},
-		{Primary{"15", 2, "b", false}, 1, "settings", "diff"},
-		{Primary{"15", 3, "a", true}, 1, "does not lead", "diff"},
-		{Primary{"15", 1003, "a", false}, 1, "recovery", "full"},
-		{Primary{"18", 3, "a", false}, 1, "upgrade", "full"},
+		{Primary{"", "15", 9, "a", false}, 24, "", "diff"},
+		{Primary{"", "15", 2, "a", false}, 27, "a day old", "diff"},
+		{Primary{"", "15", 2, "a", false}, 7*24 - 3, "a day old", "full"},
+		{Primary{"", "15", 2, "b", false}, 1, "settings", "diff"},
+		{Primary{"", "15", 3, "a", true}, 1, "does not lead", "diff"},
+		{Primary{"", "15", 1003, "a", false}, 1, "recovery", "full"},
+		{Primary{"", "18", 3, "a", false}, 1, "upgrade", "full"},
 	} {
 		now := b.ended().Add(c.hours * time.Hour)
 		if due := s.due(c.p, now); (due == "") != (c.due == "") || !strings.Contains(due, c.due) ||

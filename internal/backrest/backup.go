@@ -3,7 +3,9 @@ package backrest
 import (
 	"context"
 	"errors"
+	"fmt"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -24,6 +26,7 @@ const (
 
 // Primary describes the server that a backup is taken of.
 type Primary struct {
+	Dir      string // as in Server
 	Version  string // the major one
 	Epoch    protocol.Epoch
 	Settings string // a digest of the cluster's settings in its files
@@ -98,7 +101,13 @@ func (t Tool) take(ctx context.Context, p Primary) (Backup, error) {
 		_, err = t.run(ctx, "stanza-upgrade", "--stanza="+t.Stanza)
 	}
 	if err == nil {
+		err = t.mark(ctx, p, "mkdir", "-p")
+	}
+	if err == nil {
 		err = t.copy(ctx, "backup", "--type="+s.nextType(p, time.Now()), "--annotation="+settingsNote+"="+p.Settings)
+	}
+	if err == nil {
+		err = t.mark(ctx, p, "rm", "-df")
 	}
 	if err == nil {
 		s, err = t.stanza(ctx)
@@ -109,4 +118,13 @@ func (t Tool) take(ctx context.Context, p Primary) (Backup, error) {
 		return Backup{}, errors.New("the backup has ended, but the repository does not list it")
 	}
 	return s.Backup[len(s.Backup)-1], nil
+}
+
+// mark creates or removes archiving.Unfinished. A program does that, because root must follow no link of the user.
+func (t Tool) mark(ctx context.Context, p Primary, program, flags string) error {
+	out, err := t.command(ctx, program, flags, filepath.Join(p.Dir, archiving.Unfinished)).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("tell the node about the backup: %w: %s", err, out)
+	}
+	return nil
 }

@@ -55,8 +55,15 @@ func TestRestoreAcrossAJump(t *testing.T) {
 		pg_ctl -s -D data -l log start; sql "CREATE TABLESPACE space LOCATION '$0/space'"
 		sql 'CREATE TABLE t (n int) TABLESPACE space'; cat data/PG_VERSION`)
 	must(t, tool.Create(t.Context()))
-	b, err := tool.Take(t.Context(), Primary{Version: version, Epoch: 1, Settings: "a"})
+	primary := Primary{Dir: dir, Version: version, Epoch: 1, Settings: "a"}
+	sh("mkdir -m 0 data/unreadable")
+	if _, err := tool.Take(t.Context(), primary); err == nil {
+		t.Fatal("a backup has left a directory out")
+	}
+	sh("test -d pgbackrest/unfinished; rmdir data/unreadable")
+	b, err := tool.Take(t.Context(), primary)
 	must(t, err)
+	sh("test ! -e pgbackrest/unfinished")
 	sh(fmt.Sprintf(`row 1; pg_ctl -D data stop; comments data/pg_wal '2 3 4 5 6 7 8 9 A B'; touch data/standby.signal
 		pg_ctl -D data -l log -o --recovery_target_timeline=current start; pg_ctl -D data promote; row 2
 		sql 'SELECT pg_sleep_until(to_timestamp(%d))'`, b.ended().Unix()))

@@ -98,7 +98,7 @@ func (b *Backups) primary() (p backrest.Primary, _ error) {
 	}
 	data := filepath.Join(serverOf(b.settings).Dir, "data")
 	version, err := versionIn(data)
-	return backrest.Primary{Version: version, Epoch: b.status.Epoch,
+	return backrest.Primary{Dir: filepath.Dir(data), Version: version, Epoch: b.status.Epoch,
 		Settings:    api.SettingsDigest(postgres.StoredSettings(data)),
 		NeedsBackup: b.status.Archive != nil && b.status.Archive.NeedsBackup}, err
 }

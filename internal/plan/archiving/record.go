@@ -72,3 +72,7 @@ func ParseNote(text []byte) (n Note, _ error) {
 	n.Waived, n.Delegated = n.Waived.With(), n.Delegated.With()
 	return n, nil
 }
+
+// Unfinished is a directory below that of a server. It exists from the start of a backup by `aiondb-ha backup` until
+// one has succeeded. pgBackRest can fail after pg_backup_stop, so its backups do not count meanwhile.
+const Unfinished = "pgbackrest/unfinished"

@@ -45,6 +45,7 @@ type signs struct {
 	server          *process.Postmaster
 	segment         archiving.File // that is being written
 	status, spooled time.Time      // when those directories changed
+	unfinished      bool           // see archiving.Unfinished
 }
 
 // observer reads the files of a server and the notes of other nodes, and keeps the record.
@@ -103,7 +104,7 @@ func (o *observer) pause() time.Duration {
 	return pace.PollSlow
 }
 
-// glance reports whether the files are worth reading. It takes two system calls, and none without an archive.
+// glance reports whether the files are worth reading. It takes three system calls, and none without an archive.
 func (o *observer) glance(cluster archiving.Peers) bool {
 	s, now := o.locator.Server, o.locator.Role.Look()
 	seen := signs{server: s.Current()}
@@ -128,6 +129,7 @@ func (o *observer) glance(cluster archiving.Peers) bool {
 	var notes map[protocol.NodeID][]byte
 	if o.archives() {
 		seen.status, seen.spooled = modified(o.spool.status("")), modified(o.spool.path(""))
+		seen.unfinished = o.unfinished()
 		if cluster.Notes != nil {
 			notes = cluster.Notes()
 		}
@@ -272,11 +274,16 @@ func (o *observer) learnBackups(names []string) {
 		path := o.spool.inWAL(name)
 		at := modified(path).UTC()
 		text, _ := o.locator.Server.Account().ReadFile(path) // the next backup removes it
-		if b, is := parseBackup(string(text)); is {
+		doubtful := bytes.Contains(text, []byte("\nLABEL: pgBackRest ")) && o.unfinished()
+		if b, is := parseBackup(string(text)); is && !doubtful {
 			b.At = at
 			o.memory.learn(archiving.Record{Backup: b})
 		}
 	}
+}
+
+func (o *observer) unfinished() bool {
+	return files.Exists(o.locator.Server.Path(archiving.Unfinished))
 }
 
 // learnFromOthers merges the records of the other nodes.
