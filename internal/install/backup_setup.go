@@ -36,6 +36,15 @@ type Repository struct {
 // the same repository.
 func (b *Backups) SetUp(ctx context.Context, r Repository, restart func(dataDir string) error) error {
 	m := b.machine
+	err := b.await(ctx, "the server of this machine does not serve", func(s api.Status, _ []api.NodeInfo) string {
+		if s.Condition == nil || s.Condition.Serving {
+			return ""
+		}
+		return s.Condition.Fault // as for a moment after setup join
+	})
+	if err != nil {
+		return err
+	}
 	has, err := b.serverSettings(ctx)
 	if err != nil {
 		return err
