@@ -53,6 +53,9 @@ type Prepared struct {
 	automatic bool // nor an interval
 }
 
+// Format prints only the node's ID. Without it, fmt would read fields that the open port changes.
+func (p Prepared) Format(f fmt.State, _ rune) { fmt.Fprintf(f, "prepared node %d", p.config.NodeID) }
+
 // Prepare checks cfg, opens the HA port, checks that the running nodes have the same secret,
 // and opens the state directory, in this order. If one of the checks fails, nothing on disk
 // has changed.
