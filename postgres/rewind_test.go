@@ -54,8 +54,10 @@ func TestRewindAfterTwoFailovers(t *testing.T) {
 func TestRewindAfterARecovery(t *testing.T) {
 	c := workingCluster(t, "autovacuum = off")
 	c.must(1, "CREATE TABLE ballast AS SELECT generate_series(1, 100000); INSERT INTO t VALUES (2)") // slows a checkpoint
+	resume := map[protocol.NodeID]func(){}
 	for _, id := range others(1) {
 		c.untilRows(id, "2")
+		resume[id] = c.suspend(id, "backend_type = 'checkpointer'") // a new primary orders a checkpoint at once
 	}
 	c.must(c.elect(3, 2, 3), "INSERT INTO t VALUES (100)")
 	before := map[protocol.NodeID]os.FileInfo{}
@@ -65,6 +67,7 @@ func TestRewindAfterARecovery(t *testing.T) {
 	}
 	for _, id := range others(1) {
 		db := c.nodes[id-1]
+		resume[id]()
 		check(t, errors.Join(db.Fence(c.within(), 1003), db.KeepCopy(c.within())))
 		before[id], _ = os.Stat(db.server.Data())
 	}
