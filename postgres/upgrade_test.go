@@ -88,10 +88,27 @@ func TestPointInTimeRestore(t *testing.T) {
 	next.untilRows(2, "4")
 }
 
+// withBrokenArchive returns a cluster whose archive is complete, and fails from now on.
+func withBrokenArchive(t *testing.T) *cluster {
+	c := workingCluster(t, "archive_mode = on\narchive_command = 'test ! -d ../../broken'")
+	check(t, c.nodes[0].archive.Try(c.within()))
+	c.makeDir("broken")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	return c
+}
+
+func TestRehearsalTriesAnIdleArchive(t *testing.T) {
+	t.Parallel()
+	c := withBrokenArchive(t)
+	if err := c.nodes[0].archive.Try(c.within()); err == nil || !strings.Contains(err.Error(), "archiving fails") {
+		t.Errorf("the trial ends with %v", err)
+	}
+}
+
 // The archive fails when the primary has stopped. That ends the conversion before it runs a program.
 func TestConversionNeedsTheArchive(t *testing.T) {
 	t.Parallel()
-	c := workingCluster(t, "archive_mode = on\narchive_command = 'false'")
+	c := withBrokenArchive(t)
 	db := c.nodes[0]
 	db.role.Update(func(cur *role.Standing) { cur.Upgrading = true })
 	check(t, db.PrepareHandover(c.within(), failover.Handover{Progress: func(string) {}}))
@@ -100,7 +117,8 @@ func TestConversionNeedsTheArchive(t *testing.T) {
 	sealed, err := db.Upgrade(c.within(), upgrade.Seal, o)
 	check(t, err)
 	o.End = sealed.End
-	if _, err := db.Upgrade(c.within(), upgrade.Convert, o); err == nil || !strings.Contains(err.Error(), "WAL archive") {
+	_, err = db.Upgrade(c.within(), upgrade.Convert, o)
+	if err == nil || !strings.Contains(err.Error(), "archive_command fails") {
 		t.Errorf("the conversion ends with %v", err)
 	}
 }

@@ -180,6 +180,15 @@ func (k *Keeper) restorePartialFiles() error {
 	return wal.RestorePartials(k.server.Data(), k.server.Account())
 }
 
+// Try ends the current segment of a running primary, and calls Flush. An idle archive would otherwise pass untried.
+func (k *Keeper) Try(ctx context.Context) error {
+	const end = "SELECT pg_switch_wal() WHERE current_setting('archive_mode') <> 'off'"
+	if _, err := k.sender.chores.Query(ctx, stuckAfter, end); err != nil {
+		return fmt.Errorf("end a WAL file for the archive: %w", err)
+	}
+	return k.Flush(ctx)
+}
+
 // Flush waits until the archive has the files that are complete now. This node must be the primary, whose server may
 // have stopped for an upgrade. Flush fails if the archive makes no progress.
 func (k *Keeper) Flush(ctx context.Context) error {

@@ -140,6 +140,8 @@ func (k *Keeper) failures(s sight, plan archiving.Plan) (warnings codes.List) {
 	case o.failing != "":
 		warnings.Addf(codes.PostgresArchiveFailing, "archiving fails for the WAL file %s: see the log of PostgreSQL",
 			o.failing)
+	case o.standing.Sealed.LSN != 0 && slices.ContainsFunc(o.queue, k.attempts.Tried): // no server can be asked
+		warnings.Add(codes.PostgresArchiveFailing, k.failure.Error())
 	case len(o.queue) > 0 && time.Since(o.moved) > stuckAfter:
 		warnings.Addf(codes.PostgresArchiveStuck, stuck, o.queue[0])
 	case k.sending != nil && time.Since(k.sending.began) > stuckAfter:

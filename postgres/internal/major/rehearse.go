@@ -64,7 +64,7 @@ func (u *Upgrader) rehearse(ctx context.Context, o upgrade.Order) (r upgrade.Res
 		return r, err
 	}
 	r.Notes = append(notesFor(b, u.Server.Port, found), r.Notes...)
-	if err := u.Archive.Flush(ctx); err != nil { // clients need not wait for its backlog, nor for its failure
+	if err := u.Archive.Try(ctx); err != nil { // clients need not wait for its backlog, nor for its failure
 		return r, err
 	}
 	if o.OnlyRehearse {
