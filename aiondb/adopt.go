@@ -81,6 +81,9 @@ func (db *DB) adopt() error {
 	}
 	var was, now marker
 	from = resolve(from)
+	if err := checkStaged(from); err != nil {
+		return err
+	}
 	err := durable.ReadJSON(filepath.Join(from, markerName), &was)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
