@@ -1,7 +1,6 @@
 package install
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -68,11 +67,13 @@ const (
 
 var aiondbVariables = []string{aiondbUser, aiondbPassword, aiondbTLS, aiondbUnencrypted}
 
-// newAionDB returns the variables of a new cluster.
-func newAionDB(unencrypted bool) map[string]string {
-	// AionDB wants a character of each class.
-	variables := map[string]string{aiondbUser: "admin", aiondbPassword: "Aa1-" + rand.Text(), aiondbTLS: "require"}
-	if unencrypted {
+// newAionDB returns the variables of a new cluster. An adopted database has its roles, and would ignore a new password.
+func newAionDB(f Founding) map[string]string {
+	variables := map[string]string{aiondbTLS: "require"}
+	if f.Source.Adopt == "" {
+		variables[aiondbUser], variables[aiondbPassword] = "admin", "Aa1-"+rand.Text() // a character of each class
+	}
+	if f.Unencrypted {
 		variables[aiondbUnencrypted] = "true"
 	}
 	return variables
@@ -100,12 +101,17 @@ func (m *Machine) planAionDB(inv Invitation) ([]byte, error) {
 	if len(inv.AionDB) == 0 {
 		return nil, nil
 	}
-	text, err := m.readAionDB()
+	raw, err := m.readAionDB()
+	if err != nil {
+		return nil, err
+	}
+	text, err := normalizeVariables(raw)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", m.path(aiondbFile), err)
+	}
 	has := variablesIn(text)
 	if text == nil {
 		text = []byte("# The variables of AionDB's server. The service reads them at its start.\n")
-	} else if !bytes.HasSuffix(text, []byte("\n")) {
-		text = append(text, '\n')
 	}
 	for _, name := range slices.Sorted(maps.Keys(inv.AionDB)) {
 		if value, is := has[name]; !is {
@@ -116,6 +122,24 @@ func (m *Machine) planAionDB(inv Invitation) ([]byte, error) {
 		}
 	}
 	return text, err
+}
+
+// normalizeVariables returns an operator's file in UTF-8 with LF, and with the shared variables in the form that the
+// other nodes get. It rejects the lines of a shell script that systemd would read differently.
+func normalizeVariables(raw []byte) (text []byte, _ error) {
+	for i, line := range slices.Collect(strings.Lines(string(textinput.Decode(raw)))) {
+		for name, value := range variablesIn([]byte(line)) { // one at most
+			_, typed, _ := strings.Cut(line, "=")
+			if strings.HasPrefix(name, "export ") || textinput.Value(typed) != value && !strings.HasPrefix(name, ";") {
+				return nil, fmt.Errorf("line %d: systemd knows neither export nor a comment after a value: write only "+
+					"NAME='VALUE'", i+1)
+			} else if slices.Contains(aiondbVariables, name) && !strings.Contains(value, "'") {
+				line = name + "='" + value + "'"
+			}
+		}
+		text = append(text, strings.TrimSuffix(line, "\n")+"\n"...)
+	}
+	return text, nil
 }
 
 // variablesIn returns the variables of a file for systemd's EnvironmentFile.

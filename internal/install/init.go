@@ -107,7 +107,7 @@ func (m *Machine) found(ctx context.Context, inv *Invitation, f Founding, own Ow
 	if f.Engine == settings.EngineAionDB {
 		var has map[string]string
 		has, err = m.sharedAionDB()
-		inv.AionDB = newAionDB(f.Unencrypted)
+		inv.AionDB = newAionDB(f)
 		maps.Copy(inv.AionDB, has)
 	}
 	if f.Engine == settings.EnginePostgres && f.Source.Adopt != "" {

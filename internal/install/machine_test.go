@@ -65,6 +65,25 @@ func TestOperatorsVariablesStay(t *testing.T) {
 	wantError(t, err, "is not that of the cluster")
 }
 
+func TestEditedVariablesHaveOneMeaning(t *testing.T) {
+	const want = "# mine\nA=b\n" + aiondbUser + "='$me #1'\n"
+	m := newMachine(t)
+	plan := func(typed string) ([]byte, error) {
+		must(t, os.WriteFile(m.path(aiondbFile), []byte(typed), 0o600))
+		return m.planAionDB(Invitation{AionDB: map[string]string{aiondbUser: "$me #1"}})
+	}
+	for _, typed := range []string{want, "\ufeff" + want, strings.ReplaceAll(want, "\n", "\r\n"),
+		strings.ReplaceAll(want, "", "\x00")[1:], "# mine\rA=b\r " + aiondbUser + " = “$me #1”"} {
+		if text, err := plan(typed); string(text) != want {
+			t.Errorf("%q: got %q, %v", typed, text, err)
+		}
+	}
+	for _, line := range []string{"export C=d", "C=d # checked", "C='d' # checked"} {
+		_, err := plan(want + line)
+		wantError(t, err, "line 4")
+	}
+}
+
 func TestOtherMajorVersionIsRefused(t *testing.T) {
 	m, inv := newMachine(t), Invitation{}
 	bin, err := m.choosePostgres(t.Context(), &inv, "")

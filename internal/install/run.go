@@ -185,8 +185,12 @@ func (m *Machine) welcome(primary api.NodeInfo, s settings.Settings) {
 			filepath.Join(m.DataDir, engines.Postgres.Dir), "-p", strconv.Itoa(portOf(primary.DatabaseAddress)), "-U",
 			postgres.AdminRole))
 	case settings.EngineAionDB:
-		m.next("read the name and the password of AionDB's administrator", m.command("grep", "BOOTSTRAP",
-			m.path(aiondbFile)))
+		if has, err := m.sharedAionDB(); err == nil && has[aiondbPassword] == "" || m.readIntake().From != "" {
+			m.say("Next, log in with a role of the adopted database. Each has kept its password.")
+		} else { // a machine that has joined cannot tell whether an operator has put them there for an adoption
+			m.next("read the name and the password of AionDB's administrator, unless an adopted database had that role",
+				m.command("grep", "BOOTSTRAP", m.path(aiondbFile)))
+		}
 	default:
 		m.next("look at it", m.statusCommand())
 		return

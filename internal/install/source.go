@@ -138,6 +138,8 @@ func (in *intake) bring(ctx context.Context, v values) error {
 		return os.RemoveAll(filepath.Join(m.DataDir, sourceFile))
 	} else if s.Node.Witness {
 		return errors.New("a witness has no data: run this command on another machine of the list")
+	} else if err := in.checkRestorable(serverOf(s).Dir); err != nil {
+		return err
 	} else if m.DryRun {
 		return in.preview(ctx, s)
 	} else if err := m.makeDataDir(); err != nil {
@@ -182,6 +184,17 @@ func (in *intake) bring(ctx context.Context, v values) error {
 		return nil
 	}
 	return m.dropIn(nodeUnit, "data", "[Service]\n"+writable(m.DataDir)+writable(in.Links...))
+}
+
+// checkRestorable refuses a restore if the node's directory has got a database. The tablespaces of that one may be in
+// restoredDir, where the restore would overwrite them.
+func (in *intake) checkRestorable(dir string) error {
+	databases, _ := fs.Glob(os.DirFS(dir), "*/PG_VERSION") // the pattern is valid
+	if in.source.Restore != nil && in.Reached == "" && len(databases) > 0 {
+		return fmt.Errorf("%s has a database from %s: repeat the command with that source, or move all in %s away", dir,
+			in.machine.readIntake().From, in.machine.DataDir)
+	}
+	return nil
 }
 
 // preview is bring for a dry run.
