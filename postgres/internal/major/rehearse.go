@@ -39,6 +39,8 @@ func (u *Upgrader) rehearse(ctx context.Context, o upgrade.Order) (r upgrade.Res
 	}
 	if err := b.tryStart(ctx); err != nil {
 		return r, err
+	} else if err := b.tryBackrest(ctx); err != nil {
+		return r, err
 	}
 	old, next, err := b.controls(ctx)
 	if err != nil {
