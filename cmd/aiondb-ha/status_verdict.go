@@ -73,7 +73,7 @@ func (a *app) checkStatus(in *input) error {
 	code, word := checkOK, "OK"
 	switch {
 	case err != nil && in.json:
-		return err
+		return cmp.Or(a.object(map[string]string{"error": explain(err).Error()}), err)
 	case err != nil:
 		fmt.Fprintln(a.stdout, "UNKNOWN: "+pluginText(strings.TrimSuffix(explain(err).Error()+"; "+a.machineHint(err), "; ")))
 		return checkUnknown

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -72,6 +73,14 @@ func TestCheckWithoutAVerdictIsUnknown(t *testing.T) {
 		if code != 3 || errs == "" && !strings.HasPrefix(out, "UNKNOWN: ") {
 			t.Errorf("%s: exit %d: %s%s", flags, code, out, errs)
 		}
+	}
+}
+
+func TestCheckWithoutAnAnswerPrintsJSON(t *testing.T) {
+	var printed api.Error
+	code, out, _ := (&cli{t, nowhere(t)}).run("", "status", "--check", "--json")
+	if err := json.Unmarshal([]byte(out), &printed); code != 3 || err != nil || printed.Message == "" {
+		t.Errorf("exit %d, %v: %s", code, err, out)
 	}
 }
 

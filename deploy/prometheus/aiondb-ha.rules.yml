@@ -100,14 +100,14 @@ groups:
           summary: "{{ $labels.job }} has the critical finding {{ $labels.code }}"
           runbook_url: https://github.com/aiondb/aiondb-ha/blob/main/docs/runbooks/findings.md#{{ $labels.code }}
       - alert: AiondbHaWarning
-        # Nodes before 0.1.5 only count their warnings.
+        # Routes and silences rely on the target's labels. Nodes before 0.1.5 only count their warnings.
         expr: >-
-          max by (job, code) (aiondb_ha_findings{severity="warning"})
+          aiondb_ha_findings{severity="warning"}
           or (aiondb_ha_warnings > 0 unless on (job, instance) aiondb_ha_findings)
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "the status of {{ $labels.job }} warns of {{ or $labels.code $labels.instance }}"
+          summary: "the status of {{ $labels.instance }} has warnings{{ with $labels.code }}: {{ . }}{{ end }}"
           runbook_url: https://github.com/aiondb/aiondb-ha/blob/main/docs/runbooks/findings.md#{{ $labels.code }}
       - alert: AiondbHaReminder
         expr: max by (job, code) (aiondb_ha_findings{severity="info"})

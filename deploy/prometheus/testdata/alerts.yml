@@ -46,7 +46,7 @@ tests:
         values: 1x300
       - {series: 'aiondb_ha_warnings{job="restart", instance="a"}', values: 1x300}
       - {series: 'aiondb_ha_warnings{job="older", instance="a"}', values: 1x300}
-      - series: 'aiondb_ha_findings{job="cut", instance="a", code="replica_cut_off", severity="warning"}'
+      - series: 'aiondb_ha_findings{job="cut", instance="a", team="db", code="replica_cut_off", severity="warning"}'
         values: 1x300
       - series: 'aiondb_ha_findings{job="cut", instance="d", code="no_quorum", severity="critical"}'
         values: 1x300
@@ -74,3 +74,8 @@ tests:
           - {labels: '{alertname="AiondbHaDatabaseDown", job="cut", severity="warning"}', value: 1}
           - {labels: '{alertname="AiondbHaArchiveBehind", job="late", severity="warning"}', value: 1}
           - {labels: '{alertname="AiondbHaBackupOld", job="late", severity="warning"}', value: 1}
+      - expr: count by (job, instance, team, code) (ALERTS{alertname="AiondbHaWarning"})
+        eval_time: 1450m
+        exp_samples:
+          - {labels: '{job="older", instance="a"}', value: 1}
+          - {labels: '{job="cut", instance="a", team="db", code="replica_cut_off"}', value: 1}
