@@ -73,6 +73,7 @@ func optionsFlag(fs *pflag.FlagSet) func(*app) (backrest.Options, error) {
 		if err != nil {
 			return nil, fmt.Errorf("--options: %w", err)
 		}
+		a.warn(options.Warnings())
 		return options, nil
 	}
 }

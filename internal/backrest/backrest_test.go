@@ -57,6 +57,14 @@ func TestOptions(t *testing.T) {
 	wantError(t, Tool{Options: want}.failure("info", err, "ERROR: AKID a/b+c=="), "<redacted> <redacted>")
 }
 
+func TestPassphraseStaysAsTyped(t *testing.T) {
+	for typed, warnings := range map[string]int{"a#b": 0, `"ab"`: 1, "ab # mine": 1} {
+		if o, err := ParseOptions([]byte(passphrase + "=" + typed)); o[passphrase] != typed || len(o.Warnings()) != warnings {
+			t.Errorf("%s: got %q, %q, %v", typed, o, o.Warnings(), err)
+		}
+	}
+}
+
 func TestTargetNeedsAZone(t *testing.T) {
 	var target Target
 	for _, text := range []string{"2030-01-31 14:05:00+01", "2030-01-31T13:05:00Z", "2030-01-31 13:05:00.000 UTC",

@@ -63,6 +63,15 @@ func ParseOptions(raw []byte) (Options, error) {
 	return o, nil
 }
 
+// Warnings returns what the operator may not have meant. No warning has a part of a value.
+func (o Options) Warnings() []string {
+	if textinput.Value(o[passphrase]) == o[passphrase] {
+		return nil
+	}
+	return []string{passphrase + " has quotes or a comment, which pgBackRest takes as part of the passphrase: a " +
+		"restore needs exactly the same line"}
+}
+
 // Validate rejects what must not get into a configuration.
 func (o Options) Validate() error {
 	for name, value := range o {
