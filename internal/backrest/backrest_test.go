@@ -81,7 +81,7 @@ func TestTargetNeedsAZone(t *testing.T) {
 
 func FuzzTexts(f *testing.F) {
 	for _, seed := range []string{sampleOptions, "2030-01-31 14:05:00.5+01", "1\t0/9\tx\n2\t0/5\ty",
-		"LOG:  redo done at 0/1"} {
+		"LOG:  redo done at 0/1", "rmgr: Database    tx: 7, lsn: 0/2, prev 0/1, desc: DROP dir 1663/5"} {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, text string) {
@@ -97,6 +97,7 @@ func FuzzTexts(f *testing.F) {
 			}
 		}
 		new(replayed).read(text)
+		(&tail{to: 9}).read(text)
 	})
 }
 

@@ -100,14 +100,16 @@ func (t Tool) take(ctx context.Context, p Primary) (Backup, error) {
 	if err == nil && s.current().Version != p.Version {
 		_, err = t.run(ctx, "stanza-upgrade", "--stanza="+t.Stanza)
 	}
-	if err == nil {
-		err = t.mark(ctx, p, "mkdir", "-p")
+	if err == nil && len(s.Backup) == 0 {
+		err = t.mark(ctx, p, "mkdir", "-p", archiving.FirstUnfinished)
+	} else if err == nil {
+		err = t.mark(ctx, p, "mkdir", "-p", archiving.Unfinished)
 	}
 	if err == nil {
 		err = t.copy(ctx, "backup", "--type="+s.nextType(p, time.Now()), "--annotation="+settingsNote+"="+p.Settings)
 	}
 	if err == nil {
-		err = t.mark(ctx, p, "rm", "-df")
+		err = t.mark(ctx, p, "rm", "-rf", archiving.Unfinished)
 	}
 	if err == nil {
 		s, err = t.stanza(ctx)
@@ -121,8 +123,8 @@ func (t Tool) take(ctx context.Context, p Primary) (Backup, error) {
 }
 
 // mark creates or removes archiving.Unfinished. A program does that, because root must follow no link of the user.
-func (t Tool) mark(ctx context.Context, p Primary, program, flags string) error {
-	out, err := t.command(ctx, program, flags, filepath.Join(p.Dir, archiving.Unfinished)).CombinedOutput()
+func (t Tool) mark(ctx context.Context, p Primary, program, flags, name string) error {
+	out, err := t.command(ctx, program, flags, filepath.Join(p.Dir, name)).CombinedOutput()
 	if err != nil {
 		return fmt.Errorf("tell the node about the backup: %w: %s", err, out)
 	}

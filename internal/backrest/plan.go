@@ -28,6 +28,7 @@ type Plan struct {
 
 	stanza string
 	backup Backup
+	spares []Backup // the earlier ones that lead to the target too, the latest first
 	target Target
 	branch
 }
@@ -75,10 +76,14 @@ func (t Tool) Plan(ctx context.Context, target Target) (p Plan, _ error) {
 		if p.branch, err = t.findBranch(ctx, dir, target.Timeline); err != nil {
 			return p, err
 		}
-		for _, p.backup = range slices.Backward(backups) {
-			if p.lineage.EpochAt(parseLSN(p.backup.LSN.Stop)) == p.backup.timeline() {
-				return p, nil
+		for _, b := range slices.Backward(backups) {
+			if p.lineage.EpochAt(parseLSN(b.LSN.Stop)) == b.timeline() {
+				p.spares = append(p.spares, b)
 			}
+		}
+		if len(p.spares) > 0 {
+			p.backup, p.spares = p.spares[0], p.spares[1:]
+			return p, nil
 		}
 		if target.Timeline == 0 {
 			return p, fmt.Errorf("the archive has no history that leads from a backup to its last timeline, %d: "+

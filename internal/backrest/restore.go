@@ -7,10 +7,13 @@ import (
 	"fmt"
 	"maps"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/plan/archiving"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -23,9 +26,49 @@ const maxComplaints = 6
 // programs of PostgreSQL. It returns a description of the point that it has reached. It only reads the repository, and
 // reuses the files of an attempt that has failed.
 func (t Tool) Restore(ctx context.Context, p Plan, bin, dir string) (reached string, _ error) {
-	data, timeline := filepath.Join(dir, "data"), strconv.FormatUint(uint64(p.timeline), 10)
 	t.Stanza, t.Options = p.stanza, maps.Clone(t.Options)
 	t.Options["lock-path"], t.Options["spool-path"] = dir, dir // archive-get would inherit and refuse them as flags
+	err := t.copyBack(ctx, p, dir)
+	for ; isDamage(err) && len(p.spares) > 0; err = t.copyBack(ctx, p, dir) {
+		t.Say("That backup is damaged, so an earlier one follows, with the settings of its time: %v", err)
+		p.backup, p.spares = p.spares[0], p.spares[1:]
+	}
+	if err != nil {
+		return "", err
+	}
+	defer os.RemoveAll(filepath.Join(dir, "scan")) //nolint:errcheck // one segment; see guardTablespaces
+	r, err := t.replay(ctx, p, bin, dir)
+	for had := ""; r.crowded && r.prepared != had; r, err = t.replay(ctx, p, bin, dir) {
+		had = r.prepared // the WAL has raised that limit in the control file meanwhile
+	}
+	if ctx.Err() != nil {
+		return "", errors.New("the restore was interrupted: repeat the command")
+	}
+	if r.segmentBytes == 0 {
+		return "", err
+	} else if err = cmp.Or(p.judge(r), err); err != nil {
+		return "", fmt.Errorf("the restore has not reached %s: %w\nIt got to %s.\n%s", p.target, err, r,
+			t.Options.redact(strings.Join(r.complaints, "\n")))
+	}
+	if p.target.Time.IsZero() {
+		return r.String(), nil
+	}
+	if stop, err := t.beforeDrop(ctx, p, r, bin, dir); err != nil {
+		t.Say("Cannot tell whether a DROP DATABASE just after the target has taken effect, so check that: %v", err)
+	} else if stop != 0 {
+		t.Say("The next transaction may have dropped a database or a tablespace, so the restore must stop before it begins.")
+		p.target.Time, p.target.LSN = time.Time{}, stop
+		if err := t.clearClaimed(ctx, dir); err != nil {
+			return "", err
+		}
+		return t.Restore(ctx, p, bin, dir)
+	}
+	return r.String(), ctx.Err()
+}
+
+// copyBack restores the files of the plan's backup.
+func (t Tool) copyBack(ctx context.Context, p Plan, dir string) error {
+	data, timeline := filepath.Join(dir, "data"), strconv.FormatUint(uint64(p.timeline), 10)
 	t.Say("Restoring %s.", p)
 	if timelineOf(p.backup.Archive.Start) == p.timeline { // which needs no history file
 		timeline = "current"
@@ -36,20 +79,18 @@ func (t Tool) Restore(ctx context.Context, p Plan, bin, dir string) (reached str
 	if _, err := os.Stat(data); err == nil {
 		args = append(args, "--delta")
 	}
-	if err := t.copy(ctx, "restore", args...); err != nil {
-		return "", err
+	// Another server may have come to the directories of an earlier attempt.
+	if err := os.Remove(filepath.Join(dir, "claimed")); err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
 	}
-	r, err := t.replay(ctx, p, bin, dir)
-	if ctx.Err() != nil {
-		return "", errors.New("the restore was interrupted: repeat the command")
-	}
-	if r.segmentBytes == 0 {
-		return "", err
-	} else if err = cmp.Or(p.judge(r), err); err != nil {
-		return "", fmt.Errorf("the restore has not reached %s: %w\nIt got to %s.\n%s", p.target, err, r,
-			t.Options.redact(strings.Join(r.complaints, "\n")))
-	}
-	return r.String(), nil
+	return t.copy(ctx, "restore", args...)
+}
+
+// isDamage reports whether pgBackRest has failed because of a file in the repository.
+func isDamage(err error) bool {
+	const checksum, format, unreadable, missing, cipher = 26, 29, 42, 55, 95
+	exit, is := errors.AsType[*exec.ExitError](err)
+	return is && slices.Contains([]int{checksum, format, unreadable, missing, cipher}, exit.ExitCode())
 }
 
 // replayed is what the log of a server tells about its recovery.
@@ -60,21 +101,28 @@ type replayed struct {
 	commit       string       // the time of the last one
 	stopped      bool         // at a target
 	promoted     bool
+	files        []string // all from the archive, in order
+	prepared     string   // the server's max_prepared_transactions
+	crowded      bool     // that was too low
 	complaints   []string
 }
 
 var (
-	segmentBytes = regexp.MustCompile(`Bytes per WAL segment: *(\d+)`)
-	logLine      = regexp.MustCompile(`^LOG:  (?:restored log file "([0-9A-F]{24})"|redo done at (\S+)|` +
+	controlFields = regexp.MustCompile(`(?s)max_prepared_xacts setting: *(\d+).*Bytes per WAL segment: *(\d+)`)
+	logLine       = regexp.MustCompile(`^LOG:  (?:restored log file "([0-9A-F]{24})"|redo done at (\S+)|` +
 		`last completed transaction was at log time (.*)|(recovery stopping)|(database system is ready to accept conn))`)
 	complaint = regexp.MustCompile(`(FATAL|PANIC|ERROR|DETAIL|HINT): |^postgres: |^LOG:  (could not|invalid|unrecog)`)
 )
 
 func (r *replayed) read(line string) {
 	if found := logLine.FindStringSubmatch(line); found != nil {
+		if found[1] > r.file {
+			r.files = append(r.files, found[1])
+		}
 		r.file, r.lsn, r.commit = max(r.file, found[1]), max(r.lsn, parseLSN(found[2])), cmp.Or(found[3], r.commit)
 		r.stopped, r.promoted = r.stopped || found[4] != "", r.promoted || found[5] != ""
-	} else if complaint.MatchString(line) {
+	} else if complaint.MatchString(line) && !strings.Contains(line, "worker") { // the replay allows none
+		r.crowded = r.crowded || strings.Contains(line, "maximum number of prepared transactions reached")
 		r.complaints = append(r.complaints[max(len(r.complaints)+1-maxComplaints, 0):], line)
 	}
 }
@@ -94,12 +142,13 @@ func (t Tool) replay(ctx context.Context, p Plan, bin, dir string) (r replayed, 
 	data := filepath.Join(dir, "data")
 	// Debian keeps the configuration outside of the data, and so outside of the backup.
 	out, err := t.command(ctx, "sh", "-ec", `cd "$0"; touch data/postgresql.conf; echo local all all reject >hba
-		"$1"/pg_controldata data`, dir, bin).CombinedOutput()
-	size := segmentBytes.FindSubmatch(out)
-	if err != nil || size == nil {
+		rm -rf scan; "$1"/pg_waldump -V; "$1"/pg_controldata data`, dir, bin).CombinedOutput()
+	control := controlFields.FindStringSubmatch(string(out))
+	if err != nil || control == nil {
 		return r, errors.Join(fmt.Errorf("cannot read the restored data: %s", out), err)
 	}
-	r.segmentBytes, _ = strconv.ParseUint(string(size[1]), 10, 64) // it has matched
+	r.segmentBytes, _ = strconv.ParseUint(control[2], 10, 64) // it has matched
+	r.prepared = control[1]
 	args := []string{"-D", data, "--data_directory=" + data, "--hba_file=" + filepath.Join(dir, "hba"),
 		"--ident_file=" + os.DevNull, "--unix_socket_directories=" + dir, "--external_pid_file=" + dir + "/pid"}
 	for _, setting := range strings.Fields(`listen_addresses= ssl=off hot_standby=off archive_mode=off
@@ -110,15 +159,14 @@ func (t Tool) replay(ctx context.Context, p Plan, bin, dir string) (r replayed, 
 		recovery_target_xid= recovery_target_time= recovery_target_lsn=`) {
 		args = append(args, "--"+setting)
 	}
-	args = append(args, "--restore_command="+p.restoreCommand())
+	args = append(args, "--restore_command="+p.restoreCommand(), "--max_prepared_transactions="+r.prepared)
 	if target := p.target; target.LSN != 0 {
 		args = append(args, "--recovery_target_lsn="+formatLSN(target.LSN))
 	} else if !target.isEnd() {
 		args = append(args, "--recovery_target_time="+target.Time.UTC().Format(timeLayout))
 	}
 	server, progress := t.command(ctx, filepath.Join(bin, "postgres"), args...), t.progress()
-	server.Env = append(server.Env, "PGBACKREST_LOG_LEVEL_STDERR=error", "PGBACKREST_STANZA="+p.stanza,
-		"PGBACKREST_PG1_PATH="+data)
+	server.Env = append(p.fetching(server, dir), "GUARD="+guardTablespaces, "GUARD_BIN="+bin)
 	err = eachLine(server, &server.Stderr, func(line string) {
 		before := r
 		if r.read(line); r.promoted && !before.promoted {
@@ -138,7 +186,8 @@ func (p Plan) restoreCommand() (command string) {
 			command += fmt.Sprintf(`[ %%f \> %08X.history ] && [ %%f \< %08X ] && exit 1; `, uint64(parent), uint64(s.Epoch))
 		}
 	}
-	return "case %f in *.history) " + command + `;; esac; exec pgbackrest archive-get %f "%p"`
+	return "case %f in *.history) " + command + `exec pgbackrest archive-get %f "%p" ;; esac; ` +
+		`pgbackrest archive-get %f "%p" || exit; sh -ec "$GUARD" guard "$GUARD_BIN" %f "%p" || exit 255`
 }
 
 // judge returns why a recovery has missed its target. PostgreSQL takes a file that it cannot fetch for the end of the
@@ -158,8 +207,8 @@ func (p Plan) judge(r replayed) error {
 		return fmt.Errorf("the archive goes on, but the WAL after the file %s is missing or unreadable: repair it, %s",
 			r.file, accept)
 	case !r.stopped && !p.target.isEnd():
-		return errors.New("the archive has no commit after the target, so earlier ones may be missing too: leave out " +
-			"--to for all that it has")
+		return fmt.Errorf("the archive has no commit after the target, so earlier ones may be missing too: for all that "+
+			"it has, use --timeline %d instead of --to", uint64(p.timeline))
 	}
 	if !r.promoted {
 		return errors.New("PostgreSQL has failed")

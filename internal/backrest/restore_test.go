@@ -13,7 +13,9 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres"
 )
 
-// A plain server goes from timeline 1 to 12, as in a recovery. Each commit has a WAL file of its own.
+// A plain server goes from timeline 1 to 12, as in a recovery. Each commit has a WAL file of its own. A limit
+// and a tablespace are newer than the first backup, a database is dropped just after a target, and the second backup is
+// damaged.
 //
 //test:long
 func TestRestoreAcrossAJump(t *testing.T) {
@@ -49,31 +51,37 @@ func TestRestoreAcrossAJump(t *testing.T) {
 	must(t, os.WriteFile(tool.Config, tool.Options.Text("s", Server{dir, 5432, "postgres"}), 0o644))
 	must(t, os.Chmod(tool.Config, 0o644))
 	defer sh("pg_ctl -D data -m immediate stop || true")
-	version := sh(`initdb -D data -U postgres -A trust -N --wal-segsize=1 >log; mkdir out space
+	version := sh(`initdb -D data -U postgres -A trust -N --wal-segsize=1 >log; mkdir out space newer
 		printf '%s\n' "listen_addresses=''" "unix_socket_directories='$0'" archive_mode=on fsync=off port=5432 \
 			"archive_command='pgbackrest --stanza=s archive-push %p'" >>data/postgresql.conf
 		pg_ctl -s -D data -l log start; sql "CREATE TABLESPACE space LOCATION '$0/space'"
-		sql 'CREATE TABLE t (n int) TABLESPACE space'; cat data/PG_VERSION`)
+		sql 'CREATE TABLE t (n int) TABLESPACE space'; sql 'CREATE DATABASE shop'; cat data/PG_VERSION`)
 	must(t, tool.Create(t.Context()))
 	primary := Primary{Dir: dir, Version: version, Epoch: 1, Settings: "a"}
 	sh("mkdir -m 0 data/unreadable")
 	if _, err := tool.Take(t.Context(), primary); err == nil {
 		t.Fatal("a backup has left a directory out")
 	}
-	sh("test -d pgbackrest/unfinished; rmdir data/unreadable")
+	sh("test -d pgbackrest/unfinished/first; rmdir data/unreadable")
 	b, err := tool.Take(t.Context(), primary)
 	must(t, err)
 	sh("test ! -e pgbackrest/unfinished")
 	sh(fmt.Sprintf(`row 1; pg_ctl -D data stop; comments data/pg_wal '2 3 4 5 6 7 8 9 A B'; touch data/standby.signal
-		pg_ctl -D data -l log -o --recovery_target_timeline=current start; pg_ctl -D data promote; row 2
+		pg_ctl -D data -l log -o '--recovery_target_timeline=current --max_prepared_transactions=1' start
+		pg_ctl -D data promote; sql "BEGIN; PREPARE TRANSACTION 'p'"; sql "COMMIT PREPARED 'p'"; row 2
+		sql "CREATE TABLESPACE newer LOCATION '$0/newer'"; sql 'CREATE TABLE u TABLESPACE newer AS SELECT 1'
 		sql 'SELECT pg_sleep_until(to_timestamp(%d))'`, b.ended().Unix()))
 	var between, late Target
 	must(t, between.Set(sh("sql 'SELECT now()'")))
-	third := sh("row 3")
+	third := sh("sql 'DROP DATABASE shop'; row 3")
+	damaged, err := tool.Take(t.Context(), primary)
+	must(t, err)
+	sh("find repo/backup/s/" + damaged.Label + " -type f ! -name 'backup.manifest*' -delete")
 	must(t, late.Set(sh("row 4 >log; sql 'SELECT now()'; pg_ctl -s -D data stop")))
 
 	restore := func(target Target, rows, refusal string) error {
 		t.Helper()
+		defer sh("rm -rf newer/*")
 		const listing = "find repo space -type f -exec cksum {} + | sort"
 		before, reader := sh(listing), Tool{Options: tool.Options, User: tool.User, Say: t.Logf}
 		p, err := reader.Plan(t.Context(), target)
@@ -88,9 +96,13 @@ func TestRestoreAcrossAJump(t *testing.T) {
 		return err
 	}
 	sh("rm -f $archive/0000000[2-9AB].history")
+	tool.Options["job-retry"] = "0"
+	restore(Target{}, "", "newer, which has files of another server")
+	sh("pgbackrest --stanza=s expire --set=" + damaged.Label)
 	restore(Target{}, "1,2,3,4", "")
 	sh("comments $archive '2 3 4 D E'") // as earlier releases have left them
 	restore(between, "1,2", "")
+	sh("echo 'SELECT 6 * 7' | postgres --single -D out/data shop | grep 42")
 	restore(late, "", "no commit after")
 	restore(Target{LSN: 1}, "", "the oldest backup")
 	sh("rm $archive/*/" + third + "*")

@@ -22,6 +22,8 @@ type Record struct {
 	// retry them for older backups.
 	Waived Set    `json:"waived,omitempty"`
 	Backup Backup `json:"backup,omitzero"` // the latest
+	// Diverted is the end of the last segment that a primary's command may have dropped, or sent to another archive.
+	Diverted protocol.Position `json:"diverted,omitzero"`
 	// Upgraded means that a major upgrade has made this database, so that no backup of its predecessor leads here.
 	Upgraded bool `json:"upgraded,omitempty"`
 }
@@ -44,6 +46,9 @@ func (r Record) Merge(other Record) Record {
 		return s.Timeline != 0 && s.Timeline < r.Horizon
 	})
 	r.Waived = r.Waived.With(other.Waived...).Without(r.Files)
+	if other.Diverted.Compare(r.Diverted) > 0 {
+		r.Diverted = other.Diverted
+	}
 	// Of two times for one backup, the later is that of a copy of its file.
 	order, at := other.Backup.Start.Compare(r.Backup.Start), other.Backup.At
 	if order > 0 || order == 0 && !at.IsZero() && (r.Backup.At.IsZero() || at.Before(r.Backup.At)) {
@@ -76,3 +81,6 @@ func ParseNote(text []byte) (n Note, _ error) {
 // Unfinished is a directory below that of a server. It exists from the start of a backup by `aiondb-ha backup` until
 // one has succeeded. pgBackRest can fail after pg_backup_stop, so its backups do not count meanwhile.
 const Unfinished = "pgbackrest/unfinished"
+
+// FirstUnfinished exists too if the repository has no other backup. The one in the Record then lies elsewhere.
+const FirstUnfinished = Unfinished + "/first"
