@@ -283,3 +283,29 @@ func TestArchiveThatLagsIsAFinding(t *testing.T) {
 		t.Errorf("the state is %+v", s)
 	}
 }
+
+func TestDiscardedWALNeedsABackup(t *testing.T) {
+	t.Parallel()
+	c := archivingCluster(t, strictArchive)
+	db := c.nodes[0]
+	backUp := func() {
+		c.must(1, baseBackup)
+		check(t, db.archive.Flush(c.within()))
+		c.untilAboutArchive(1)
+	}
+	alter := func(change, discards string) {
+		c.must(1, "ALTER SYSTEM "+change)
+		c.must(1, "SELECT pg_reload_conf()")
+		c.untilAnswer(1, "SELECT current_setting('archive_command') = 'true'", discards)
+		c.untilRecorded(1)
+	}
+	backUp()
+	alter("SET archive_command = 'true'", "t")
+	alter("RESET archive_command", "f")
+	if !db.archive.State().NeedsBackup {
+		t.Fatal("the backup from before the hole counts")
+	}
+	backUp()
+	check(t, os.MkdirAll(db.server.Path(archiving.FirstUnfinished), 0o700))
+	c.untilAboutArchive(1, codes.PostgresBackupNeeded)
+}

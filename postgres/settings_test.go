@@ -9,6 +9,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -144,4 +145,13 @@ func TestReplayThatStandsStill(t *testing.T) {
 	if _, err := query.Query(c.within(), "SELECT"); err != nil || !files.Exists(s.DataPath("witness")) {
 		t.Errorf("the query on the other replica has ended, or the data was copied: %v", err)
 	}
+}
+
+func TestLogicalSlotCopiesAwaitARestart(t *testing.T) {
+	if in, _ := process.Find(emptyCluster(t).bin); in.Major < 17 {
+		t.Skip("needs PostgreSQL 17 or later: make postgres-short")
+	}
+	c := workingCluster(t, "wal_level = logical")
+	c.configure(2, "sync_replication_slots = on")
+	c.untilWarning(2, "sync_replication_slots awaits a restart")
 }

@@ -82,6 +82,8 @@ type sight struct {
 	follows  bool // the WAL of this node is on the timeline of the primary
 	progress bool // the archive has accepted a file since the last observation
 	own      archiving.Log
+
+	diversion diversion
 }
 
 func (s sight) names(all []archiving.File) (names []string) {
@@ -222,8 +224,13 @@ func (o *observer) observe(ctx context.Context) (s sight, err error) {
 	s.marks = archiving.Marks{Present: s.set(present), Done: s.set(marked(status, done)), Taken: s.set(spooled)}
 	before := o.memory.Files
 	o.learnFromServer(s)
-	o.learnBackups(present)
+	if s.diversion = o.readDiversion(); !s.diversion.discards {
+		o.learnBackups(present)
+	}
 	after := o.memory.Files
+	if s.diversion.any() && s.Log.Grew(before, after) {
+		o.learnDiversion(s.own)
+	}
 	if o.learnFromOthers(&s); !o.leads() { // what a replica has sent does not show that the primary reaches the archive
 		after = o.memory.Files
 	}

@@ -97,6 +97,9 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 	if plan.Unreachable {
 		r.warnings.Add(codes.PostgresBackupNeeded, "no base backup was taken since the last recovery or major upgrade, "+
 			"and a restore of an older one from the archive ends before that: take a base backup")
+	} else if why := o.whyCutOff(plan.Backup); why != "" {
+		r.warnings.Add(codes.PostgresBackupNeeded, why)
+		needsBackup = needsBackup || !s.diversion.any() // or the timer would take one after the other
 	}
 	r.state = &protocol.ArchiveState{CompleteTo: s.Log.Reach(plan.Owed), LastBackup: plan.Backup.At,
 		NeedsBackup: needsBackup}

@@ -37,6 +37,8 @@ const (
 
 	// readOnly marks the row of askUnused for a server whose clients cannot write. The node's own sessions override that.
 	readOnly = "read-only"
+	// syncSlots exists from PostgreSQL 17 on.
+	syncSlots = "sync_replication_slots"
 	// IsTrue matches the beginning of each way to write true in a setting.
 	IsTrue = "(on|t|y|1)"
 )
@@ -54,6 +56,7 @@ type Applier struct {
 	unused [][]string
 	rules  []string // see failover.SettingsState.OwnRules
 	basis  string   // of both
+	syncs  bool     // syncSlots is on
 }
 
 // Report says which of the cluster's values are in effect.
@@ -119,10 +122,11 @@ func (a *Applier) write(ctx context.Context, p *process.Postmaster) (*failover.S
 
 // askUnused returns the rows of that query. They are costly, and change only with the files or a reload.
 func (a *Applier) askUnused(ctx context.Context) ([][]string, error) {
-	loaded, err := a.Chores.Poll(ctx, pace.Patience, "SELECT pg_conf_load_time()")
+	loaded, err := a.Chores.Poll(ctx, pace.Patience, "SELECT pg_conf_load_time(), current_setting('"+syncSlots+"', true)")
 	if err != nil {
 		return nil, err
 	}
+	a.syncs = loaded[0][1] == "on"
 	text, _ := ReadSettings(a.Server.Data(), func(string) {}) // as far as it can be read
 	rules, _ := os.ReadFile(a.Server.DataPath(RulesFile))     // likewise
 	if basis := loaded[0][0] + text + string(rules); basis != a.basis {
@@ -161,6 +165,10 @@ func (a *Applier) describe(ctx context.Context, l process.Launch,
 		if why == Overridden && wanted || why == AwaitsRestart && (row[2] == "f" || slices.Contains(changed, name)) {
 			state.Unused[name], names[why] = why, append(names[why], name)
 		}
+	}
+	// PostgreSQL takes it at a reload, but then needs a slot that the node names at the start.
+	if a.syncs && !l.SyncsSlots() {
+		state.Unused[syncSlots], names[AwaitsRestart] = AwaitsRestart, append(names[AwaitsRestart], syncSlots)
 	}
 	for _, name := range l.Raised() { // the review explains it
 		if _, wanted := state.Values[name]; wanted || slices.Contains(changed, name) {
