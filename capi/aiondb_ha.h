@@ -12,8 +12,8 @@
  * The database implements the callbacks of aha_config and calls aha_open. Before
  * every acknowledgement it calls aha_lease_check, which only reads memory.
  *
- * THE INTERFACE IS UNSTABLE. While AHA_INTERFACE is 0, any release may change it:
- * use the header and the library of the same release.
+ * A program written for one release keeps working with later ones. The library
+ * must be at least as new as the header.
  *
  * Threads. All functions may be called from any thread, also at the same time.
  * Callbacks run on threads that the library creates, and most of them may run at the
@@ -53,7 +53,7 @@
 extern "C" {
 #endif
 
-/* Version of this interface. 0: unstable. */
+/* Version of this interface. */
 #define AHA_INTERFACE 0
 
 /* What functions and callbacks return. New codes may be added; treat an unknown one

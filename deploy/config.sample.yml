@@ -143,9 +143,9 @@ data_dir: /var/lib/aiondb-ha
 # epoch
 #role_command: PROGRAM
 
-# defaults of the next three: default, fast (120, 40 and 10 ms) for one rack with fast disks, or calm
-# (2400, 1000 and 200 ms) for busy machines and slow disks; each of these four pins the timeouts of a
-# new cluster, which otherwise chooses them; later use aiondb-ha timing
+# a set of timeouts: default, fast (120, 40 and 10 ms) for one rack with fast disks, or calm (2400,
+# 1000 and 200 ms) for busy machines and slow disks; this or a single one pins the timeouts of a new
+# cluster, which otherwise chooses them; later use aiondb-ha timing
 #profile: NAME
 
 # time limit of an election; longer than the check timeout (default: 600)

@@ -35,7 +35,7 @@ func (a *app) backupCommand() *cobra.Command {
 			"\n" +
 			"The new directory COPY has every write that was acknowledged before the command began. It gets its name\n" +
 			"when a server has started from its files. To restore it, use setup init with --adopt COPY.\n" +
-			"For the cluster's own state, use snapshot save.",
+			"For the cluster's metadata, use snapshot save.",
 		Example: "sudo aiondb-ha backup\naiondb-ha backup /var/lib/aiondb-ha /var/backups/aiondb/monday",
 	}, setupBackup)
 }

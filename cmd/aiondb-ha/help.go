@@ -137,7 +137,7 @@ func writeFlags(w io.Writer, s term.Style, title string, fs *pflag.FlagSet, belo
 		if f.Shorthand != "" {
 			name = "-" + f.Shorthand + ", --" + f.Name
 		}
-		if !slices.Contains([]string{"", "0", "false"}, f.DefValue) {
+		if !slices.Contains([]string{"", "0", "false", "[]"}, f.DefValue) {
 			usage += " (default: " + f.DefValue + ")"
 		}
 		name = strings.TrimRight(name+" "+value, " ")

@@ -19,7 +19,7 @@ import (
 )
 
 func (a *app) setupCommand() *cobra.Command {
-	const safe = "It checks first, replaces no data and no secret, and can be repeated."
+	const safe = "It checks first, replaces no data, and can be repeated."
 	return a.group("setup", "make this machine a node or a proxy, without an editor",
 		a.command(&cobra.Command{Use: "init HOST,...", Short: "bootstrap a cluster on the first of its machines",
 			Long: "List all machines, this one included, each with :PORT unless its HA port is 7600. The command writes the\n" +
@@ -80,7 +80,7 @@ func optionFlags(fs *pflag.FlagSet, names []string) map[string]string {
 		if o.IsSwitch() {
 			fs.BoolFunc(o.Name, o.Help, set)
 		} else {
-			fs.Func(o.Name, "`"+o.Value+"` as for serve", set)
+			fs.Func(o.Name, "`"+o.Value+"`: "+o.Help, set)
 		}
 	}
 	return given

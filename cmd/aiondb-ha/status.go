@@ -13,7 +13,7 @@ import (
 )
 
 func setupStatus(fs *pflag.FlagSet) runner {
-	check := fs.Bool("check", false, "act as a monitoring plugin: exit with 0 (OK), 1 (warning), 2 (critical) or 3")
+	check := fs.Bool("check", false, "as a monitoring plugin: exit with 0 (OK), 1 (warning), 2 (critical) or 3 (unknown)")
 	return func(a *app, in *input) error {
 		switch {
 		case *check:

@@ -162,9 +162,9 @@ func optionTable() []Option {
 			Help: "program to run when the role of this node changes; it gets primary, replica or stopped, and the epoch"},
 		{Name: "profile", Value: "NAME", Field: "Node.Profile",
 			Synonyms: map[string]string{"normal": "default", "standard": "default"},
-			Help: "defaults of the next three: default, fast (120, 40 and 10 ms) for one rack with fast disks, or " +
+			Help: "a set of timeouts: default, fast (120, 40 and 10 ms) for one rack with fast disks, or " +
 				"calm (2400, 1000 and 200 ms) for busy machines and slow disks; " +
-				"each of these four pins the timeouts of a new cluster, which otherwise chooses them; " +
+				"this or a single one pins the timeouts of a new cluster, which otherwise chooses them; " +
 				"later use aiondb-ha timing"},
 		{Name: "election-timeout-ms", Value: "MS", Default: "600",
 			Field: "Node.ElectionTimeout", Min: 1, Max: maxMillis,

@@ -147,9 +147,9 @@ func replicaMetrics(all []api.Replica) (samples []Sample) {
 		node := map[string]string{"node": r.NodeID.String()}
 		samples = append(samples,
 			Sample{Name: "aiondb_ha_replica_connected", Type: "gauge", Labels: node, Value: connected,
-				Help: "The replica without a vote is not cut off (1 or 0)."},
+				Help: "The non-voter is not cut off (1 or 0)."},
 			Sample{Name: "aiondb_ha_replica_loss_seconds", Type: "gauge", Labels: node, Value: loss,
-				Help: "Seconds of commits that the replica without a vote lacks at most, +Inf if unknown."})
+				Help: "Seconds of commits that the non-voter lacks at most, +Inf if unknown."})
 	}
 	return samples
 }
