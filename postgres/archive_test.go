@@ -195,7 +195,12 @@ func TestArchiveRefusesFiles(t *testing.T) {
 	}
 	check(t, os.Remove(c.archived(torn))) // older backups still get their file
 	c.untilRecorded(next)
-	c.untilArchived(torn)
+	c.until("the refused file", func() error {
+		// An attempt from before the removal can fail after a Flush has begun, and the next would wait for a minute.
+		check(t, c.nodes[next-1].archive.Flush(c.within()))
+		_, err := os.Stat(c.archived(torn))
+		return err
+	})
 }
 
 // The replicas learn what a primary without a record has archived. Its spool is sent after its upgrade, without the

@@ -56,6 +56,7 @@ func TestPointInTimeRestore(t *testing.T) {
 		check(t, err)
 	}
 	run("pg_basebackup", "-h", s.Dir, "-p", strconv.Itoa(s.Port), "-U", AdminRole, "-D", backup, "-c", "fast", "-N")
+	c.untilRecorded(1, 2, 3) // or the next primary could take a file from before its copy for lost
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.kill(1)
 	primary := c.elect(5, 2, 3)

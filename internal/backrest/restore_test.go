@@ -53,7 +53,7 @@ func TestRestoreAcrossAJump(t *testing.T) {
 	defer sh("pg_ctl -D data -m immediate stop || true")
 	version := sh(`initdb -D data -U postgres -A trust -N --wal-segsize=1 >log; mkdir out space newer
 		printf '%s\n' "listen_addresses=''" "unix_socket_directories='$0'" archive_mode=on fsync=off port=5432 \
-			"archive_command='pgbackrest --stanza=s archive-push %p'" >>data/postgresql.conf
+			autovacuum=off "archive_command='pgbackrest --stanza=s archive-push %p'" >>data/postgresql.conf
 		pg_ctl -s -D data -l log start; sql "CREATE TABLESPACE space LOCATION '$0/space'"
 		sql 'CREATE TABLE t (n int) TABLESPACE space'; sql 'CREATE DATABASE shop'; cat data/PG_VERSION`)
 	must(t, tool.Create(t.Context()))
