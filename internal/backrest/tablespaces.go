@@ -22,8 +22,8 @@ const guardTablespaces = `read -r major <PG_VERSION; first=$2
 	done
 	[ "$first" = "$2" ] || mv last "$first"
 	mv new "$2"
-	"$1"/pg_waldump -r Tablespace "$first" "$2" 2>/dev/null | sed -n 's/^[^"]*desc: CREATE [0-9]* "\(.*\)"$/\1/p' |
-	while IFS= read -r space; do
+	"$1"/pg_waldump -r Tablespace "$first" "$2" >records 2>/dev/null || [ $? = 1 ]
+	sed -n 's/^[^"]*desc: CREATE [0-9]* "\(.*\)"$/\1/p' records | while IFS= read -r space; do
 		if [ -z "$space" ] || grep -qsxF -e "$space" ../claimed; then continue; fi
 		if ls -d "$space"/PG_"$major"_* >/dev/null 2>&1; then
 			printf 'ERROR:  the WAL creates a tablespace in %s, which has files of another server or an earlier %s\n' \

@@ -46,10 +46,11 @@ func (w *tail) read(line string) {
 // beforeDrop returns where a replay to a time should have stopped, or 0 if it has done no harm. PostgreSQL replays up
 // to the first commit after that time. If that is the commit of a DROP DATABASE, the files are gone by then.
 func (t Tool) beforeDrop(ctx context.Context, p Plan, r replayed, bin, dir string) (stop protocol.LSN, _ error) {
-	// A record can go on in the next file, which pg_waldump expects on the same timeline.
+	// A record can go on in the next file, which pg_waldump expects on the same timeline. It ends with 1 at a
+	// record that goes on beyond that.
 	const dump = `mkdir -p "$0"; trap 'rm -rf "$0"' EXIT; cd "$0"
 		pgbackrest archive-get "$2" "$0/$2" >&2; pgbackrest archive-get "$3" "$0/$4" >&2
-		"$1"/pg_waldump "$2" "$4" || true`
+		"$1"/pg_waldump "$2" "$4" || [ $? = 1 ]`
 	seen := false
 	for i, file := range slices.Backward(r.files) {
 		next := r.files[min(i+1, len(r.files)-1)]

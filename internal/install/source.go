@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -112,7 +113,12 @@ func (in *intake) inspectServer() error {
 	if err != nil {
 		return fmt.Errorf("--adopt: %w: name the data directory of the server, such as /var/lib/postgresql/15/main", err)
 	}
-	in.Major, _ = strconv.Atoi(version)                // the adoption compares it with the programs
+	in.Major, _ = strconv.Atoi(version) // the adoption compares it with the programs
+	return in.noteLinks(data)
+}
+
+// noteLinks finds the places outside of a server's data where the service must be able to write.
+func (in *intake) noteLinks(data string) (err error) {
 	links, _ := fs.Glob(os.DirFS(data), "pg_tblspc/*") // the pattern is valid
 	in.Links, err = nil, in.machine.checkVisible(in.machine.DataDir)
 	for _, link := range append(links, "pg_wal") {
@@ -226,5 +232,10 @@ func (in *intake) restore(ctx context.Context, bin string) (_ string, err error)
 		}
 	}
 	in.machine.say("Restored to %s.", in.Reached)
-	return filepath.Join(dir, "data"), in.save()
+	data := filepath.Join(dir, "data")
+	if exists(data) { // a tablespace that is newer than the backup has its original place
+		err = in.noteLinks(data)
+		in.Links = slices.DeleteFunc(in.Links, func(place string) bool { return strings.HasPrefix(place, dir+"/") })
+	}
+	return data, errors.Join(err, in.save())
 }

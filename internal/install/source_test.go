@@ -35,3 +35,15 @@ func TestSecondRestoreKeepsTheFirst(t *testing.T) {
 	wantError(t, second.bring(t.Context(), values{"engine": "postgres", "node-id": "1",
 		"cluster-nodes": "127.0.0.1:7600", "data-dir": m.DataDir}), "has a database from the first")
 }
+
+func TestRestoreNotesTablespacesElsewhere(t *testing.T) {
+	m := newMachine(t)
+	links := m.DataDir + "/restored/data/pg_tblspc/"
+	must(t, os.MkdirAll(links, 0o700))
+	must(t, os.Symlink(m.DataDir+"/restored/tablespaces/old", links+"1"))
+	must(t, os.Symlink("/srv/newer", links+"2"))
+	_, err := (&intake{machine: m, Reached: "the end"}).restore(t.Context(), "")
+	if got := m.readIntake().Links; len(got) != 1 || got[0] != "/srv/newer" {
+		t.Errorf("the service may write to %q: %v", got, err)
+	}
+}
