@@ -257,6 +257,8 @@ func TestUpgrade(t *testing.T) {
 		sudo systemctl enable --now aiondb-ha-proxy`)
 	l := s.startLoad()
 	const certificate = "sudo cat /var/lib/aiondb-ha/postgres/data/server.crt"
+	// A node renews a marked certificate at each start. Without the mark it is like an operator's, or one of 0.1.3.
+	s.run(1, "sudo sed -i '/^# aiondb-ha renews/d' /var/lib/aiondb-ha/postgres/data/server.crt")
 	pinned := s.run(1, certificate)
 
 	upgrade := commandsIn(section(t, "operate/upgrading.md", "Upgrade"))

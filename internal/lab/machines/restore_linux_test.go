@@ -63,7 +63,7 @@ func TestRestore(t *testing.T) {
 	s.query("INSERT INTO orders VALUES (4)")
 	before := s.query("SELECT now()")[0]
 	s.query("DROP TABLE orders")
-	file := s.query("SELECT pg_walfile_name(pg_current_wal_lsn())")[0]
+	file := s.query("SELECT pg_walfile_name(pg_current_wal_lsn())")[0][8:] // a later timeline may complete it
 	s.run(primary, "until sudo find /mnt/backup | grep "+file+"-.*lz4$; do sleep 2; done")
 	for n := range s.machines {
 		s.destroy(n)
