@@ -106,8 +106,12 @@ func (m Members) CheckQuorum(o Order, c fsm.MemberChange, silent []protocol.Node
 		return fmt.Errorf("the cluster would have %d voters, and at most %d are possible: add a node without a vote",
 			len(voters), MaxVoters)
 	case removal && len(newcomers) > 0 && (answer < needed || answer == needed && !o.AcceptRisk):
+		otherwise := ""
+		if m.Move.Pending() && slices.Contains(before, c.NodeID) { // the newcomers may wait for that very node
+			otherwise = ". If it is lost, move back first with `aiondb-ha move`"
+		}
 		return fmt.Errorf("node %s is needed until these nodes have their votes: %s. `aiondb-ha status` shows what they "+
-			"wait for. Repeat the command then", c.NodeID, protocol.ListNodes(newcomers))
+			"wait for. Repeat the command then%s", c.NodeID, protocol.ListNodes(newcomers), otherwise)
 	case len(voters) == 0:
 		return fmt.Errorf("the cluster would lose its quorum: node %s is its last voter", c.NodeID)
 	case answer < needed:

@@ -91,7 +91,7 @@ type living struct {
 	lastPrimary atomic.Uint64
 	acked       atomic.Int64
 	dismissed   sync.Map // has the nodes whose removal was ordered
-	commands    sync.Map // has the node of each running command, by the address of its context.CancelFunc
+	commands    sync.Map // has the nodes that each running command needs, by the address of its context.CancelFunc
 
 	// power orders the starts and kills of nodes. off has those that only the operator's repair may start or replace.
 	power sync.Mutex
@@ -316,7 +316,13 @@ func (l *living) onPrimary(query string) ([]string, error) {
 func (l *living) program(id protocol.NodeID, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(l.t.Context(), postgresPatience)
 	defer cancel()
-	l.commands.Store(&cancel, id)
+	needs := []protocol.NodeID{id}
+	for _, n := range l.Nodes() {
+		if args[0] == "move" && slices.Contains(strings.Split(args[2], ","), n.ID.String()) {
+			needs = append(needs, n.ID)
+		}
+	}
+	l.commands.Store(&cancel, needs)
 	defer l.commands.Delete(&cancel)
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Env = slices.Concat(os.Environ(), l.tool.environ(l.Node(id)),

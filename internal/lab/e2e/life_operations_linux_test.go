@@ -95,8 +95,10 @@ func (l *living) powerOff(f fate, ids ...protocol.NodeID) (err error) {
 		err = errors.Join(err, l.SignalServer(id, syscall.SIGSTOP), l.SignalServer(id, syscall.SIGKILL))
 		_ = l.Kill(id)
 	}
-	for cancel, id := range l.commands.Range { // a command ends with its machine, and does not wait for the repair
-		if f != 0 && slices.Contains(ids, id.(protocol.NodeID)) {
+	// A command ends with its machine, and the operator interrupts one that would wait for the repair.
+	isOff := func(id protocol.NodeID) bool { return slices.Contains(ids, id) }
+	for cancel, needs := range l.commands.Range {
+		if f != 0 && slices.ContainsFunc(needs.([]protocol.NodeID), isOff) {
 			(*cancel.(*context.CancelFunc))()
 		}
 	}

@@ -51,6 +51,16 @@ func (l *living) discardOnAdvice(s api.Status) (err error) {
 	return err
 }
 
+// removeLost follows the advice of a refusal if a move waits for the node.
+func (l *living) removeLost(id protocol.NodeID) error {
+	err := l.order("node", "remove", "--yes", id.String())
+	if err != nil && strings.Contains(err.Error(), "move back first") {
+		_, others := l.sites(id)
+		l.logf("the move back: %v", l.order("move", "--to", commaList(others)))
+	}
+	return err
+}
+
 // replaceMachines removes lost nodes, and gives each machine without a member an empty disk and a new node. It returns
 // nil if there was nothing to do.
 func (l *living) replaceMachines(s api.Status, members []api.NodeInfo, joining map[protocol.NodeID]bool) (err error) {
@@ -60,7 +70,7 @@ func (l *living) replaceMachines(s api.Status, members []api.NodeInfo, joining m
 			slices.ContainsFunc(members, func(m api.NodeInfo) bool { return m.NodeID == n.ID })
 		switch _, dismissed := l.dismissed.Load(n.ID); {
 		case member && l.off[n.ID] == replaced:
-			err = errors.Join(err, fmt.Errorf("node %d is lost", n.ID), l.order("node", "remove", "--yes", n.ID.String()))
+			err = errors.Join(err, fmt.Errorf("node %d is lost", n.ID), l.removeLost(n.ID))
 		case joining[n.ID]:
 			refused := l.order("node", "add", "--replica", "--yes", n.Addr)
 			joining[n.ID] = refused != nil
