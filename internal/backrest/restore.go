@@ -50,9 +50,6 @@ func (t Tool) Restore(ctx context.Context, p Plan, bin, dir string) (reached str
 		return "", fmt.Errorf("the restore has not reached %s: %w\nIt got to %s.\n%s", p.target, err, r,
 			t.Options.redact(strings.Join(r.complaints, "\n")))
 	}
-	if p.target.Time.IsZero() {
-		return r.String(), nil
-	}
 	if stop, err := t.beforeDrop(ctx, p, r, bin, dir); err != nil {
 		t.Say("Cannot tell whether a DROP DATABASE just after the target has taken effect, so check that: %v", err)
 	} else if stop != 0 {
@@ -62,6 +59,11 @@ func (t Tool) Restore(ctx context.Context, p Plan, bin, dir string) (reached str
 			return "", err
 		}
 		return t.Restore(ctx, p, bin, dir)
+	}
+	if err := t.checkDatabases(ctx, bin, dir); err != nil && ctx.Err() == nil {
+		return "", fmt.Errorf("the restore has reached %s, but %w\nThe data is kept. To accept it as it is, replace "+
+			"--restore and its flags with --adopt %s, and then drop each invalid database", r, err,
+			filepath.Join(dir, "data"))
 	}
 	return r.String(), ctx.Err()
 }
@@ -136,19 +138,10 @@ func (r replayed) String() string {
 		cmp.Or(r.commit, "before the backup"))
 }
 
-// replay runs a server on the restored data until it is promoted. It admits no client, archives nothing, and starts no
-// subscription.
-func (t Tool) replay(ctx context.Context, p Plan, bin, dir string) (r replayed, _ error) {
+// isolated returns the arguments for a server on the restored data that admits no client, archives nothing, and starts
+// no subscription.
+func isolated(dir string) []string {
 	data := filepath.Join(dir, "data")
-	// Debian keeps the configuration outside of the data, and so outside of the backup.
-	out, err := t.command(ctx, "sh", "-ec", `cd "$0"; touch data/postgresql.conf; echo local all all reject >hba
-		rm -rf scan; "$1"/pg_waldump -V; "$1"/pg_controldata data`, dir, bin).CombinedOutput()
-	control := controlFields.FindStringSubmatch(string(out))
-	if err != nil || control == nil {
-		return r, errors.Join(fmt.Errorf("cannot read the restored data: %s", out), err)
-	}
-	r.segmentBytes, _ = strconv.ParseUint(control[2], 10, 64) // it has matched
-	r.prepared = control[1]
 	args := []string{"-D", data, "--data_directory=" + data, "--hba_file=" + filepath.Join(dir, "hba"),
 		"--ident_file=" + os.DevNull, "--unix_socket_directories=" + dir, "--external_pid_file=" + dir + "/pid"}
 	for _, setting := range strings.Fields(`listen_addresses= ssl=off hot_standby=off archive_mode=off
@@ -159,7 +152,21 @@ func (t Tool) replay(ctx context.Context, p Plan, bin, dir string) (r replayed, 
 		recovery_target_xid= recovery_target_time= recovery_target_lsn=`) {
 		args = append(args, "--"+setting)
 	}
-	args = append(args, "--restore_command="+p.restoreCommand(), "--max_prepared_transactions="+r.prepared)
+	return args
+}
+
+// replay runs a server on the restored data until it is promoted.
+func (t Tool) replay(ctx context.Context, p Plan, bin, dir string) (r replayed, _ error) {
+	// Debian keeps the configuration outside of the data, and so outside of the backup.
+	out, err := t.command(ctx, "sh", "-ec", `cd "$0"; touch data/postgresql.conf; echo local all all reject >hba
+		rm -rf scan; "$1"/pg_waldump -V; "$1"/pg_controldata data`, dir, bin).CombinedOutput()
+	control := controlFields.FindStringSubmatch(string(out))
+	if err != nil || control == nil {
+		return r, errors.Join(fmt.Errorf("cannot read the restored data: %s", out), err)
+	}
+	r.segmentBytes, _ = strconv.ParseUint(control[2], 10, 64) // it has matched
+	r.prepared = control[1]
+	args := append(isolated(dir), "--restore_command="+p.restoreCommand(), "--max_prepared_transactions="+r.prepared)
 	if target := p.target; target.LSN != 0 {
 		args = append(args, "--recovery_target_lsn="+formatLSN(target.LSN))
 	} else if !target.isEnd() {

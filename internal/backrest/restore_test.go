@@ -14,8 +14,8 @@ import (
 )
 
 // A plain server goes from timeline 1 to 12, as in a recovery. Each commit has a WAL file of its own. A limit
-// and a tablespace are newer than the first backup, a database is dropped just after a target, and the second backup is
-// damaged.
+// and a tablespace are newer than the first backup, a database is dropped just after one target and during another, and
+// the second backup is damaged.
 //
 //test:long
 func TestRestoreAcrossAJump(t *testing.T) {
@@ -71,9 +71,14 @@ func TestRestoreAcrossAJump(t *testing.T) {
 		pg_ctl -D data promote; sql "BEGIN; PREPARE TRANSACTION 'p'"; sql "COMMIT PREPARED 'p'"; row 2
 		sql "CREATE TABLESPACE newer LOCATION '$0/newer'"; sql 'CREATE TABLE u TABLESPACE newer AS SELECT 1'
 		sql 'SELECT pg_sleep_until(to_timestamp(%d))'`, b.ended().Unix()))
-	var between, late Target
+	var between, during, late Target
 	must(t, between.Set(sh("sql 'SELECT now()'")))
-	third := sh("sql 'DROP DATABASE shop'; row 3")
+	// The drop waits for a checkpoint after it has marked the database.
+	must(t, during.Set(sh(`pid=$(sql "SELECT pid FROM pg_stat_activity WHERE backend_type = 'checkpointer'")
+		trap 'kill -CONT $pid; wait' EXIT; kill -STOP $pid; sql 'DROP DATABASE shop' &
+		until sql 'SELECT wait_event FROM pg_stat_activity' | grep -q CheckpointStart; do kill -0 $!; done
+		sql 'CREATE SCHEMA earlier'; sql 'SELECT now()'; sql 'CREATE SCHEMA later'`)))
+	third := sh("row 3")
 	damaged, err := tool.Take(t.Context(), primary)
 	must(t, err)
 	sh("find repo/backup/s/" + damaged.Label + " -type f ! -name 'backup.manifest*' -delete")
@@ -101,6 +106,8 @@ func TestRestoreAcrossAJump(t *testing.T) {
 	sh("pgbackrest --stanza=s expire --set=" + damaged.Label)
 	restore(Target{}, "1,2,3,4", "")
 	sh("comments $archive '2 3 4 D E'") // as earlier releases have left them
+	restore(during, "", `has left "shop" invalid`)
+	sh("echo 'SELECT array_agg(n) FROM t' | postgres --single -D out/data postgres | grep -F '{1,2}'")
 	restore(between, "1,2", "")
 	sh("echo 'SELECT 6 * 7' | postgres --single -D out/data shop | grep 42")
 	restore(late, "", "no commit after")

@@ -46,6 +46,9 @@ func (w *tail) read(line string) {
 // beforeDrop returns where a replay to a time should have stopped, or 0 if it has done no harm. PostgreSQL replays up
 // to the first commit after that time. If that is the commit of a DROP DATABASE, the files are gone by then.
 func (t Tool) beforeDrop(ctx context.Context, p Plan, r replayed, bin, dir string) (stop protocol.LSN, _ error) {
+	if p.target.Time.IsZero() {
+		return 0, nil
+	}
 	// A record can go on in the next file, which pg_waldump expects on the same timeline. It ends with 1 at a
 	// record that goes on beyond that.
 	const dump = `mkdir -p "$0"; trap 'rm -rf "$0"' EXIT; cd "$0"

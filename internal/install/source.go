@@ -172,7 +172,7 @@ func (in *intake) bring(ctx context.Context, v values) error {
 		}
 	}
 	// The archive of the source may be that of a cluster that still runs.
-	detach := in.source.Restore != nil ||
+	detach := data == filepath.Join(m.DataDir, restoredDir, "data") || // also if --adopt accepts a refused restore
 		strings.Contains(postgres.StoredSettings(data)["archive_command"], "--stanza="+stanzaPrefix)
 	changes, err := postgres.StageAdoption(ctx,
 		postgres.Config{Dir: serverOf(s).Dir, Bin: s.PGBin, User: m.serverName(s), Adopt: data}, detach)
