@@ -48,6 +48,16 @@ func newJobCluster(t *testing.T, nodes int, change func(*ha.Config), job func(co
 	return c
 }
 
+// newSteadyCluster returns three nodes whose job moves only when the test says so.
+func newSteadyCluster(t *testing.T, job func(context.Context) error) *jobCluster {
+	c := newJobCluster(t, 3, func(cfg *ha.Config) {
+		cfg.DrainTimeout = ha.MaxDrainTimeout
+		cfg.HealthCheckTimeout, cfg.ElectionTimeout = embedded.SteadyTimeout, 2*embedded.SteadyTimeout
+	}, job)
+	c.Elect()
+	return c
+}
+
 func (c *jobCluster) open(cfg ha.Config) {
 	node, err := ha.Open(c.t.Context(), cfg, ha.WhileLeading(func(ctx context.Context, token uint64) error {
 		c.mu.Lock()
@@ -93,7 +103,7 @@ func (c *jobCluster) running(after uint64) (last jobCall) {
 func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
 	finish := make(chan struct{})
 	defer close(finish)
-	c := newJobCluster(t, 3, func(cfg *ha.Config) { cfg.DrainTimeout = ha.MaxDrainTimeout },
+	c := newSteadyCluster(t,
 		func(ctx context.Context) error { <-ctx.Done(); <-finish; return ctx.Err() })
 	// end lets a job work on after its context has ended, for more commits than a handover takes.
 	end := func(call jobCall, how func(*ha.Node) error) jobCall {
@@ -128,7 +138,7 @@ func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
 
 func TestJobHandsOverAndClosesItsOwnNode(t *testing.T) {
 	orders, results := make(chan func(context.Context) error), make(chan error, 1)
-	c := newJobCluster(t, 3, func(cfg *ha.Config) { cfg.DrainTimeout = ha.MaxDrainTimeout },
+	c := newSteadyCluster(t,
 		func(ctx context.Context) error {
 			select {
 			case order := <-orders:

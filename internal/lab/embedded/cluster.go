@@ -19,6 +19,9 @@ import (
 // machines that run tests are slow and shared.
 const patience = 60 * time.Second
 
+// SteadyTimeout is a health check timeout that outlasts the stalls of a busy machine. See Cluster.Elect.
+const SteadyTimeout = 5 * time.Second
+
 // Cluster is a cluster of nodes in this process, on loopback.
 type Cluster struct {
 	t     *testing.T
@@ -49,11 +52,21 @@ func Plan(t *testing.T, nodes int) *Cluster {
 		}
 	}
 	t.Cleanup(func() {
-		for id := range c.Nodes {
-			c.Stop(id)
+		for len(c.Nodes) > 0 {
+			c.Stop(c.nextToStop())
 		}
 	})
 	return c
+}
+
+// nextToStop prefers the primary. As the last node, it would wait for a successor until its timeout.
+func (c *Cluster) nextToStop() (id protocol.NodeID) {
+	for id = range c.Nodes {
+		if Core(c.Nodes[id]).Driver.Status().Role == protocol.RolePrimary {
+			break
+		}
+	}
+	return id
 }
 
 func startWithWitness(t *testing.T, witness protocol.NodeID) *Cluster {
@@ -63,6 +76,31 @@ func startWithWitness(t *testing.T, witness protocol.NodeID) *Cluster {
 		c.start(id + 1)
 	}
 	return c
+}
+
+// startSteady starts three nodes, for a test that needs no election and would fail in one.
+func startSteady(t *testing.T) *Cluster {
+	c := Plan(t, 3)
+	c.timeout = SteadyTimeout
+	for id := range protocol.NodeID(3) {
+		c.start(id + 1)
+	}
+	c.Elect()
+	return c
+}
+
+// Elect spares a new cluster the timeout before its first election.
+func (c *Cluster) Elect() {
+	c.t.Helper()
+	for _, n := range c.Nodes {
+		Await(c.t, "the cluster is founded", func() bool { return len(Core(n).Consensus.Voters()) > 0 })
+	}
+	candidate := Core(c.Nodes[1]).Consensus
+	if leader, _ := candidate.Leader(); leader == protocol.NoNode {
+		if err := candidate.Stand(c.Context()); err != nil {
+			c.t.Fatal(err)
+		}
+	}
 }
 
 // Config returns the settings of a node.

@@ -35,7 +35,7 @@ func awaitProbes(t *testing.T, n *ha.Node, want string) {
 
 func TestConditionOfTheDatabaseShowsEverywhere(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	primary := c.Primary(protocol.NoNode)
 	replica := primary%3 + 1
 	third := c.Nodes[replica%3+1]

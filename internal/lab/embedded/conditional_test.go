@@ -26,7 +26,7 @@ func kvPut(key, value string) command.KvWrite {
 
 func TestProposeIfAtEveryNode(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	c.Primary(protocol.NoNode)
 	for id, n := range c.Nodes {
 		key := "k" + id.String()
@@ -80,7 +80,7 @@ func TestProposeIfAtEveryNode(t *testing.T) {
 // Writes that are submitted together succeed and fail each by itself, at every node.
 func TestSubmit(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	c.Primary(protocol.NoNode)
 	for id, n := range c.Nodes {
 		var waits []func() (fsm.Result, error)
@@ -110,20 +110,18 @@ func TestSubmit(t *testing.T) {
 // what others have written since.
 func TestSubmitOnlyOnce(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	c.Primary(protocol.NoNode)
 	for _, n := range c.Nodes {
 		r := Core(n).Consensus.Raft()
 		if r.State() != raft.Leader {
 			continue
 		}
-		if err := r.Apply([]byte(`{"Unknown":{}}`), time.Second).Error(); err != nil { // state machines halt
+		if err := r.Apply([]byte(`{"Unknown":{}}`), patience).Error(); err != nil { // state machines halt
 			t.Fatal(err)
 		}
 		last := r.LastIndex()
-		ctx, cancel := context.WithTimeout(c.Context(), time.Second)
-		defer cancel()
-		if _, err := Core(n).Submit(ctx, kvPut("k", "v"), nil)(); !errors.Is(err, fsm.ErrHalted) {
+		if _, err := Core(n).Submit(c.Context(), kvPut("k", "v"), nil)(); !errors.Is(err, fsm.ErrHalted) {
 			t.Errorf("the write: %v", err)
 		}
 		want, _ := command.Encode(kvPut("k", "v"))
@@ -148,7 +146,7 @@ func TestSubmitOnlyOnce(t *testing.T) {
 // At every node, the cluster behaves like a map with revisions.
 func TestConditionalWritesAgainstAModel(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	c.Primary(protocol.NoNode)
 	type cell struct {
 		value string
@@ -387,7 +385,7 @@ func TestConcurrentIncrements(t *testing.T) {
 // that it depends on.
 func TestPlainWritesBetween(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	c.Primary(protocol.NoNode)
 	ctx := c.Context()
 	type change struct{ index, over uint64 } // over is the revision on which the write depended

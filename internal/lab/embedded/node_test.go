@@ -22,7 +22,7 @@ import (
 
 func TestClusterElectsFollowsAndForwards(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	primary := c.Primary(protocol.NoNode)
 	for id, db := range c.dbs {
 		if id != primary {
@@ -68,7 +68,7 @@ func TestClusterElectsFollowsAndForwards(t *testing.T) {
 
 func TestSwitchoverFromAnyNodeAndRestart(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	first := c.Primary(protocol.NoNode)
 	target := first%3 + 1
 	asked := target%3 + 1 // neither the primary nor the target
@@ -208,7 +208,7 @@ func TestNoQuorum(t *testing.T) {
 // A caller that gives up learns nothing about the other nodes, at whichever moment it does.
 func TestImpatientCallsDoNotBlameTheCluster(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	primary := c.Primary(protocol.NoNode)
 	for _, n := range []*ha.Node{c.Nodes[primary], c.Nodes[primary%3+1]} {
 		check := func(what string, err, want error) {

@@ -13,7 +13,7 @@ import (
 
 func TestRemovalNamesTheShardsThatItDrops(t *testing.T) {
 	t.Parallel()
-	c := Start(t)
+	c := startSteady(t)
 	n := c.Nodes[c.Primary(protocol.NoNode)]
 	for _, setup := range []command.Command{command.AddNode{NodeID: 9, Address: "db9:1"}, command.AssignShard{NodeID: 9}} {
 		if _, err := n.Propose(c.Context(), setup); err != nil {
