@@ -11,6 +11,7 @@ import (
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
+	"github.com/aiondb/aiondb-ha/internal/lab/freeport"
 	"github.com/aiondb/aiondb-ha/logstore"
 )
 
@@ -126,7 +127,7 @@ func (c *Cluster) Start(n *Node) {
 	n.Store = n.open(c.t, filepath.Join(n.dir, "log"))
 	address := string(n.Address)
 	if address == "" {
-		address = "127.0.0.1:0"
+		address = freeport.Addr(c.t)
 	}
 	var l *layer
 	c.until("listening on "+address, func() (err error) { l, err = c.Net.listen(n.ID, address); return err })
@@ -261,8 +262,8 @@ func (c *Cluster) Refused(n *Node) {
 // acknowledged one, and none twice.
 func (c *Cluster) Check() {
 	c.t.Helper()
-	c.until("a barrier", func() error { return c.Leader().Raft.Barrier(patience).Error() })
-	leader := c.Leader()
+	var leader *Node // a later one may not have applied everything yet
+	c.until("a barrier", func() error { leader = c.Leader(); return leader.Raft.Barrier(patience).Error() })
 	want := leader.fsm.all()
 	for _, n := range c.Others(leader) {
 		c.until(fmt.Sprintf("node %s catching up", n.ID), func() error {

@@ -162,8 +162,10 @@ func TestOneWay(t *testing.T) {
 func TestSnapshotInstall(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		for _, late := range c.Others(c.Leader()) {
+			stopped := late.Raft
 			c.Stop(late)
 			c.Write(4 * trailingLogs)
+			c.Check() // a snapshot has only what its node has applied
 			for _, n := range c.Running() {
 				if err := n.Raft.Snapshot().Error(); err != nil {
 					c.t.Fatal(err)
@@ -174,10 +176,10 @@ func TestSnapshotInstall(t *testing.T) {
 			if err != nil {
 				c.t.Fatal(err)
 			}
-			c.Start(late)
-			if last, _ := late.Store.LastIndex(); last >= first {
+			if last := stopped.LastIndex(); last >= first {
 				c.t.Fatalf("node %s has entries up to %d: no snapshot is needed", late.ID, last)
 			}
+			c.Start(late)
 			c.Write(5)
 			c.Check()
 		}
@@ -187,6 +189,7 @@ func TestSnapshotInstall(t *testing.T) {
 // TestUserRestore replaces the whole state by a snapshot.
 func TestUserRestore(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
+		c.Check() // whichever node leads has applied every command
 		l := c.Leader()
 		before := l.fsm.all()
 		snap := l.Raft.Snapshot()
@@ -205,10 +208,11 @@ func TestUserRestore(t *testing.T) {
 			c.t.Fatal(err)
 		}
 		c.until("restoring", func() error {
-			return c.Leader().Raft.Restore(meta, bytes.NewReader(content.Bytes()), patience)
+			l = c.Leader()
+			return l.Raft.Restore(meta, bytes.NewReader(content.Bytes()), patience)
 		})
 		c.acked = acked // commands after the snapshot are gone, as intended
-		if got := c.Leader().fsm.all(); !slices.Equal(got, before) {
+		if got := l.fsm.all(); !slices.Equal(got, before) {
 			c.t.Errorf("after the restore there are %d commands, want %d", len(got), len(before))
 		}
 		c.Write(10)
@@ -241,11 +245,8 @@ func TestMembership(t *testing.T) {
 		c.until("giving it a vote",
 			func() error { return c.Leader().Raft.AddVoter(added.ID, added.Address, 0, patience).Error() })
 		c.Write(5)
-		var gone *Node
-		c.until("removing the leader", func() error {
-			gone = c.Leader()
-			return gone.Raft.RemoveServer(gone.ID, 0, patience).Error()
-		})
+		gone := c.Leader() // chosen once, because an attempt that fails may still remove it
+		c.until("removing the leader", func() error { return c.Leader().Raft.RemoveServer(gone.ID, 0, patience).Error() })
 		c.Stop(gone)
 		c.Write(5)
 	})
