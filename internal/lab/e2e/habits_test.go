@@ -145,27 +145,37 @@ func TestPostgresCommandsAndOperations(t *testing.T) {
 
 	// While one replica receives nothing, commits need the other.
 	var receiver []string
-	n.until("a direct stream", func() bool {
-		s, err := n.Status(t.Context(), stuck.ID)
-		receiver, _ = n.ask(stuck.ID, "SELECT pid FROM pg_stat_wal_receiver")
-		return err == nil && s.Condition.Stream == "direct" && len(receiver) == 1
-	})
+	for _, id := range []protocol.NodeID{needed.ID, stuck.ID} { // between two streams, a replica restarts without asking
+		n.until("a direct stream", func() bool {
+			s, err := n.Status(t.Context(), id)
+			receiver, _ = n.ask(id, "SELECT pid FROM pg_stat_wal_receiver")
+			return err == nil && s.Condition.Stream == "direct" && len(receiver) == 1
+		})
+	}
 	pid, err := strconv.Atoi(receiver[0])
 	n.must(err)
 	n.must(syscall.Kill(pid, syscall.SIGSTOP))
 	n.must(errors.Join(n.Pause(stuck.ID), n.load.WaitAcks(within(t, patience), 100)))
-	waits := func(what string) {
-		t.Helper()
+	waits := func(what string) bool {
 		want := fmt.Sprintf("node %d %s; step: queued; waiting: commits need this replica", needed.ID, what)
-		n.until(want, func() bool { return strings.Contains(cli(t, primary, "status").stdout, want) })
+		return strings.Contains(cli(t, primary, "status").stdout, want)
 	}
 	restarted := make(chan error, 1)
-	go func() { restarted <- postgres.Restart(t.Context(), needed.PostgresDir(), needed.ID) }()
-	waits("restarts its database")
+	restart := func() { restarted <- postgres.Restart(t.Context(), needed.PostgresDir(), needed.ID) }
+	go restart()
+	n.until("a queued restart", func() bool {
+		if len(restarted) > 0 { // it gives up after some seconds, in which a busy machine may show no status
+			if err := <-restarted; err == nil || !strings.Contains(err.Error(), "was not restarted") {
+				t.Fatalf("the restart has not waited for its turn: %v", err)
+			}
+			go restart()
+		}
+		return waits("restarts its database")
+	})
 	if r := recopy(needed, "--json"); r.code != 0 || !json.Valid([]byte(r.stdout)) {
 		t.Fatalf("recopy: %+v", r)
 	}
-	waits("copies the database")
+	n.until("a queued copy", func() bool { return waits("copies the database") })
 	n.must(errors.Join(syscall.Kill(pid, syscall.SIGCONT), n.Resume(stuck.ID), n.load.Close()))
 	<-restarted // it may have given up
 	n.until("the end of the operations", func() bool {

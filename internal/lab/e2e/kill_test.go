@@ -1,8 +1,10 @@
 package e2e
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -69,8 +71,8 @@ func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 	if err := load.Close(); err != nil {
 		t.Fatal(err)
 	}
-	primary := settle(t, c) // all three: each came back
-	data, err := c.Dump(within(t, time.Minute), primary.NodeID)
+	settle(t, c) // all three: each came back
+	data, _, err := c.DumpPrimary(within(t, time.Minute), 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -98,6 +100,13 @@ func checkRecord(t *testing.T, acks []localcluster.Op, data map[string]string) {
 	}
 }
 
+// acknowledger returns the latest primary that has acknowledged a write, and its epoch. On a busy machine that may be
+// another one than before the last wait.
+func acknowledger(load *localcluster.Load) (protocol.NodeID, protocol.Epoch) {
+	last := slices.MaxFunc(load.Acks(), func(a, b localcluster.Op) int { return cmp.Compare(a.Epoch, b.Epoch) })
+	return last.Node, last.Epoch
+}
+
 // A paused primary is replaced. When it continues, its lease has expired, so it
 // acknowledges nothing more. An answer that it was about to send is marked as no longer
 // valid. No write is lost, and the node becomes a replica.
@@ -105,39 +114,39 @@ func checkRecord(t *testing.T, acks []localcluster.Op, data map[string]string) {
 //test:quick
 func TestPausedPrimaryIsReplaced(t *testing.T) {
 	const pauses = 5
-	c, primary := startCluster(t, 3)
+	c, _ := startCluster(t, 3)
 	load := newLoad(t, c)
 	ctx := within(t, 4*time.Minute)
 	for range pauses {
 		if err := load.WaitAcks(ctx, 50); err != nil {
 			t.Fatal(err)
 		}
-		old := load.Epoch()
-		if err := c.Pause(primary.NodeID); err != nil {
+		primary, old := acknowledger(load)
+		if err := c.Pause(primary); err != nil {
 			t.Fatal(err)
 		}
 		first, err := load.WaitEpoch(ctx, old)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if first.Node == primary.NodeID {
+		if first.Node == primary {
 			t.Fatalf("the paused node acknowledged %+v", first)
 		}
 		if err := load.WaitAcks(ctx, 50); err != nil {
 			t.Fatal(err)
 		}
-		if err := c.Resume(primary.NodeID); err != nil {
+		if err := c.Resume(primary); err != nil {
 			t.Fatal(err)
 		}
 		if err := load.WaitAcks(ctx, 50); err != nil {
 			t.Fatal(err)
 		}
-		primary = settle(t, c)
+		settle(t, c)
 	}
 	if err := load.Close(); err != nil {
 		t.Fatal(err)
 	}
-	data, err := c.Dump(ctx, primary.NodeID)
+	data, _, err := c.DumpPrimary(ctx, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -121,11 +121,11 @@ func (n *postgresNodes) whole() protocol.NodeID {
 // interrupt injects a fault at the primary, and returns how long no write was acknowledged.
 func (n *postgresNodes) interrupt(fault func(*postgresNodes, protocol.NodeID)) time.Duration {
 	n.t.Helper()
-	primary := n.whole()
+	n.whole()
 	if err := n.load.WaitAcks(within(n.t, postgresPatience), 100); err != nil {
 		n.t.Fatal(err)
 	}
-	epoch := n.load.Epoch()
+	primary, epoch := acknowledger(n.load)
 	fault(n, primary)
 	if _, err := n.load.WaitEpoch(within(n.t, postgresPatience), epoch); err != nil {
 		n.t.Fatal(err)
