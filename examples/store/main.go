@@ -59,11 +59,11 @@ func run(dir string, numbers []string, out io.Writer) (err error) {
 	defer func() { err = errors.Join(err, node.Shutdown().Error()) }()
 	<-node.LeaderCh()
 	for _, n := range numbers {
-		if err := node.Apply([]byte(n), time.Second).Error(); err != nil {
+		if err := node.Apply([]byte(n), time.Minute).Error(); err != nil {
 			return err
 		}
 	}
-	if err := node.Barrier(time.Second).Error(); err != nil {
+	if err := node.Barrier(time.Minute).Error(); err != nil {
 		return err
 	}
 	_, err = fmt.Fprintln(out, sum.total.Load())
