@@ -39,8 +39,11 @@ func (s *Streams) Observe(ctx context.Context, epoch protocol.Epoch) (decide.Tur
 	}
 	o.Quorum, o.Serving = now.Primacy.Quorum, now.Primacy.Epoch == epoch && now.Phase == role.Serving
 	o.Outdated = len(now.Quorum.Nodes) > 0 && !p.Launch.Counts(now.Quorum)
-	_, err := s.Quick.Query(ctx, pace.Poll, health.TryLoginLocks)
-	o.Locked = pgwire.Code(err) == health.LockNotAvailable
+	var err error
+	if o.Serving { // a handover needs no login
+		_, err = s.Quick.Query(ctx, s.Server.Distances.To().Answer(), health.TryLoginLocks)
+		o.Locked = pgwire.Code(err) == health.LockNotAvailable
+	}
 	if all, err = s.Quick.Senders(ctx, o.Quorum); err == nil {
 		v := s.Vitals.Look()
 		o.Wanted, o.Idle = all.Own(), v.Idle && v.Senders.Own() == all.Own()

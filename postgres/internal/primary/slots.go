@@ -241,7 +241,7 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 	var unsaved error // a full disk must not keep the node from releasing WAL
 	if v.primary {
 		all, err := chores.Senders(ctx, now.Quorum)
-		if err != nil {
+		if err != nil && !errors.Is(err, context.DeadlineExceeded) { // a slow server needs its slots all the same
 			return nil, err
 		}
 		reached = all.Flushed

@@ -290,6 +290,9 @@ func (f *Follower) observeServer(r *Round) {
 	if r.Limited = p.Launch.Limited(f.Role.Life, s.Home); !r.Limited || f.LimitedSince.IsZero() {
 		f.LimitedSince = time.Now()
 	}
+	if r.Limited && r.Connected { // the limits may have come on a stream that has opened during this round
+		r.Progress = f.Relay.Progress()
+	}
 	q, since := r.standing.Quorum, r.standing.Outdated
 	if r.Limited {
 		since = f.LimitedSince
