@@ -22,17 +22,23 @@ import (
 func (c *cluster) outdate(id protocol.NodeID) {
 	db := c.nodes[id-1]
 	db.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
-	db.role.Update(func(cur *role.Standing) { cur.Outdated = cur.Outdated.Add(-time.Hour) })
+	db.role.Update(func(cur *role.Standing) {
+		cur.Outdated, cur.Target.Since = cur.Outdated.Add(-time.Hour), cur.Target.Since.Add(-replica.RenewAfter)
+	})
 	db.role.Wake.Ring()
 }
 
-// handOverWithout hands over to node 2 when a replica has lost its stream. resume lets it open the next one.
-func (c *cluster) handOverWithout(id protocol.NodeID, resume func()) {
+// handOverWithout hands over to node 2 when leave has ended its stream on a way. resume lets it open the next one.
+func (c *cluster) handOverWithout(way string, leave func() (resume func())) {
 	c.t.Helper()
-	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication", "1")
+	c.allowStalls(1, 2, 3)
+	c.untilWay(2, way, "") // a replica asks for the turn only if its stream works
+	sender := c.must(1, "SELECT pid FROM pg_stat_replication WHERE application_name LIKE '%node2'")[0][0]
+	resume := leave()
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication WHERE pid = "+sender, "0")
 	time.AfterFunc(time.Second, resume)
 	c.handOver(primary.LastGrace)
-	c.untilLevel(id)
+	c.untilLevel(2)
 }
 
 // stallMove makes node 2 give up its stream for another way, and keeps it from opening the next one until resume. A
@@ -71,24 +77,28 @@ func (c *cluster) stallMove(from, to string) (resume func()) {
 func TestHandoverDuringAReturnToTheRelay(t *testing.T) {
 	c := directCluster(t, "")
 	c.untilRows(2, "1")
-	c.handOverWithout(2, c.stallMove(decide.DirectWay, decide.RelayWay))
+	c.handOverWithout(decide.DirectWay, func() func() { return c.stallMove(decide.DirectWay, decide.RelayWay) })
 }
 
 func TestHandoverDuringARestartInAdvance(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilRows(2, "1")
-	resume := c.suspend(2, "backend_type = 'background writer'")
-	c.outdate(2)
-	c.handOverWithout(2, resume)
+	c.handOverWithout(decide.RelayWay, func() func() {
+		resume := c.suspend(2, "backend_type = 'background writer'")
+		c.outdate(2)
+		return resume
+	})
 }
 
 func TestHandoverDuringAnOrderedRestart(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilRows(2, "1")
-	resume := c.suspend(2, "backend_type = 'background writer'")
 	restarted, ctx := make(chan error), c.within()
-	go func() { restarted <- c.nodes[1].restartServer(ctx) }()
-	c.handOverWithout(2, resume)
+	c.handOverWithout(decide.RelayWay, func() func() {
+		resume := c.suspend(2, "backend_type = 'background writer'")
+		go func() { restarted <- c.nodes[1].restartServer(ctx) }()
+		return resume
+	})
 	check(t, <-restarted)
 }
 
@@ -137,12 +147,14 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	}
 	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 
+	resumeReplay := c.suspend(3, "backend_type = 'startup'") // or it would replace the receiver, which its node soon ends
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
 	c.must(1, "INSERT INTO t VALUES (2)")
 	if renews() {
 		t.Fatal("the only replica that confirms commits has restarted")
 	}
 	resume()
+	resumeReplay()
 	c.untilRows(3, "2")
 
 	primary.PrepareQuorum(protocol.NewWriteQuorum([]protocol.NodeID{1, 2, 3, 4}, nil))
@@ -151,6 +163,7 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 	}
 	primary.PrepareQuorum(c.quorum())
 
+	c.allowStalls(1, 2)
 	holder := c.hold(1, "BEGIN; LOCK pg_authid")
 	if renews() {
 		t.Fatal("it has given up its stream although the next one cannot log in")
@@ -172,6 +185,7 @@ func TestRestartInAdvanceComesEarlyAndHoldsUpNoCommit(t *testing.T) {
 func TestReplicaThatCommitsNeedStays(t *testing.T) {
 	c := directCluster(t, "")
 	db := c.nodes[1]
+	c.allowStalls(2)
 	server, receiver := db.server.Current(), c.must(2, receiverPID)[0][0]
 	c.kill(3)
 	c.must(1, "INSERT INTO t VALUES (2)")

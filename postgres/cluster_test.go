@@ -398,9 +398,7 @@ func TestFailover(t *testing.T) {
 	// The primary stops, and the node that was primary first continues without a rewind.
 	old := c.nodes[second-1]
 	prepareSegments(t, old.server, 7)
-	if err := old.StopWrites(c.within()); err != nil {
-		t.Fatal(err)
-	}
+	c.stopWritesFor(second, first)
 	end := c.position(second)
 	c.until("all WAL on the next primary", func() error {
 		if p := c.position(first); p != end {
@@ -750,9 +748,9 @@ func TestQueriesHoldUpReplay(t *testing.T) {
 	}
 	c.must(first, "DROP TABLE dropped")
 	c.must(first, "DELETE FROM t WHERE id > 5")
-	c.must(first, "VACUUM t")
 	for _, id := range replicas {
 		c.until("the replay waits", func() error {
+			c.must(first, "VACUUM t") // it leaves the rows while a query of the node has an older snapshot
 			if rows := c.must(id, "SELECT "+health.ReplayWaits); rows[0][0] != "t" {
 				return errors.New("it does not")
 			}

@@ -108,8 +108,11 @@ func TestTablespaceThroughCopy(t *testing.T) {
 	db := c.reopen(2)
 	check(t, db.Discard(c.within()))
 	c.demote(2, 2, 1)
-	c.untilFault(2, "is in the way") // on one machine, that is the tablespace of the primary
-	check(t, db.server.Save(data.BelongingsFile, data.Belongings{Links: map[string]string{link: mine}}))
+	c.untilFault(2, "is in the way")   // on one machine, that is the tablespace of the primary
+	check(t, db.role.Lock(c.within())) // each attempt to copy reads that file, and writes it back
+	err = db.server.Save(data.BelongingsFile, data.Belongings{Links: map[string]string{link: mine}})
+	db.role.Unlock()
+	check(t, err)
 	c.untilRows(2, "1")
 
 	for _, refusal := range []error{errors.New("fenced"), nil} {
@@ -217,7 +220,7 @@ func TestLogicalSlotSurvives(t *testing.T) {
 	c.demote(1, 3, next)
 	c.untilAnswer(1, copied, "1")
 	c.untilAnswer(1, "SELECT count(*) FROM pg_replication_slots WHERE temporary", "0")
-	check(t, c.nodes[next-1].StopWrites(c.within()))
+	c.stopWritesFor(next, 1)
 	if last := c.elect(4, 1, 2, 3); last != 1 { // a consumer gets nothing without a quorum
 		t.Fatalf("node %d has more WAL than node 1", last)
 	}

@@ -96,7 +96,7 @@ func TestDatabasesThatTakeNoClientsDoNotCount(t *testing.T) {
 // Otherwise the owner of a database could take the current replicas out of service, in favor of a delayed one.
 func TestLateReplicaShowsNothingAboutANewNeed(t *testing.T) {
 	t.Parallel()
-	c := workingCluster(t, "")
+	c := workingCluster(t, decide.WaySetting+" = relay") // a node ends the pause if it needs a new receiver for a move
 	c.must(1, "CREATE DATABASE app")
 	c.untilAnswer(3, "SELECT count(*) FROM pg_database WHERE datname = 'app'", "1")
 	c.must(3, "SELECT pg_wal_replay_pause()")
@@ -116,9 +116,10 @@ func TestPrimaryWithoutALibraryNamesABetterNode(t *testing.T) {
 	c.give(library, "it's, mine.so", 3)
 	c.must(1, `CREATE ROLE app LOGIN; ALTER ROLE app SET session_preload_libraries = plpgsql, '../it''s, mine'`)
 	c.until("a better node", func() error {
-		if got := c.nodes[0].Condition(); !slices.Equal(got.Better, []protocol.NodeID{3}) {
+		// A server that stalls has a fault for a moment. One for the library would last as long as the better node.
+		if got := c.nodes[0].Condition(); !slices.Equal(got.Better, []protocol.NodeID{3}) || got.Fault != "" {
 			return fmt.Errorf("node 1 has %+v", got)
-		} else if got.Fault != "" || got.CannotCommit || !strings.Contains(got.Warnings[0], "it's, mine") {
+		} else if got.CannotCommit || !strings.Contains(got.Warnings[0], "it's, mine") {
 			t.Errorf("node 1 has %+v", got)
 		}
 		return nil

@@ -94,6 +94,7 @@ func TestDirectStreams(t *testing.T) {
 // confirmation afterwards.
 func TestFenceOfADirectStream(t *testing.T) {
 	c := directCluster(t, "max_standby_streaming_delay = -1")
+	c.allowStalls(2, 3)
 	c.hold(3, "BEGIN; SELECT * FROM t")
 	c.must(1, "BEGIN; LOCK t; COMMIT; CREATE TABLE u ()")
 	c.untilAnswer(3, "SELECT wait_event_type FROM pg_stat_activity WHERE backend_type = 'startup'", "Lock")
@@ -253,7 +254,8 @@ func TestStandstillReturnsToTheRelay(t *testing.T) {
 		check(t, c.nodes[id-1].Demote(c.within(), failover.Demotion{Epoch: 2, Primary: 1, Address: address,
 			Lineage: c.lineage(2), Established: true}))
 	}
-	for _, id := range others(1) {
+	for _, id := range others(1) { // it may still have a direct stream from the former address
+		c.untilAnswer(id, "SELECT sender_host || ':' || sender_port FROM pg_stat_wal_receiver", address)
 		c.untilWay(id, decide.DirectWay, "")
 	}
 	shut.Store(true)
@@ -281,6 +283,7 @@ func TestServicesOfTheUserAreKept(t *testing.T) {
 // Idle servers get fewer queries, and prepared ones.
 func TestIdleServersNoticeALockOnLogins(t *testing.T) {
 	c := directCluster(t, "")
+	c.allowStalls(2, 3) // a stream that returned to the relay could not log in
 	conn := c.hold(1, "SELECT 1")
 	for _, second := range []string{"SELECT 2", "SELECT nonsense", "SELECT 1/0", "SELECT 1+1", "SELECT 1+1", "SELECT 2"} {
 		want, refusal := conn.Query(c.within(), "SELECT 1; "+second)

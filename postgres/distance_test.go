@@ -74,7 +74,7 @@ func farCluster(t *testing.T, settings string) (*cluster, *[4]wire) {
 				return &wiredConn{Conn: conn, wire: &wires[id]}, nil
 			}
 		})
-		far := func(protocol.NodeID) time.Duration { return 100 * time.Millisecond }
+		far := tripsOf(100 * time.Millisecond)
 		db.UseRoundTrips(failover.RoundTrips{Recent: far, Shortest: far})
 		c.nodes = append(c.nodes, db)
 	}
@@ -141,7 +141,7 @@ func TestShortcutsEqualThePlainStream(t *testing.T) {
 			check(t, c.nodes[2].Fence(c.within(), epoch))
 			c.writeWAL(primary, 100)
 		}
-		check(t, c.nodes[primary-1].StopWrites(c.within()))
+		c.stopWritesFor(primary, next)
 		fork := c.untilFlushed(next, primary)
 		check(t, c.nodes[2].Fence(c.within(), epoch))
 		if step.damage {
@@ -200,6 +200,7 @@ func TestFarReplicaThatCommitsNeedStaysOnTheRelay(t *testing.T) {
 func TestPrimaryCanCommitWhileAReplicaCatchesUp(t *testing.T) {
 	c, wires := farCluster(t, decide.WaySetting+" = relay")
 	c.kill(3)
+	c.nodes[0].server.Distances.Use(tripsOf(300 * time.Millisecond)) // the new stream may take six seconds
 	wires[2].thin.Store(true)
 	c.writeWAL(1, 30_000)
 	c.nodes[1].relay.Stop(c.within()) // the follower connects it again

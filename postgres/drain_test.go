@@ -117,6 +117,7 @@ func TestHandover(t *testing.T) {
 }
 
 func commitsGetTheirAnswers(c *cluster) {
+	defer c.allowStalls(1, 2, 3)()
 	told := make([]int, 8)
 	var clients sync.WaitGroup
 	c.must(1, "CREATE TABLE answers (client int)")
@@ -158,6 +159,8 @@ func openTransactionEnds(c *cluster) {
 	run(first, "BEGIN; INSERT INTO t VALUES (2)")
 	var steps sync.WaitGroup
 	steps.Go(func() { db.Drain(c.within()) })
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_activity WHERE state = 'idle' AND "+
+		"query LIKE 'SELECT pid, backend_type = %'", "1") // the drain has seen which transactions are open
 	run(first, "SELECT pg_sleep(0.2)")
 	run(second, "BEGIN; INSERT INTO t VALUES (3)")
 	run(first, "COMMIT")
@@ -197,6 +200,8 @@ func workOfClientsIsSeen(c *cluster) {
 }
 
 func blockedReplayIsAWarning(c *cluster) {
+	defer c.allowStalls(2)()
+	c.untilWay(2, decide.DirectWay, "") // a node ends the query if it needs a new receiver for a move
 	replica := c.nodes[1]
 	conn, err := pgwire.Connect(c.within(), replica.server.Dir, replica.server.Port, AdminRole, "postgres")
 	check(c.t, err)
@@ -282,6 +287,7 @@ func (c *cluster) stallConsumer() {
 // stalledReceiversAreNotAwaited stalls a backup, first with the third node, and then with a logical consumer.
 func stalledReceiversAreNotAwaited(c *cluster) {
 	c.stallBackup()
+	c.untilWay(2, decide.DirectWay, "") // the handover would wait for its move
 	c.untilWay(3, decide.DirectWay, "") // it has no receiver while it moves
 	resume := c.suspend(3, "backend_type = 'walreceiver'")
 	if took := c.handOver(primary.LastGrace); took >= primary.StopWritesLimit {
@@ -292,6 +298,7 @@ func stalledReceiversAreNotAwaited(c *cluster) {
 	c.resume()
 	c.stallBackup()
 	c.stallConsumer()
+	defer c.allowStalls(1)() // or the checkpoint has to begin within half a second after the consumer is told to end
 	c.handOver(primary.LastGrace)
 	if control, err := wal.ReadControlHead(c.nodes[0].server.Data()); err != nil || !control.Clean() {
 		c.t.Errorf("a receiver has prevented a clean shutdown: %+v, %v", control, err)
@@ -344,6 +351,7 @@ func TestHandoverDuringAMove(t *testing.T) {
 	c := workingCluster(t, decide.WaySetting+" = relay")
 	c.untilWay(2, decide.RelayWay, decide.WaySetting)
 	c.untilRows(2, "1")
+	c.allowStalls(1, 2)
 	time.AfterFunc(500*time.Millisecond, c.stallMove(decide.RelayWay, decide.DirectWay))
 	c.handOver(primary.LastGrace)
 	c.untilLevel(2)

@@ -168,6 +168,7 @@ func TestReceiverAtTheEndOfATimeline(t *testing.T) {
 // The server goes on showing the wait for the disk in which a receiver was suspended.
 func TestDirectReceiverSuspendedDuringAWrite(t *testing.T) {
 	c := directCluster(t, "")
+	undo := c.allowStalls(2) // the receiver has to outlast each look
 	pid := process.Number(c.must(2, receiverPID)[0][0])
 	t.Cleanup(func() { _ = syscall.Kill(pid, syscall.SIGCONT) })
 	writing, stop := context.WithCancel(t.Context())
@@ -188,6 +189,7 @@ func TestDirectReceiverSuspendedDuringAWrite(t *testing.T) {
 		}
 		return errors.Join(errors.New("it waits for "+wait), syscall.Kill(pid, syscall.SIGCONT))
 	})
+	undo()
 	stop()
 	c.kill(3)
 	c.must(1, "INSERT INTO t VALUES (2)")

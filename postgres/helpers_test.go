@@ -7,8 +7,10 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -63,6 +65,36 @@ func (c *cluster) reopen(id protocol.NodeID) *DB {
 	check(c.t, c.nodes[id-1].Close())
 	c.nodes[id-1] = c.open(id, nil)
 	return c.nodes[id-1]
+}
+
+// allowStalls makes nodes as patient as they become when they measure the round trips of a busy machine. Otherwise a
+// turn ends after three seconds, and a direct stream or a shutdown that stands still after one.
+func (c *cluster) allowStalls(ids ...protocol.NodeID) (undo func()) {
+	for _, id := range ids {
+		d := &c.nodes[id-1].server.Distances
+		d.UsePaths(tripsOf(time.Duration(d.Path())))
+		d.Use(tripsOf(time.Second))
+	}
+	return func() {
+		for _, id := range ids {
+			d := &c.nodes[id-1].server.Distances
+			d.Use(tripsOf(time.Duration(d.Path())))
+		}
+	}
+}
+
+func tripsOf(d time.Duration) func(protocol.NodeID) time.Duration {
+	return func(protocol.NodeID) time.Duration { return d }
+}
+
+// stopWritesFor stops a primary so that its successor gets all WAL, also if that is about to move its stream.
+func (c *cluster) stopWritesFor(primary, next protocol.NodeID) {
+	c.t.Helper()
+	defer c.allowStalls(primary, next)()
+	c.untilAnswer(primary, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum' AND "+
+		"application_name LIKE '%node"+next.String()+"'", "1")
+	c.nodes[primary-1].role.Update(func(cur *role.Standing) { cur.Planned.To = next })
+	check(c.t, c.nodes[primary-1].StopWrites(c.within()))
 }
 
 // untilAnswer waits until a query returns one value.
