@@ -34,9 +34,11 @@ func TestProxyWarnsOfAServerThatListsNoSettings(t *testing.T) {
 func TestErrorNamesTheLockThatKeptASessionFromMoving(t *testing.T) {
 	r := newRig(t)
 	table, c, locker := r.table("n int"), r.connect("app"), r.direct()
+	resume := r.pauseChores() // with a snapshot from before the lock, the session would try to move
 	c.must("prepare cached as select n from " + table)
 	locker.must("begin; lock " + table)
 	c.must("select 1")
+	resume()
 	r.until("held up by a lock", 1, func(s *session) bool { return s.unread != "" })
 	r.replace()
 	c.expectClosed("prepared statements was locked")

@@ -92,7 +92,7 @@ func TestDrainDoesNotWaitForASessionThatCannotMoveAnyway(t *testing.T) {
 // The nodes report nothing new, as when the primary and its successor have died.
 func TestIdleSessionOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
-	const wait = 2 * time.Second
+	const wait = 6 * time.Second // it limits the logins and the move too
 	r := startRig(t, realServers(t).guarded, "127.0.0.1:0", Config{Server: "sslmode=disable", Wait: wait})
 	idle, asking := r.connect("trusted"), r.connect("trusted")
 	idle.must("set app.tenant = a")
@@ -109,7 +109,7 @@ func TestIdleSessionOutlastsAnOutage(t *testing.T) {
 	}()
 	r.lead(down.Addr().String())
 	eventually(t, "both have tried to move", func() bool { return attempts.Load() >= 2 })
-	asking.expectClosed("no primary within 2s")
+	asking.expectClosed("no primary within " + wait.String())
 	before := attempts.Load()
 	eventually(t, "the other tries again", func() bool { return attempts.Load() > before })
 	r.promote()

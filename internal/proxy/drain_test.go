@@ -103,7 +103,7 @@ func TestLateCommitIsNotSent(t *testing.T) {
 func TestDrainEndsEarlierForAFarPrimary(t *testing.T) {
 	r := newRig(t)
 	r.connect("app").must("begin")
-	const drain, trip = 4 * time.Second, time.Second
+	const drain, trip = 8 * time.Second, 2 * time.Second
 	if r.dials.note(trip); r.dials.roundTrip() == 0 || r.dials.roundTrip() == trip {
 		t.Errorf("after a login and one slow dial, the round trip is %v", r.dials.roundTrip())
 	}
@@ -144,7 +144,7 @@ func TestCrash(t *testing.T) {
 			table, idle, open, busy := r.table("id int"), r.connect("app"), r.connect("app"), r.connect("app")
 			idle.must("set app.x = 1")
 			open.must("begin; select 1")
-			result := busy.start("insert into " + table + " values (1); commit; select pg_sleep(5), '" + table + ".'")
+			result := busy.start("insert into " + table + " values (1); commit; select pg_sleep(20), '" + table + ".'")
 			r.direct().untilRunning(table + ".")
 			r.until("known", 1, func(s *session) bool { return s.snapshot != nil })
 			fault(r.machine)

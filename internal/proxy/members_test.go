@@ -122,7 +122,8 @@ func TestOnlyThePrimaryTakesAMemberOffTheList(t *testing.T) {
 	given, other := newAPINode(t, 2), newAPINode(t, 3)
 	given.know(given.info(), other.info())
 	r := followMembers(t, given, given.URL)
-	eventually(t, "it follows the other node", func() bool { return other.streams.Load() == 1 })
+	hearsBoth := func() bool { r.feed.mu.Lock(); defer r.feed.mu.Unlock(); return r.feed.tracker.nodes() == 2 }
+	eventually(t, "it follows the other node", hearsBoth)
 	given.know(given.info())
 	for epoch := protocol.Epoch(2); epoch <= 3; epoch++ { // the second request shows that the first has had its effect
 		asked := func() int { given.mu.Lock(); defer given.mu.Unlock(); return given.asked }
@@ -130,10 +131,9 @@ func TestOnlyThePrimaryTakesAMemberOffTheList(t *testing.T) {
 		r.announce(func(s *api.PrimaryState) { s.Epoch = epoch })
 		eventually(t, "it has asked again", func() bool { return asked() > before })
 	}
-	if r.feed.mu.Lock(); r.feed.tracker.nodes() != 2 {
+	if !hearsBoth() {
 		t.Error("it has given up a member on the word of a replica")
 	}
-	r.feed.mu.Unlock()
 }
 
 // The given node says that it listens at another port, so the proxy reaches it through a tunnel.

@@ -189,7 +189,13 @@ func (r *readRig) connectTo(id protocol.NodeID) *client {
 	r.t.Helper()
 	r.report(5-id, func(s *api.ReadState) { s.Address = "" })
 	defer r.report(5-id, func(s *api.ReadState) { s.Address = r.nodes[5-id].machine.Addr().String() })
-	return r.connect("app")
+	c := r.connect("app")
+	for _, s := range r.sessions.all() { // none moves to even out the load
+		s.gate.Lock()
+		s.link.seat.stays = time.Now().Add(time.Hour)
+		s.gate.Unlock()
+	}
+	return c
 }
 
 // nodeOf runs a statement, and returns the node whose server has answered.

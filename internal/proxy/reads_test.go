@@ -38,11 +38,6 @@ func TestReadsAreSpreadAndCannotWrite(t *testing.T) {
 func TestReplicaStopsWhenItsSessionsHaveLeft(t *testing.T) {
 	r := newReadRig(t, ReadConfig{})
 	idle, open, stuck := r.connectTo(2), r.connectTo(2), r.connectTo(2)
-	for _, s := range r.sessions.all() { // none moves to even out the load
-		s.gate.Lock()
-		s.link.seat.stays = time.Now().Add(time.Hour)
-		s.gate.Unlock()
-	}
 	idle.must("set app.tenant = a")
 	open.must("begin; set app.tenant = b")
 	stuck.must("select setseed(0)")
@@ -139,7 +134,7 @@ func TestKilledReplicaFailsTheRequestInFlight(t *testing.T) {
 	idle.must("set app.tenant = a")
 	other.must("begin")
 	marker := r.table("n int") + "."
-	result := busy.start("select pg_sleep(5), '" + marker + "'")
+	result := busy.start("select pg_sleep(20), '" + marker + "'")
 	r.direct().untilRunning(marker)
 	r.until("known", 1, func(s *session) bool { return s.snapshot != nil })
 	r.nodes[2].machine.die() // its node has not noticed yet
@@ -165,6 +160,7 @@ func TestSessionLeavesAReplicaBetweenTransactions(t *testing.T) {
 		"fault": func(r *readRig) { r.breakDown(2) },
 		"promoted": func(r *readRig) {
 			r.primary.announce(func(s *api.PrimaryState) { s.Epoch, s.Node, s.Primary = 2, 2, 2 })
+			r.untilStanding(2, "is primary")
 		},
 		"lag": func(r *readRig) {
 			r.replay(3, 200)
@@ -360,6 +356,21 @@ func TestReplicaThatASessionReachesLateIsAsked(t *testing.T) {
 	}
 }
 
+func TestSlowMoveDoesNotMakeASessionLeaveAgain(t *testing.T) {
+	r := newReadRig(t, ReadConfig{OwnWrites: true, Fallback: true, Wait: time.Hour})
+	r.connectTo(2)
+	r.write(r.primary.connect("app"), 100)
+	s, l := r.only()
+	s.gate.Lock()
+	defer s.gate.Unlock()
+	since := time.Now().Add(-time.Minute)
+	l.seat.since, s.reader.acks = since, r.reads.writes.acks.Load()
+	eventually(t, "the commit has a position", func() bool { return s.reader.place(&r.reads.writes) })
+	if refusal := s.catchUp(s.ctx, l, true, &since); refusal != nil || s.link != l {
+		t.Errorf("the session has left a replica that has its commit, without asking it: %v", refusal)
+	}
+}
+
 // The other replica refuses the first attempt, and the primary hands over for longer than the wait.
 func TestSessionThatCanFallBackIsNotRefused(t *testing.T) {
 	r := newReadRig(t, ReadConfig{OwnWrites: true, Fallback: true, Wait: 10 * time.Millisecond})
@@ -402,7 +413,7 @@ func TestWhatDoesNotProveAReplay(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			r := startReadRig(t, realServers(t).guarded, Config{Server: "sslmode=disable", Wait: 3 * time.Second,
+			r := startReadRig(t, realServers(t).guarded, Config{Server: "sslmode=disable", Wait: 6 * time.Second,
 				Reads: &ReadConfig{OwnWrites: true, Wait: time.Second}})
 			r.breakDown(3)
 			r.report(2, func(s *api.ReadState) { s.Epoch = 2 })

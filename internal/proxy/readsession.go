@@ -35,6 +35,7 @@ type seat struct {
 	stays time.Time // until then, the session does not move to even out the load
 	bound time.Time // until then, it counts as one that cannot move
 	grace time.Time // see lingersAt; zero while the server takes reads
+	waits time.Time // when the session first waited for a replay here
 	left  bool      // the proxy has closed the link
 }
 

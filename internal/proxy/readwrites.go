@@ -2,6 +2,7 @@ package proxy
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -270,7 +271,9 @@ func (s *session) catchUp(ctx context.Context, l *link, idle bool, since *time.T
 		if overdue && !s.sees(l.seat) && !(r.cfg.Fallback && idle && fallsBack()) {
 			return r.unreplayed(src)
 		}
-		if min(waited, time.Since(l.seat.since)) > min(src.patience(), r.cfg.Wait/2) {
+		now := time.Now()
+		l.seat.waits = cmp.Or(l.seat.waits, now) // a slow move to this replica says nothing about its replay
+		if min(waited, now.Sub(l.seat.waits)) > min(src.patience(), r.cfg.Wait/2) {
 			r.with(func(*sources) { src.behind, src.steady = until, 0 })
 			if idle && s.relocate(ctx, l, until) {
 				return nil
