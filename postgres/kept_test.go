@@ -66,8 +66,11 @@ func TestCloseEndsOrphansBeforeItRemovesSlots(t *testing.T) {
 	conn, ended := c.hold(2, "SELECT 1"), make(chan struct{})
 	go func() {
 		defer close(ended)
-		_, _ = conn.Query(c.within(), "DO $$ BEGIN LOOP PERFORM pg_create_physical_replication_slot('aiondb_ha_node9'); "+
-			"PERFORM pg_drop_replication_slot('aiondb_ha_node9'); END LOOP; END $$")
+		// The node drops that slot too, if it sees it.
+		_, _ = conn.Query(c.within(), `DO $$ BEGIN LOOP BEGIN
+			PERFORM pg_create_physical_replication_slot('aiondb_ha_node9');
+			PERFORM pg_drop_replication_slot('aiondb_ha_node9');
+			EXCEPTION WHEN undefined_object OR duplicate_object OR object_in_use THEN END; END LOOP; END $$`)
 	}()
 	c.untilAnswer(2, "SELECT count(*) FROM pg_stat_activity WHERE query LIKE 'DO %' AND state = 'active'", "1")
 	// The busy backend may notice the death of its postmaster in time. A suspended one cannot.

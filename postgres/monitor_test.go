@@ -4,8 +4,12 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
+	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
+	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 )
 
 // A replica that has been away may have data of any age, so it does not serve before its stream works.
@@ -13,12 +17,12 @@ func TestReplicaServesOnlyOnceItStreams(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	primary := c.elect(2, 1, 2, 3)
-	replica := primary%3 + 1
-	c.untilFault(replica, "")
-	c.kill(replica)
-	c.nodes[replica-1] = c.open(replica, nil)
+	id := primary%3 + 1
+	c.untilFault(id, "")
+	c.kill(id)
+	c.nodes[id-1] = c.open(id, nil)
 	c.until("a fault of the stream", func() error {
-		got := c.nodes[replica-1].Condition()
+		got := c.nodes[id-1].Condition()
 		if got.Fault == "" {
 			t.Fatal("the replica serves without a stream")
 		}
@@ -27,6 +31,22 @@ func TestReplicaServesOnlyOnceItStreams(t *testing.T) {
 		}
 		return nil
 	})
-	c.demote(replica, 2, primary)
-	c.untilFault(replica, "")
+	c.demote(id, 2, primary)
+	c.untilFault(id, "")
+}
+
+// The relay shows that a replica keeps up, also before its server has answered a query.
+func TestNoMoveBeforeTheSettingIsRead(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
+	db := c.nodes[1]
+	db.role.Update(func(cur *role.Standing) { cur.Target.Since = time.Now().Add(-time.Minute) })
+	var unanswered role.Shared[health.Vitals]
+	unanswered.Set(health.Vitals{KeepsUp: true})
+	mover := &replica.Mover{Role: db.role, Server: db.server, Store: db.store, Relay: db.relay, Spares: db.spares,
+		Peers: db.peers, Quick: db.quick, Vitals: &unanswered, Delayed: db.mover.Delayed, Renewed: db.mover.Renewed}
+	if mover.Tend(c.within()); db.relay.Progress().Direct {
+		t.Error("the replica has left the relay")
+	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
@@ -57,7 +58,7 @@ func TestFailoverWithoutSQL(t *testing.T) {
 
 // A commit holds a lock that keeps out the replicas for which it waits.
 func TestLockedOutReplicasEndThePrimacy(t *testing.T) {
-	c := workingCluster(t, "")
+	c := workingCluster(t, decide.WaySetting+" = relay") // a move's sender could be past the lock, and not yet listed
 	c.until("the node's session", func() error {
 		_, err := c.nodes[0].quick.Query(c.within(), session.Forever, "SELECT 1")
 		return err
@@ -104,7 +105,7 @@ func TestPromotionBeforeHotStandby(t *testing.T) {
 
 // Only the nodes count in the quorum, and each of them once.
 func TestQuorumCountsMembersOnce(t *testing.T) {
-	c := workingCluster(t, "")
+	c := workingCluster(t, decide.WaySetting+" = relay") // a move would replace the sender and its name
 	s := c.nodes[0].server
 	ctx, cancel := context.WithCancel(t.Context())
 	outsider := s.Programs().Command(ctx, "pg_receivewal", "--synchronous", "-D", c.makeDir("outside"), "-d",
@@ -117,8 +118,7 @@ func TestQuorumCountsMembersOnce(t *testing.T) {
 
 	const senders = " FROM pg_stat_replication WHERE application_name = 'aiondb_ha_node2'"
 	old := c.must(1, "SELECT pid"+senders)[0][0]
-	check(t, syscall.Kill(process.Number(old), syscall.SIGSTOP))
-	defer syscall.Kill(process.Number(old), syscall.SIGCONT)
+	c.suspend(1, "pid = "+old)
 	conn, err := c.nodes[0].peers.Dial(c.within(), stream.Peer{Node: 1})
 	check(t, err)
 	patience, stop := context.WithTimeout(t.Context(), time.Second)
@@ -207,14 +207,11 @@ func TestCondition(t *testing.T) {
 
 // A node gives up a promotion that waits for a backlog, so it must go on reporting that backlog.
 func TestReplayLagDuringAPromotion(t *testing.T) {
-	c := workingCluster(t, "")
+	c := workingCluster(t, decide.WaySetting+" = relay") // without a replay, no receiver would follow a move
 	db := c.nodes[1]
-	replay, err := strconv.Atoi(c.must(2, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'")[0][0])
-	check(t, err)
-	check(t, syscall.Kill(replay, syscall.SIGSTOP))
-	resume := func() { _ = syscall.Kill(replay, syscall.SIGCONT) }
-	defer resume()
+	resume := c.suspend(2, "backend_type = 'startup'")
 	c.must(1, "INSERT INTO t VALUES (2)")
+	c.untilAnswer(2, "SELECT pg_last_wal_receive_lsn() > pg_last_wal_replay_lsn()", "t")
 	c.until("replay lag", func() error {
 		if db.Condition().ReplayLag == 0 {
 			return errors.New("there is none")

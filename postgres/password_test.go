@@ -56,6 +56,7 @@ func TestRotationRevokesThePassword(t *testing.T) {
 	c, rotating := emptyCluster(t), func(cfg *Config) { cfg.Passwords = accepted.Look }
 	c.nodes = append(c.nodes, c.open(1, rotating), c.open(2, rotating), c.open(3, rotating))
 	c.work("")
+	undo := c.allowStalls(3) // with its replay paused, it would get no other stream
 	c.untilWay(3, decide.DirectWay, "")
 	c.untilWay(2, decide.DirectWay, "")
 	var sessions []*pgconn.PgConn
@@ -103,6 +104,7 @@ func TestRotationRevokesThePassword(t *testing.T) {
 		t.Error("the replay has not stayed behind")
 	}
 	c.untilPassword(3, "new", true)
+	undo()
 
 	// The primary dies before it learns of the next secret, and returns after the rotation.
 	c.kill(1)

@@ -58,15 +58,6 @@ func (c *cluster) forgetWAL(primary protocol.NodeID) {
 	})
 }
 
-// replaceOne makes node 2 primary of epoch 3, while node 1 is dead.
-func (c *cluster) replaceOne() {
-	c.t.Helper()
-	c.kill(1)
-	if c.elect(3, 2, 3) != 2 {
-		c.t.Fatal("node 3 has more WAL than node 2")
-	}
-}
-
 const forgetful = "wal_keep_size = 0\naiondb_ha.slot_limit = '1MB'\n"
 
 // The backup is from before a failover, and the primary has removed the WAL since.
@@ -80,9 +71,10 @@ func TestReplicaFromABackup(t *testing.T) {
 		c.untilRows(id, "2")
 	}
 	c.untilAnswer(1, "SELECT count(*) FROM pg_ls_archive_statusdir() WHERE name LIKE '%.ready'", "0")
-	c.replaceOne()
-	c.must(2, "INSERT INTO t VALUES (3)")
-	c.forgetWAL(2)
+	c.kill(1)
+	primary := c.elect(3, 2, 3)
+	c.must(primary, "INSERT INTO t VALUES (3)")
+	c.forgetWAL(primary)
 
 	c.restore(1, func(data string) error { return os.Rename(backup, data) })
 	marker := c.nodes[0].server.DataPath("restored")
@@ -90,15 +82,15 @@ func TestReplicaFromABackup(t *testing.T) {
 	if _, err := c.nodes[0].Position(c.within()); !errors.Is(err, failover.ErrStarting) {
 		t.Fatalf("a node with an old backup has a position: %v", err)
 	}
-	c.demote(1, 3, 2)
+	c.demote(1, 3, primary)
 	c.untilFault(1, "has already been removed")
 	c.untilWarning(1, "postgres recopy")
 	c.lacksPosition(1)
 
 	c.configure(1, "restore_command = 'cp "+archive+"/%f %p'")
 	c.reopen(1)
-	c.demote(1, 3, 2)
-	c.untilAnswer(2, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
+	c.demote(1, 3, primary)
+	c.untilAnswer(primary, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
 	c.untilRows(1, "3")
 	c.untilAnswer(1, "SHOW restore_command", "")
 	if p := c.position(1); p.Timeline != 3 || !files.Exists(marker) {

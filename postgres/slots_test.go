@@ -76,6 +76,8 @@ func TestPhysicalSlotSurvives(t *testing.T) {
 		t.Fatalf("the successor has the slots %q", got)
 	}
 	copyNow(3)
+	check(t, c.nodes[2].Fence(c.within(), 3))
+	c.must(1, "SELECT pg_logical_emit_message(true, '', '')") // node 2 is ahead, even if it misses the shutdown
 	check(t, c.nodes[0].StopWrites(c.within()))
 	c.reopen(3) // its copies are still known as such
 	if next := c.elect(3, 2, 3); next != 2 || c.must(2, restart)[0][0] != at {
@@ -147,15 +149,18 @@ func TestLogicalSlotFollowsTheQuorum(t *testing.T) {
 		}
 		return nil
 	})
-	c.must(2, "SELECT pg_create_physical_replication_slot('site', true); "+
-		"SELECT pg_replication_slot_advance('site', 'FFFFFFFF/0')")
-	c.must(2, peek)
+	c.must(2, "SELECT pg_create_physical_replication_slot('site', true)")
+	c.until("the consumer to go on", func() error { // it also waits for WAL that the server writes after the advance
+		c.must(2, "SELECT pg_replication_slot_advance('site', 'FFFFFFFF/0')")
+		_, err := c.query(2, "SET statement_timeout = '5s'; "+peek)
+		return err
+	})
 }
 
 // Without hot_standby_feedback, PostgreSQL copies no slot.
 func TestHandoverKeepsALogicalSlot(t *testing.T) {
 	c := syncingCluster(t, "")
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second) // half of it is for the checkpoint
 	defer cancel()
 	err := c.nodes[0].PrepareHandover(ctx, failover.Handover{To: 2, Progress: func(string) {}})
 	if err == nil || !strings.Contains(err.Error(), "not ready for the logical slots") {

@@ -79,6 +79,7 @@ type Monitor struct {
 	confirmed protocol.LSN
 	received  protocol.LSN
 	way       string
+	wayRead   bool
 	lockedOut int // see lockoutAfter
 	flush     flushWatch
 	advance   advanceWatch
@@ -112,6 +113,7 @@ type Vitals struct {
 	ReplayStill time.Duration   // see ReplayWatch
 	KeepsUp     bool            // the replica has replayed all that it had at the sample before
 	Way         string          // the value of decide.WaySetting
+	WayRead     bool            // the server has said that value
 	Senders     session.Senders // of a primary
 	Idle        bool            // the primary has flushed nothing since the sample before
 }
@@ -330,10 +332,10 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ ti
 		rows, err = m.Quick.Poll(ctx, pace.Poll,
 			"SELECT pg_last_wal_replay_lsn(), current_setting('"+decide.WaySetting+"', true)")
 		if p = m.Relay.Progress(); err == nil {
-			p.Replayed, m.way = wal.LSNOrZero(rows[0][0]), rows[0][1]
+			p.Replayed, m.way, m.wayRead = wal.LSNOrZero(rows[0][0]), rows[0][1], true
 		}
 	}
-	if v.refusal, v.Way = p.Refusal, m.way; p.Replayed != 0 {
+	if v.refusal, v.Way, v.WayRead = p.Refusal, m.way, m.wayRead; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
 	}
 	// A replay that has no WAL left asks a receiver for more. A server that takes no connection yet has no clients to

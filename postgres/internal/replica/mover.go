@@ -138,6 +138,7 @@ func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState 
 		Counted: m.Store.Look().Rejoin == nil && m.Store.WAL.Mark().Timeline == t.Epoch(),
 		Settled: time.Since(m.unproven) >= pace.PatienceShort, // that spares a failover the load
 		Delayed: m.Delayed.Load(), KeepsUp: v.KeepsUp, Outdated: m.moved.Before(m.Renewed.Look())}
+	o.Settled = o.Settled && v.WayRead // the operator may have chosen the relay
 	if !m.Peers.Trusted {
 		o.Impossible = errors.New("direct streams need nodes that authenticate each other")
 	}
