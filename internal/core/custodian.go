@@ -2,6 +2,7 @@ package core
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -19,6 +20,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -60,12 +62,17 @@ func (c *Custodian) judge() {
 	}
 	var now findings.Finding
 	var lacksLog bool
+	emptied := errors.Is(unread, position.ErrLost)
 	switch last := c.raft.Raft().LastIndex(); {
 	case leader == protocol.NoNode && last < c.ledger.Committed():
 		now, lacksLog = c.missingEntries(last), true
+	case emptied && c.driver.Status().Primary == protocol.NoNode:
+		now = findings.Emptied(c.local)
 	case applied != term && leader != protocol.NoNode:
 		return
 	case applied != term:
+	case emptied && own.Database == "" && own.Refusal == "" && f.Foreign(c.local, own) != nil:
+		now = findings.EmptiedBeforeRecovery(c.local)
 	case unread != nil:
 		now = found(findings.ForeignData, f.Kept(c.local, own))
 	default:

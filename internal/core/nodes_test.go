@@ -23,6 +23,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/core/ledger"
 	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/core/upkeep"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/logstore"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -52,6 +53,7 @@ type host struct {
 	running  atomic.Pointer[Node]
 	answer   atomic.Pointer[answerer]          // replaces the node's answers
 	position atomic.Pointer[protocol.Position] // nil: the database keeps up
+	emptied  atomic.Bool                       // the database has lost its data
 	unread   atomic.Bool                       // Position fails
 	contents atomic.Pointer[failover.Contents]
 	reports  upkeep.Shared[failover.Condition]
@@ -242,6 +244,9 @@ func (h *host) Demote(context.Context, failover.Demotion) error {
 func (h *host) Condition() failover.Condition { return h.reports.Load() }
 
 func (h *host) Position(context.Context) (protocol.Position, error) {
+	if h.emptied.Load() {
+		return protocol.Position{}, position.ErrLost
+	}
 	if h.unread.Load() {
 		return protocol.Position{}, errors.New("this data has no position")
 	}

@@ -2,6 +2,7 @@ package core
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan/ops/engine"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -52,6 +54,8 @@ func (r *Recoverer) remnant() (custody.Remnant, error) {
 	}
 	if _, held, unread := r.ledger.Facts(metadata.AllEpochs); unread == nil {
 		is.Copy = &held
+	} else {
+		is.Emptied = errors.Is(unread, position.ErrLost)
 	}
 	return is, nil
 }
@@ -167,7 +171,8 @@ func (r *Recoverer) Warnings() (all []findings.Finding) {
 	}
 	for _, c := range metadata.LostMembers(r.cluster.State()) {
 		text := fmt.Sprintf("node %s was lost in the recovery of %s: start it, and it returns without a vote. "+
-			"If its disk is gone, start it empty and run `aiondb-ha node replace %[1]s`, or run `aiondb-ha node remove %[1]s`",
+			"If its disk is gone, start it empty with the same ID and run `aiondb-ha node replace %[1]s`. If it stays away, "+
+			"or has joined with a new ID, run `aiondb-ha node remove %[1]s`",
 			c.NodeID, c.At.Format(time.RFC3339))
 		all = append(all, findings.New(findings.LostInRecovery, c.NodeID, text))
 	}

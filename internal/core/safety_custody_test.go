@@ -315,3 +315,19 @@ func TestForeignDataWithoutAPositionUsesUpNoEpochs(t *testing.T) {
 		r.refused(errors.New(r.third.Custodian.Trouble(r.third.id)), "let a new cluster adopt")
 	})
 }
+
+func TestEmptiedNodeSaysWhyNoPrimaryIsElected(t *testing.T) {
+	inRig(t, func(r *rig) {
+		trouble := func() string {
+			time.Sleep(10 * time.Second)
+			r.third.Custodian.judge()
+			return r.third.Custodian.Trouble(r.third.id)
+		}
+		r.third.emptied.Store(true)
+		if why := trouble(); why != "" {
+			t.Errorf("beside a primary: %s", why)
+		}
+		r.primary.stop()
+		r.refused(errors.New(trouble()), "and run `aiondb-ha recover`")
+	})
+}

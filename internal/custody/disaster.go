@@ -36,6 +36,7 @@ type Remnant struct {
 	Heard    time.Time       `json:"heard"`    // when it last heard a leader; zero: not since its start
 	Copy     *Copy           `json:"copy"`     // nil: the database does not answer
 	Sealed   bool            `json:"sealed"`   // an upgrade has stopped the database, which cannot be fenced then
+	Emptied  bool            `json:"emptied"`  // Copy is nil because the database has lost its data
 	Witness  bool            `json:"witness"`
 	Priority int             `json:"priority"`
 	Slots    []string        `json:"slots,omitempty"` // the logical slots that it knows of
@@ -97,6 +98,9 @@ func (d Disaster) Plan() (p Plan, err error) {
 		case r.Sealed:
 			return p, fmt.Errorf("node %s has stopped its database for an upgrade, which needs a majority to go on or back. "+
 				"If there is none, restart that node, which keeps its data, and repeat the command", id)
+		case r.Emptied:
+			return p, fmt.Errorf("node %s has lost its data, and only a primary can give it a copy: start the nodes that "+
+				"are down. If they are lost, stop node %[1]s and repeat the command on a node with data", id)
 		case r.Copy == nil:
 			return p, fmt.Errorf("the database of node %s does not say what it holds, and may have the most data: wait "+
 				"until it has started, or stop that node to go on without it", id)

@@ -46,6 +46,8 @@ func TestPlanOfADisaster(t *testing.T) {
 		"a witness": {[]func(*Disaster){edit(3, func(r *Remnant) { r.Witness = true })}, "voters [4 5], replicas [3]"},
 		"a database that starts": {[]func(*Disaster){edit(5, func(r *Remnant) { r.Copy = nil })},
 			"node 5 does not say what it holds"},
+		"a database that cannot start": {[]func(*Disaster){edit(5, func(r *Remnant) { r.Copy, r.Emptied = nil, true })},
+			"stop node 5 and repeat"},
 		"another database": {[]func(*Disaster){edit(5, func(r *Remnant) { r.Copy.Database = "b" })},
 			"4 at 4/100, voters [4 5], replicas [], lost [1 2 3], foreign [5]"},
 		"no data": {[]func(*Disaster){edit(4, func(r *Remnant) { r.Copy = &Copy{} }),

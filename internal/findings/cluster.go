@@ -104,7 +104,7 @@ func ListDiffers(listed int, voters []protocol.NodeID, changes []fsm.MemberChang
 	for _, is := range inOne {
 		if is {
 			return fmt.Sprintf("the list of cluster nodes has nodes 1 to %d, but the voters are %s: "+
-				"the list is used only at the first start and to find other nodes; give it the same entries on all nodes",
+				"the list is used only at the first start and to find other nodes; replace it with join and advertise_addr",
 				listed, strings.Join(names, ", "))
 		}
 	}

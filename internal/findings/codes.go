@@ -123,7 +123,7 @@ var kinds = []kind{
 	{code: StateTooLarge, severity: warning, begins: []string{"the state directory has …"},
 		next: "look for failed snapshots, and for files that do not belong there"},
 	{code: NodeListOutdated, severity: warning, begins: []string{"the list of cluster nodes has …"},
-		next: "give the list the same entries on all nodes"},
+		next: "replace the list with the settings join and advertise_addr"},
 	{code: RoleCommandFailed, severity: critical, begins: []string{"the role command failed …"},
 		next: "correct the command, and restart the node"},
 	{code: EmbedderWarning, severity: warning},

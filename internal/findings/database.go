@@ -36,6 +36,25 @@ func DatabaseFault(id protocol.NodeID, c *api.Condition) string {
 	return fmt.Sprintf("the database of node %s does not serve: %s", id, c.Fault)
 }
 
+// Emptied returns the finding for a node whose database has lost its data, while there is no primary to copy from.
+func Emptied(id protocol.NodeID) Finding {
+	f := New(DataMissing, id, fmt.Sprintf("node %s lacks the data that it had, and cannot help to elect a primary: ", id))
+	f.Next = fmt.Sprintf("start the nodes that are down; if they are lost and no primary is elected, stop node %s and "+
+		"run `aiondb-ha recover` on a node with data", id)
+	f.Text += f.Next
+	return f
+}
+
+// EmptiedBeforeRecovery returns the finding for such a node after a recovery without it. It waits for an operator,
+// because its disk may only be missing.
+func EmptiedBeforeRecovery(id protocol.NodeID) Finding {
+	f := New(ForeignData, id, fmt.Sprintf("node %s lacks the data that it had before a recovery, and follows no "+
+		"primary: ", id))
+	f.Next = fmt.Sprintf("if that data is gone for good, run `aiondb-ha node discard %s`", id)
+	f.Text += f.Next
+	return f
+}
+
 // databases returns the faults of all databases, then their warnings. A warning that several nodes have appears once.
 func (s Snapshot) databases() (all []Finding) {
 	var distinct []Finding

@@ -76,3 +76,11 @@ func TestPausedClusterAwaitsNoElection(t *testing.T) {
 		t.Errorf("got %+v", f)
 	}
 }
+
+func TestClusterWithMissingDataAwaitsNoElection(t *testing.T) {
+	s := Snapshot{Noted: []Finding{Emptied(2)}}
+	s.Blocked = "waiting for voters: 1 granted, 2 needed"
+	if f := s.blocked(); f.Code != NoPrimary || !strings.Contains(f.Next, "node 2") || strings.Contains(f.Next, "wait") {
+		t.Errorf("got %+v", f)
+	}
+}

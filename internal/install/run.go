@@ -125,7 +125,9 @@ func (m *Machine) admit(ctx context.Context, inv Invitation, s settings.Settings
 	case !r.has(id):
 		add := api.AddMember{Address: addressOf(s), Replica: own.Replica, AcceptRisk: own.AcceptRisk,
 			Reason: "`aiondb-ha setup join`"}
-		if _, err := c.AddMember(ctx, add); err != nil {
+		if _, err := c.AddMember(ctx, add); err != nil && strings.Contains(err.Error(), "--yes") { // it has been reached
+			return fmt.Errorf("the node runs, but the cluster has not added it: %w", err)
+		} else if err != nil {
 			return fmt.Errorf("the node runs, but the cluster has not added it: %w\nThe other nodes must reach port %d of this "+
 				"machine, with TCP and UDP. You can repeat this command", err, portOf(add.Address))
 		}

@@ -125,8 +125,8 @@ func (m Members) AcceptMove(o MoveOrder) (move fsm.Move, due bool, err error) {
 	move = fsm.Move{Voters: voters, Revision: m.Move.Revision}
 	m.Move, m.Changes = fsm.Move{Voters: voters, Since: 1}, nil
 	if absent := without(o.Silent, m.Voters...); len(absent) > 0 {
-		return move, false, fmt.Errorf("node %s does not answer, so it cannot get a vote: start it, repair its link, or "+
-			"leave it out", slices.Min(absent))
+		return move, false, fmt.Errorf("node %s does not answer with a position, so it cannot get a vote: start it, "+
+			"repair its link, wait if it is being copied, or leave it out", slices.Min(absent))
 	}
 	noChange := fsm.MemberChange{Identity: "none", Replica: true}
 	if err := m.CheckQuorum(Order{AcceptRisk: o.AcceptRisk}, noChange, o.Silent); err != nil {

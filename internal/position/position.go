@@ -5,6 +5,7 @@
 package position
 
 import (
+	"errors"
 	"fmt"
 	"regexp"
 	"strconv"
@@ -12,6 +13,9 @@ import (
 
 	"github.com/aiondb/aiondb-ha/protocol"
 )
+
+// ErrLost is what a database says in place of a position if it has had data, and only a primary can bring that back.
+var ErrLost = errors.New("this node has no usable data until it has been copied from a primary")
 
 const beforeLSN = ", LSN "
 

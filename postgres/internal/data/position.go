@@ -8,6 +8,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -45,7 +46,7 @@ func (l *Locator) Position(ctx context.Context) (protocol.Position, error) {
 	case now.Cutting != 0:
 		return protocol.Position{}, ErrStarting
 	case held.State == LostData:
-		return protocol.Position{}, errors.New("this node has no usable data until it has been copied from a primary")
+		return protocol.Position{}, position.ErrLost
 	case held.Origin.Foreign == "" && (held.Rejoin != nil || l.recovering()):
 		return protocol.Position{}, ErrStarting
 	}
