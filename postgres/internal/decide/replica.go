@@ -18,6 +18,10 @@ const (
 	MaxCrashes = 3
 	// maxStuck is how many restarts may leave the replay at one place before the data is copied.
 	maxStuck = 2
+	// RoomPatience is how long a copy that has filled a disk waits for more room. The primary's data may shrink too.
+	RoomPatience = pace.MemoryLong
+	// moreRoom is how many bytes a disk must gain to end that wait.
+	moreRoom = 16 << 20
 )
 
 // Step is one thing that a follower can do.
@@ -89,6 +93,17 @@ type Attempts struct {
 func CopyNeedsTurn(o ReplicaState) bool {
 	broken := o.Unreadable || o.Rejoining || o.Tried.FailedStart || o.Tried.Crashes >= MaxCrashes
 	return o.Ordered && o.Named && o.Usable && !o.Foreign && (o.Working || !broken)
+}
+
+// CopyAwaitsRoom reports whether a copy that has filled a disk would only do so again. Each attempt costs the primary a
+// checkpoint. The maps have the free bytes by directory, then and now.
+func CopyAwaitsRoom(since time.Duration, before, now map[string]float64) bool {
+	for dir, free := range now {
+		if free >= before[dir]+moreRoom {
+			return false
+		}
+	}
+	return since < RoomPatience
 }
 
 // Replica returns the next step. Remedies escalate by progress: follow, restart, rewind, copy.

@@ -105,3 +105,20 @@ func TestOnlyBrokenDataIsCopiedOutOfTurn(t *testing.T) {
 		}
 	}
 }
+
+func TestCopyThatFilledADiskAwaitsRoom(t *testing.T) {
+	before := map[string]float64{"data": 1 << 30, "wal": 3 << 20}
+	for name, c := range map[string]struct {
+		since time.Duration
+		wal   float64
+		waits bool
+	}{
+		"little has changed":      {time.Minute, 4 << 20, true},
+		"one disk has more room":  {0, 100 << 20, false},
+		"the data may be smaller": {RoomPatience, 3 << 20, false},
+	} {
+		if CopyAwaitsRoom(c.since, before, map[string]float64{"data": 1 << 30, "wal": c.wal}) != c.waits {
+			t.Errorf("%s: want %t", name, c.waits)
+		}
+	}
+}

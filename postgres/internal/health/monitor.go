@@ -9,6 +9,7 @@ import (
 	"io"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -107,6 +108,7 @@ type Vitals struct {
 	uncounted   time.Duration // like still, without the progress of replicas that catch up
 	unfed       bool          // the replica has had no working stream since it became ready
 	walHangs    bool          // see flushWatch
+	starved     bool          // see Starved
 	refusal     *pgwire.Error // of the primary
 	replayLag   uint64
 	Replayed    protocol.LSN
@@ -140,6 +142,14 @@ func (m *Monitor) Condition() failover.Condition {
 	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
 	if !v.ready && held.State == data.HasData && held.Copy == nil && m.Server.Failures.Load() > 1 { // one is a crash
 		c.FaultCode = codes.PostgresStartFailed
+	}
+	if c.Fault != "" && now.Primacy == nil {
+		if v.starved {
+			c.Fault = "the disk of " + m.Server.WAL().Path + " has no room for another WAL file: free space on it"
+		}
+		if v.starved || now.Trouble != nil && process.OutOfSpace(now.Trouble.Error()) {
+			c.FaultCode = codes.DatabaseDiskFull
+		}
 	}
 	if full := m.full.Look(); full != "" {
 		c.Fault, c.FaultCode = "the disk of "+full+" is full: free space on it", codes.DatabaseDiskFull
@@ -338,6 +348,7 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ ti
 	if v.refusal, v.Way, v.WayRead = p.Refusal, m.way, m.wayRead; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
 	}
+	v.starved = Starved(m.Server.Data(), p, syscall.Statfs)
 	// A replay that has no WAL left asks a receiver for more. A server that takes no connection yet has no clients to
 	// wait for, but it cannot say whether it waits for a delay.
 	m.replay.Observe(time.Now(), p.Replayed, err == nil && v.replayLag > 0 || v.Server != nil && (!p.Asking || p.Parked),

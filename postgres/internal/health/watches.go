@@ -10,8 +10,11 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
 	"github.com/aiondb/aiondb-ha/internal/pace"
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -146,15 +149,48 @@ func (m *Monitor) CheckRoom(context.Context) {
 	m.full.Set(cmp.Or(fullDirectory(m.Server.Dir, syscall.Statfs), fullDirectory(m.Server.Data(), syscall.Statfs)))
 }
 
+// Starved reports whether the streams of a replica fail while its disk has no room for one more WAL file. Little room
+// alone is no fault, because the server may have files to recycle.
+func Starved(data string, p decide.Progress, statfs func(string, *syscall.Statfs_t) error) bool {
+	if p.Working || p.Fruitless == 0 {
+		return false
+	}
+	var fs syscall.Statfs_t
+	w, err := wal.Open(data)
+	return err == nil && statfs(w.Path, &fs) == nil && fs.Blocks > 0 && lacks(&fs, w.SegmentSize+minFreeBytes)
+}
+
+// Room returns the free bytes at each place that a copy of the data writes to.
+func Room(home *process.Home) map[string]float64 {
+	room := map[string]float64{}
+	for _, dir := range append(places(home.Data()), home.Dir) {
+		if fs := new(syscall.Statfs_t); syscall.Statfs(dir, fs) == nil {
+			room[dir] = free(fs)
+		}
+	}
+	return room
+}
+
+func places(data string) []string {
+	tablespaces, _ := files.List(filepath.Join(data, "pg_tblspc"), "", "") // a server without data has none
+	return append([]string{data, filepath.Join(data, "pg_wal")}, tablespaces...)
+}
+
+func free(fs *syscall.Statfs_t) float64 { return float64(fs.Bavail) * float64(fs.Bsize) }
+
+// lacks reports whether a disk has no room for a new file of a size.
+func lacks(fs *syscall.Statfs_t, size uint64) bool {
+	return free(fs) < float64(size) || fs.Files > 0 && fs.Ffree == 0
+}
+
 // fullDirectory returns the data directory, its WAL directory or a tablespace if that has no room, otherwise "".
 func fullDirectory(data string, statfs func(string, *syscall.Statfs_t) error) string {
-	tablespaces, _ := files.List(filepath.Join(data, "pg_tblspc"), "", "") // a server without data has none
-	for _, dir := range append([]string{data, filepath.Join(data, "pg_wal")}, tablespaces...) {
+	for _, dir := range places(data) {
 		var fs syscall.Statfs_t
 		if statfs(dir, &fs) != nil || fs.Blocks == 0 { // some file systems report no size
 			continue
 		}
-		if float64(fs.Bavail)*float64(fs.Bsize) < minFreeBytes || fs.Files > 0 && fs.Ffree == 0 {
+		if lacks(&fs, minFreeBytes) {
 			return dir
 		}
 	}

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"encoding/binary"
 	"errors"
 	"os"
 	"os/exec"
@@ -8,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -56,6 +58,33 @@ func TestFullVolumeOfTheWAL(t *testing.T) {
 	m := &Monitor{Server: s}
 	if m.CheckRoom(t.Context()); m.full.Look() != wal {
 		t.Errorf("%q is full, want %s", m.full.Look(), wal)
+	}
+}
+
+func TestNoRoomForAWALFileCountsOnlyIfStreamsFail(t *testing.T) {
+	data, head := t.TempDir(), make([]byte, 40)
+	binary.NativeEndian.PutUint32(head[32:], 64<<20) // the size of a file
+	binary.NativeEndian.PutUint32(head[36:], 8192)   // and of a page
+	if err := errors.Join(os.Mkdir(data+"/pg_wal", 0o700),
+		os.WriteFile(data+"/pg_wal/000000010000000000000001", head, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		stream decide.Progress
+		freeMB uint64
+		want   bool
+	}{
+		"streams fail":        {decide.Progress{Fruitless: 1}, 63, true},
+		"for another reason":  {decide.Progress{Fruitless: 1}, 70, false},
+		"it recycles files":   {decide.Progress{Fruitless: 1, Working: true}, 3, false},
+		"the primary is gone": {decide.Progress{}, 3, false},
+	} {
+		if Starved(data, c.stream, func(_ string, fs *syscall.Statfs_t) error {
+			*fs = syscall.Statfs_t{Bsize: 1 << 20, Blocks: 600, Bavail: c.freeMB}
+			return nil
+		}) != c.want {
+			t.Errorf("%s: want %t", name, c.want)
+		}
 	}
 }
 

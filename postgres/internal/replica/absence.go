@@ -42,6 +42,9 @@ func (f *Follower) admitCopy(r Round) error {
 	if !decide.CopyNeedsTurn(r.ReplicaState) {
 		return nil
 	}
+	if err := f.awaitRoom(); err != nil {
+		return err
+	}
 	if err := r.standing.Running().Step(ops.Recopy); err != nil {
 		return err
 	}

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -68,6 +69,14 @@ type Follower struct {
 	stuckAt      protocol.LSN
 	stuckBefore  int
 	reported     error // the last crash that was counted
+	overflow     overflow
+}
+
+// overflow is a copy from the present primary that has filled a disk.
+type overflow struct {
+	err  error
+	at   time.Time
+	room map[string]float64 // the lesser of the free bytes before and after it
 }
 
 // Round is an observation with the details that its step needs.
@@ -175,6 +184,7 @@ func (f *Follower) Observe() (r Round, err error) {
 	t := r.standing.Target
 	if t.Current != f.about {
 		f.about, f.worked, f.tried, f.following = t.Current, time.Now(), decide.Attempts{}, false
+		f.overflow = overflow{}
 	}
 	if err := f.Store.Finish(); err != nil {
 		return r, err
@@ -208,6 +218,9 @@ func (f *Follower) Observe() (r Round, err error) {
 			f.Server.Log.Warn("cannot record the epoch of the primary", "error", err)
 		}
 		f.Server.Log.Info("follows the primary", "primary", t.Primary, "epoch", t.Epoch(), "took", time.Since(t.Since))
+	}
+	if health.Starved(f.Server.Data(), r.Progress, syscall.Statfs) { // no restart or copy would help
+		f.worked = time.Now()
 	}
 	r.Stalled, r.Tried = time.Since(f.worked), f.tried
 	return r, nil

@@ -229,7 +229,8 @@ func explainRefusal(complaint, passwordFile string) string {
 			" all scram-sha-256`"
 	case has("password authentication failed"):
 		return "the primary's server refuses the password: if that lasts, upgrade all nodes, or give the role " +
-			process.ReplicationRole + " the password after the last colon in " + passwordFile
+			process.ReplicationRole + " the password after the last colon in " + passwordFile +
+			". If it has expired, run: ALTER ROLE " + process.ReplicationRole + " VALID UNTIL 'infinity'"
 	}
 	line, _, _ := strings.Cut(strings.TrimPrefix(complaint, "psql: error: "), "\n")
 	return line

@@ -130,8 +130,19 @@ func (f *Follower) continueReplay(r Round) {
 	}
 }
 
+// awaitRoom returns the error of a copy that has filled a disk, until another attempt makes sense.
+func (f *Follower) awaitRoom() error {
+	if o := f.overflow; o.err != nil && decide.CopyAwaitsRoom(time.Since(o.at), o.room, health.Room(f.Server.Home)) {
+		return fmt.Errorf("a copy waits for free space, for up to %v: %w", decide.RoomPatience, o.err)
+	}
+	return nil
+}
+
 // replace rewinds or copies the data. It is the only place where this engine destroys any.
 func (f *Follower) replace(how decide.Step, r Round) error {
+	if err := f.awaitRoom(); err != nil && how == decide.CopyAgain {
+		return err
+	}
 	t, began := r.standing.Target, time.Now()
 	_ = f.RepairRelay() // after an error, the source cannot be opened
 	source, err := f.Peers.OpenSource(t)
@@ -166,7 +177,15 @@ func (f *Follower) replace(how decide.Step, r Round) error {
 	if r.Usable && !r.Ordered {
 		f.Server.Log.Warn("this replica cannot follow; it keeps its data until a new copy is complete", "refusal", r.Refusal)
 	}
+	room := health.Room(f.Server.Home)
+	f.overflow = overflow{}
 	if err := f.Store.Copy(source, cut); err != nil {
+		if process.OutOfSpace(err.Error()) {
+			for dir, free := range health.Room(f.Server.Home) { // something else may have filled the disk meanwhile
+				room[dir] = min(room[dir], free)
+			}
+			f.overflow = overflow{err, time.Now(), room}
+		}
 		return fmt.Errorf("copy the data of node %d at %s: %w", t.Primary, t.Address, err)
 	}
 	f.tried = decide.Attempts{}
