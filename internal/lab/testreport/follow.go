@@ -52,9 +52,7 @@ func follow(events io.Reader, out io.Writer, to *json.Encoder) error {
 			delete(output, key)
 			if e.Action == "fail" {
 				fmt.Fprint(out, text)
-				for _, line := range logged.FindAllString(text, maxLogged) {
-					e.Logged = append(e.Logged, strings.TrimSpace(line))
-				}
+				e.Logged = excerpt(text)
 			}
 			e.Reasons, e.UID = reasons(e.Action, text), os.Geteuid()
 			if err := to.Encode(e.result); err != nil {
@@ -63,6 +61,16 @@ func follow(events io.Reader, out io.Writer, to *json.Encoder) error {
 		}
 	}
 	return nil
+}
+
+// excerpt returns the last line from each place in the source, so that the log of a node does not hide the failure.
+func excerpt(output string) (lines []string) {
+	for _, line := range logged.FindAllString(output, -1) {
+		line = strings.TrimSpace(line)
+		place, _, _ := strings.Cut(line, " ")
+		lines = append(slices.DeleteFunc(lines, func(l string) bool { return strings.HasPrefix(l, place) }), line)
+	}
+	return lines[max(0, len(lines)-maxLogged):]
 }
 
 // reasons returns why a test with that output was skipped, or what it has left out.

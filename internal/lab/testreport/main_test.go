@@ -14,7 +14,8 @@ import (
 const sample = `package sample
 import ("os"; "testing")
 func TestPasses(t *testing.T)  { t.Log("quiet") }
-func TestFails(t *testing.T)   { t.Error("loud") }
+func TestFails(t *testing.T)   { for range 50 { t.Log("noise") }
+	t.Error("loud") }
 func TestSkips(t *testing.T)   { t.Log("first"); t.Skip("no tool") }
 func TestPartly(t *testing.T)  { t.Log("left out: the real server") }
 func TestLater(t *testing.T)   { if testing.Short() { t.Skip("short") } }

@@ -22,7 +22,7 @@ type result struct {
 	Action        string   // pass, fail or skip
 	Elapsed       float64  // seconds
 	Reasons       []string `json:",omitempty"` // for the skip, or for what was left out
-	Logged        []string `json:",omitempty"` // the first lines of a test that has failed
+	Logged        []string `json:",omitempty"` // some lines of a test that has failed
 	UID           int      `json:",omitempty"` // of the user who ran it
 }
 
