@@ -164,13 +164,14 @@ func checkRaftSender(node protocol.NodeID, rpc raft.RPC) error {
 	return nil
 }
 
-// afresh makes a call, and repeats it while the peer has closed the connection. A restart of the peer closes
-// all idle connections, and a candidate that loses a vote for that may have to wait for an election timeout.
-// Raft accepts a message that arrives twice.
+// afresh makes a call, and repeats it while the connection was closed. A restart of the peer or the withdrawal of a
+// secret closes all idle connections, and a candidate that loses a vote for that may have to wait for an election
+// timeout. Raft accepts a message that arrives twice.
 func (t *RaftTransport) afresh(call func() error) error {
 	for range t.config.MaxPool {
 		err := call()
 		if !errors.Is(err, io.EOF) && !errors.Is(err, syscall.ECONNRESET) && !errors.Is(err, syscall.EPIPE) &&
+			(!errors.Is(err, net.ErrClosed) || t.life.Err() != nil) &&
 			!errors.Is(err, syscall.ETIMEDOUT) { // the keepalives of an idle connection had no answer
 			return err
 		}

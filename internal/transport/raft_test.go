@@ -177,5 +177,8 @@ func TestRaftAsksARestartedNode(t *testing.T) {
 			t.Fatal(err)
 		}
 		far = openAt(t, addr, id, nil)
+		if process == 1 { // as when a secret is withdrawn
+			near.mux.closeConns(ALPNRaft)
+		}
 	}
 }
