@@ -9,7 +9,9 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -60,13 +62,18 @@ func TestReplicaWithoutALocaleIsNotReady(t *testing.T) {
 	c.expectNoComplaint(1, "a'pp")
 	c.expectNoComplaint(3, "a'pp")
 
-	// After a start it is never ready, also if pg_hba.conf keeps the node out of that database.
+	// After a start it is never ready, also if pg_hba.conf keeps the node out of that database, and a lock fails
+	// the first visits. The node tries for pace.Patience.
+	locker := c.hold(1, "BEGIN; LOCK pg_ts_dict")
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.untilRows(2, "2")
 	c.edit(2, conf.RulesFile, func(text string) string { return conf.AccessRules + "local all all reject\n" + text })
-	db := c.reopen(2)
+	began, db := time.Now(), c.reopen(2)
+	time.AfterFunc(3*time.Second, func() { _ = locker.NetConn().Close() })
 	c.demote(2, 2, 1)
 	c.until("the fault after a start", func() error {
 		got := db.Condition()
-		if got.Fault == "" || got.Disconnected {
+		if (got.Fault == "" || got.Disconnected) && time.Since(began) < pace.Patience {
 			t.Fatalf("node 2 could take over: %+v", got)
 		} else if !strings.Contains(got.Fault, "xx_XX.utf8") {
 			return fmt.Errorf("it is %q", got.Fault)

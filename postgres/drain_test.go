@@ -298,7 +298,6 @@ func stalledReceiversAreNotAwaited(c *cluster) {
 	c.resume()
 	c.stallBackup()
 	c.stallConsumer()
-	defer c.allowStalls(1)() // or the checkpoint has to begin within half a second after the consumer is told to end
 	c.handOver(primary.LastGrace)
 	if control, err := wal.ReadControlHead(c.nodes[0].server.Data()); err != nil || !control.Clean() {
 		c.t.Errorf("a receiver has prevented a clean shutdown: %+v, %v", control, err)

@@ -84,12 +84,13 @@ type Databases struct {
 	listed           time.Time
 	server           *process.Postmaster // of the last list
 	loaded, snapshot string              // the answer to askChanges at that time
+	missed           bool                // a query of this round has told nothing
 }
 
 // databaseReport sums up the last visits.
 type databaseReport struct {
-	began    time.Time // the first visits since the node has started
-	complete bool      // each kind has had one
+	began    time.Time // the first visits since the node has started, or their repetition on a new server
+	complete bool      // each kind has had one that told something, or pace.Patience has passed
 	fault    string
 	better   []protocol.NodeID
 	warnings codes.List
@@ -127,18 +128,21 @@ func (w *Databases) round(ctx context.Context) {
 	if now := w.Role.Look(); now.Primacy != nil && now.Phase != role.Serving || !w.Server.Ready() {
 		return
 	}
-	first := w.listed.IsZero()
-	if first {
-		w.report.Set(databaseReport{began: time.Now()})
+	r := w.report.Look()
+	if w.missed = false; !r.complete {
+		if w.repeatAll(); w.Server.Current() != w.server {
+			r.began = time.Now()
+			w.report.Set(r)
+		}
 	}
-	if time.Since(w.listed) > listEvery-pace.Poll { // a round may be early
+	if !r.complete || time.Since(w.listed) > listEvery-pace.Poll { // a round may be early
 		w.list(ctx)
 	}
 	for db := w.next(time.Now()); db != nil && ctx.Err() == nil; db = w.ofNewKind() {
 		w.examine(ctx, db)
-		w.publish(!first)
+		w.publish(r.complete)
 	}
-	w.publish(true)
+	w.publish(r.complete || !w.missed || time.Since(r.began) >= pace.Patience)
 }
 
 // list brings the rota up to date. It reads the catalogs only after a transaction.
@@ -153,6 +157,7 @@ func (w *Databases) list(ctx context.Context) {
 		w.replace([]identity{{name: "postgres"}})
 	}
 	if err != nil {
+		w.missed = w.missed || !lasting(err)
 		return
 	}
 	if loaded := changes[0][0]; loaded != w.loaded {
@@ -168,6 +173,7 @@ func (w *Databases) list(ctx context.Context) {
 	}
 	rows, err := w.Chores.Query(ctx, pace.Patience, fmt.Sprintf(askDatabases, icuLocale))
 	if err != nil {
+		w.missed = true
 		return
 	}
 	listed := make([]identity, len(rows))
@@ -189,6 +195,7 @@ func (w *Databases) examine(ctx context.Context, db *database) {
 		}
 	}
 	if db.visited = time.Now(); err != nil || !slices.Contains(w.all, db) {
+		w.missed = true
 		return
 	}
 	if found.cause != db.cause && found.harm > 0 {
@@ -199,6 +206,9 @@ func (w *Databases) examine(ctx context.Context, db *database) {
 		}
 	}
 	if w.note(db, found); found.harm > 0 && w.Peers.Trusted {
+		if !w.report.Look().complete { // the wait for a dead node would outlast faultUnvisited
+			w.publish(false)
+		}
 		w.compare(ctx, db)
 	}
 }
