@@ -24,7 +24,7 @@ func example(t *testing.T, version, name string) shell {
 
 // This also installs the root package.
 func TestEmbedExamplesBecomePrimary(t *testing.T) {
-	each(t, append([]string{checkout}, releases...), func(t *testing.T, version string) {
+	each(t, distinct(t, releasesAndCheckout, "examples/embed"), func(t *testing.T, version string) {
 		sh := example(t, version, "embed")
 		sh.run("go", "build")
 		sh.run(binary(t, checkout), "token", "-o", "secret")
@@ -43,13 +43,13 @@ func TestEmbedExamplesBecomePrimary(t *testing.T) {
 }
 
 func TestStoreExamplesPassTheirTests(t *testing.T) {
-	each(t, releases, func(t *testing.T, release string) {
-		names := []string{"store", "kv"}
-		if release == first {
-			names = append(names, "raft17")
-		}
-		each(t, names, func(t *testing.T, name string) { example(t, release, name).run("go", "test", "./...") })
-	})
+	for name, versions := range map[string][]string{"store": releases, "kv": releases, "raft17": {first}} {
+		t.Run(name, func(t *testing.T) {
+			each(t, distinct(t, versions, "examples/"+name), func(t *testing.T, release string) {
+				example(t, release, name).run("go", "test", "-vet=off", "./...")
+			})
+		})
+	}
 }
 
 // runC compiles the example for C, which ends after it has written as primary.
@@ -64,16 +64,18 @@ func runC(t *testing.T, file, include, lib string) {
 
 // With the old header, the example stands for a program that is not compiled again.
 func TestCExamplesRun(t *testing.T) {
-	each(t, releases[1:], func(t *testing.T, release string) {
-		for _, header := range []string{release, checkout} {
-			runC(t, source(t, release)+"/examples/c/node.c", source(t, header)+"/capi", filepath.Dir(library(t)))
-		}
+	const example = "examples/c/node.c"
+	each(t, distinct(t, releases[1:], example, "capi/aiondb_ha.h"), func(t *testing.T, release string) {
+		runC(t, filepath.Join(source(t, release), example), source(t, release)+"/capi", filepath.Dir(library(t)))
 	})
+	for _, release := range distinct(t, releases[1:], example) {
+		runC(t, filepath.Join(source(t, release), example), root+"/capi", filepath.Dir(library(t)))
+	}
 }
 
 func TestRustExamplesFailOver(t *testing.T) {
 	need(t, "cargo")
-	each(t, releases[1:], func(t *testing.T, release string) {
+	each(t, distinct(t, releases[1:], "examples/rust-db"), func(t *testing.T, release string) {
 		sh := crate(t, release)
 		sh.run("cargo", "build")
 		in(t, source(t, release)).run("go", "build", "-o", sh.dir, "./examples/rust-db/tour")

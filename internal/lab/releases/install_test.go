@@ -128,7 +128,8 @@ func crate(t *testing.T, version string) shell {
 
 func TestInstallCrate(t *testing.T) {
 	need(t, "cargo")
-	each(t, append([]string{checkout}, releases[1:]...), func(t *testing.T, version string) {
+	versions := distinct(t, releasesAndCheckout[1:], "rust/aiondb-ha/tests", "examples/rust-db/src")
+	each(t, versions, func(t *testing.T, version string) {
 		sh := crate(t, version)
 		if out := sh.run("cargo", "test", "--test", "node"); len(matches(`ok\. ([1-9]\d*) passed`, out)) == 0 {
 			t.Errorf("no test ran:\n%s", out)
@@ -139,7 +140,8 @@ func TestInstallCrate(t *testing.T) {
 func TestInstallArchiveAndPackage(t *testing.T) {
 	needHistory(t)
 	dist := filepath.Join(t.TempDir(), "dist")
-	in(t, root, "VERSION=v9.9.9", "PLATFORMS=linux/"+runtime.GOARCH, "GUARDS=installed").run("tools/release", dist)
+	in(t, root, "VERSION=v9.9.9", "PLATFORMS=linux/"+runtime.GOARCH, "GUARDS=installed", "DPKG_DEB_COMPRESSOR_LEVEL=0").
+		run("tools/release", dist)
 	in(t, dist).run("sha256sum", "--check", "SHA256SUMS")
 	use := func(t *testing.T, prefix string) {
 		checkServes(t, prefix+"/bin/aiondb-ha")

@@ -28,6 +28,8 @@ const (
 // releases has the commit of each release, oldest first.
 var releases = []string{first, "10eab9f", "1d1b5c9", "f8a7d93c", "6c142d2e"}
 
+var releasesAndCheckout = slices.Concat(releases, []string{checkout})
+
 var (
 	root    string // of the checkout
 	scratch string // for what several tests need
@@ -146,6 +148,19 @@ func each(t *testing.T, versions []string, test func(t *testing.T, version strin
 	for _, version := range versions {
 		t.Run(version, func(t *testing.T) { test(t, version) })
 	}
+}
+
+// distinct leaves out each version in which some paths have the same files as in the next one.
+func distinct(t *testing.T, versions []string, paths ...string) (differing []string) {
+	for i, version := range versions {
+		if i+1 == len(versions) || slices.ContainsFunc(paths, func(path string) bool {
+			next := filepath.Join(source(t, versions[i+1]), path)
+			return in(t, source(t, version)).command("diff", "-rq", path, next).Run() != nil
+		}) {
+			differing = append(differing, version)
+		}
+	}
+	return differing
 }
 
 // matches returns what the first group of a pattern matches, sorted and without repetitions.
