@@ -69,7 +69,7 @@ func TestReplicaWithoutALocaleIsNotReady(t *testing.T) {
 	c.untilRows(2, "2")
 	c.edit(2, conf.RulesFile, func(text string) string { return conf.AccessRules + "local all all reject\n" + text })
 	began, db := time.Now(), c.reopen(2)
-	time.AfterFunc(3*time.Second, func() { _ = locker.NetConn().Close() })
+	time.AfterFunc(pace.Patience, func() { _ = locker.NetConn().Close() })
 	c.demote(2, 2, 1)
 	c.until("the fault after a start", func() error {
 		got := db.Condition()
