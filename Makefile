@@ -141,6 +141,8 @@ parts = failed= began=$$(date +%s); \
 verdict = [ -z "$$failed" ] || { echo "FAILED: make$$failed"; exit 1; }
 
 .PHONY: test test-long left-out
+# In GOFLAGS, they also reach the programs that tests build.
+test test-long: export GOFLAGS := $(shell $(GO) env GOFLAGS) $(BUILDFLAGS)
 test: bin/testreport ## run the quick tests under the race detector (PACKAGES=./fsm chooses)
 	@command -v cc >/dev/null || { echo "the race detector needs a C compiler: install gcc or clang" >&2; exit 1; }
 	@rm -f "$(RESULTS)"
@@ -166,7 +168,7 @@ test_listed = packages=$$($(2)); [ -z "$$packages" ] || $(GOTEST) $(RACE) $(1) $
 .PHONY: $(GO_PARTS)
 $(GO_PARTS): bin/testreport
 # Most tests have small heaps, and take a quarter longer with the usual GOGC.
-$(GO_PARTS) test-go: export GOGC = 400
+$(GO_PARTS) test-go bin/testreport: export GOGC = 400
 # The race detector would make each of a hundred programs sleep for a second at its end.
 $(GO_PARTS): export GORACE ?= atexit_sleep_ms=0
 

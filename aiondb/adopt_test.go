@@ -22,8 +22,6 @@ func alone(t *testing.T, dir string, statements ...string) []string {
 }
 
 // A snapshot by the process that created an edge label makes a lone server give wrong graph answers.
-//
-//test:quick
 func TestAdoptionAndRelease(t *testing.T) {
 	home := t.TempDir()
 	lone, kill := aiontest.Lone(t, aiontest.Server(t), home)

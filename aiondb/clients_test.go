@@ -57,7 +57,6 @@ func (g *group) wantCancelToEndProperly() {
 	g.Must(err)
 }
 
-//test:quick
 func TestGateTerminatesTLS(t *testing.T) {
 	https := httptest.NewTLSServer(nil) // for its certificate
 	https.Close()

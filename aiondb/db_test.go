@@ -237,7 +237,6 @@ func TestAlteredRoleOfTheNode(t *testing.T) {
 	g.promote(1).Do(insert(1, 1))
 }
 
-//test:quick
 func TestCheckpointsAndCopies(t *testing.T) {
 	g := newGroup(t, 3)
 	g.tune = func(c *Config) { c.CheckpointBytes = 32 << 10 }

@@ -89,7 +89,6 @@ func TestWayOutOfAnUnreadableRecord(t *testing.T) {
 var dropColumn = []string{"CREATE TABLE u (id INT, a TEXT, b TEXT)", "INSERT INTO u (id, a, b) VALUES (1, 'a', 'b')",
 	"ALTER TABLE u DROP COLUMN a", "INSERT INTO u (id, b) VALUES (2, 'c')"}
 
-//test:quick
 func TestWayOutAloneSavesADroppedColumnUnderLoad(t *testing.T) {
 	g := newGroup(t, 3)
 	g.tune = func(c *Config) { c.uncorrected = true }

@@ -113,6 +113,8 @@ func TestUnreadableSnapshotIsNoUnknownOutcome(t *testing.T) {
 }
 
 // A key of the first page changes before the second is read. A watch from the index of the list has that change.
+//
+//test:long
 func TestListContinuesWithoutAGap(t *testing.T) {
 	const keys = api.MaxListLimit + 500
 	n := fakenode.New()

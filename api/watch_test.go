@@ -77,6 +77,8 @@ func TestWatch(t *testing.T) {
 
 // TestWatchTogether checks that watches that begin at the same time share streams, also after a failure, and
 // that each of them still receives its own updates once. One of them is slow, and does not delay the others.
+//
+//test:long
 func TestWatchTogether(t *testing.T) {
 	const watchers, writes = 100, 200 // more writes than a slow watch may be behind
 	n := fakenode.New()

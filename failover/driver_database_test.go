@@ -20,6 +20,8 @@ import (
 
 // TestPromotionThatTakesLong checks that a database gets the time that it needs to become
 // primary, and is informed when it must no longer become primary.
+//
+//test:long
 func TestPromotionThatTakesLong(t *testing.T) {
 	withBench(t, func(b *bench) {
 		b.promote = func(ctx context.Context) error {

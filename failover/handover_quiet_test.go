@@ -76,6 +76,7 @@ func (b *observed) waits(why string) {
 	}
 }
 
+//test:long
 func TestPriorityWaitsForAQuietMoment(t *testing.T) {
 	withClients(t, func(b *observed) {
 		b.opened.Store(new(time.Now()))
@@ -101,6 +102,7 @@ func TestPriorityWaitsForAQuietMoment(t *testing.T) {
 	})
 }
 
+//test:long
 func TestBusyPoolBehindAProxyIsSeldomHeld(t *testing.T) {
 	withClients(t, func(b *observed) {
 		go b.proxy()

@@ -113,6 +113,7 @@ func (p preferring) Describe(t *succession.Table) {
 	}
 }
 
+//test:long
 func TestFailedHandoverBacksOff(t *testing.T) {
 	for name, c := range map[string]struct {
 		fault       func(b *drainBench) *atomic.Bool

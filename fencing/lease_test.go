@@ -60,6 +60,8 @@ func TestDeadline(t *testing.T) {
 }
 
 // Renewals give the same result as a search through all recorded answers.
+//
+//test:long
 func TestRenewalsMatchReferenceModel(t *testing.T) {
 	type success struct {
 		epoch protocol.Epoch
@@ -165,6 +167,8 @@ func TestLeaseWait(t *testing.T) {
 // The leader, the voters and the winner have clocks of different rates, and
 // messages are delayed at random. When the winner has waited, the leader's lease
 // has expired (I1). Without any one of the rules this fails.
+//
+//test:long
 func TestLeaseIsOverWhenTheWinnerHasWaited(t *testing.T) {
 	for _, broken := range []string{"", "stamped on receipt", "age ignored", "supports after the promise",
 		"drift not allowed for"} {

@@ -189,6 +189,8 @@ func randomCommand(rng *rand.Rand, term uint64) command.Command {
 
 // Random commands have the same effect on three states: one State, one that is
 // written to a snapshot and read back now and then, and the model.
+//
+//test:long
 func TestStateMatchesReferenceModel(t *testing.T) {
 	for seed := range uint64(100) {
 		rng := rand.New(rand.NewPCG(seed, 6))

@@ -336,6 +336,7 @@ func TestApplyOutOfOrder(t *testing.T) {
 	}
 }
 
+//test:long
 func TestStateLimits(t *testing.T) {
 	s := newScript(t)
 	for id := range protocol.NodeID(MaxMembers) {

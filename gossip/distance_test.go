@@ -23,6 +23,8 @@ func startApart(t *testing.T, net *memNet) (s []*station) {
 
 // While the distance grows and shrinks, no node is taken for dead, and probes bring heartbeats and round trips.
 // Afterwards a death is noticed as soon as before.
+//
+//test:long
 func TestGossipFollowsTheDistance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const ms = time.Millisecond

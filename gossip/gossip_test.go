@@ -295,6 +295,7 @@ func TestLeaveAndReturn(t *testing.T) {
 	})
 }
 
+//test:long
 func TestLongPartitionHeals(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

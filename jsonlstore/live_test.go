@@ -104,6 +104,7 @@ func (e *editedStore) awaitPatrol() error {
 	return errors.New("an idle store does not restore its files")
 }
 
+//test:long
 func TestReplacedFilesAreRestored(t *testing.T) {
 	needsReplaceableFiles(t)
 	edits := map[string]func(*editedStore) error{

@@ -70,6 +70,7 @@ func tree(t testing.TB, path string) string {
 	return b.String()
 }
 
+//test:long
 func TestMigrateBetweenAllKinds(t *testing.T) {
 	for _, a := range onDisk() {
 		for _, b := range onDisk() {
@@ -118,6 +119,8 @@ func TestMigrateBetweenAllKinds(t *testing.T) {
 }
 
 // TestMigrateResumes interrupts a migration at every call of Progress.
+//
+//test:long
 func TestMigrateResumes(t *testing.T) {
 	for _, k := range onDisk() {
 		t.Run(k.Name, func(t *testing.T) {

@@ -90,8 +90,6 @@ func (c *cluster) sleeps(id protocol.NodeID, pid string) error {
 }
 
 // TestHandover has its cases share one cluster, because that takes most of the time.
-//
-//test:quick
 func TestHandover(t *testing.T) {
 	c := workingCluster(t, "wal_level = logical")
 	for _, test := range []struct {

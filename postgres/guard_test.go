@@ -152,8 +152,6 @@ func (g guarded) cancel(query string, answer <-chan error) {
 
 // TestGuard checks that a server answers clients only while the lease of its node is valid, and
 // reports a commit only when a quorum has it.
-//
-//test:quick
 func TestGuard(t *testing.T) {
 	const epoch = guardedEpoch
 	c := newGuarded(t)

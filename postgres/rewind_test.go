@@ -16,8 +16,6 @@ import (
 
 // A primary is replaced, and its successor dies before the first one has followed. The third node needs the first one
 // for its quorum. That one rewinds without waiting for a quorum, and without a copy of the WAL that it has.
-//
-//test:quick
 func TestRewindAfterTwoFailovers(t *testing.T) {
 	patience := role.QuorumPatience
 	t.Cleanup(func() { role.QuorumPatience = patience }) // after the nodes have been closed

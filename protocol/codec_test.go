@@ -188,6 +188,8 @@ func TestReadFrameKeepsTheReadersError(t *testing.T) {
 
 // An announced length makes the decoder allocate a few KiB, and an impossible one
 // only the header.
+//
+//test:long
 func TestReadFrameMemory(t *testing.T) {
 	stream := make([]byte, HMACSize+HeaderSize)
 	stream[HMACSize] = byte(TagForwardRequest)

@@ -125,6 +125,7 @@ func (c *cluster) torment() (acked map[command.Command]uint64, refused map[comma
 	return acked, refused
 }
 
+//test:long
 func TestThreeNodesAgreeAndReopen(t *testing.T) {
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {

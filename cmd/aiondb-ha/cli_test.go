@@ -260,6 +260,8 @@ func TestHelp(t *testing.T) {
 
 // TestFlagForms checks that every flag with a value accepts both --flag VALUE and
 // --flag=VALUE.
+//
+//test:long
 func TestFlagForms(t *testing.T) {
 	samples := map[string]string{"BOOL": "false", "FORMAT": "json", "DURATION": "2s"}
 	checked := 0
@@ -381,6 +383,7 @@ func transcript(t *testing.T, name, script string, run func(string, ...string) (
 	}
 }
 
+//test:long
 func TestValuesComeBackByteForByte(t *testing.T) {
 	c := newCLI(t, fakenode.New())
 	for _, value := range []string{"", "\n", "a\nb", "\x00\xff\xfe", "ü", strings.Repeat("x", api.MaxValueLen)} {

@@ -108,6 +108,8 @@ func TestClientTokens(t *testing.T) {
 
 // TestServeBeyondLoopback serves the API to other machines: with a certificate that the
 // node issues, and with tokens that change while it runs.
+//
+//test:long
 func TestServeBeyondLoopback(t *testing.T) {
 	tokens := privateFile(t, adminToken+"\n")
 	s := startNode(t, filepath.Join(t.TempDir(), "data"), "AIONDB_HA_API_ADDR=0.0.0.0:0",

@@ -20,6 +20,7 @@ func (c *cli) expect(stdin string, code int, says string, args ...string) string
 	return stdout
 }
 
+//test:long
 func TestFilesAndValuesOnARunningNode(t *testing.T) {
 	t.Chdir(t.TempDir())
 	url := startNode(t, "data").ready()

@@ -102,6 +102,8 @@ func TestLogMigrateRefuses(t *testing.T) {
 
 // TestLogMigrateKnowsPrograms migrates data directories with the layouts of other
 // programs.
+//
+//test:long
 func TestLogMigrateKnowsPrograms(t *testing.T) {
 	for name, c := range map[string]struct{ files, kind, log string }{
 		"Consul": {"node-id serf/local.snapshot raft/peers.info", "boltdb", "raft/raft.db"},

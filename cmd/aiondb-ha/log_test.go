@@ -126,6 +126,7 @@ func (d *logDir) run(stdin string, args ...string) (int, string, string) {
 	return code, stdout, stderr
 }
 
+//test:long
 func TestLogTools(t *testing.T) {
 	script := func(name, lines string, damage ...func(*logDir)) {
 		t.Helper()
@@ -223,6 +224,8 @@ func TestLogRepairOfARunningNode(t *testing.T) {
 }
 
 // TestLogAdvice checks that the commands suggested in errors exist.
+//
+//test:long
 func TestLogAdvice(t *testing.T) {
 	advised := regexp.MustCompile("`(aiondb-ha [^`]*)`")
 	for name, damage := range map[string]func(*logDir){

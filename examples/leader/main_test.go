@@ -57,6 +57,8 @@ func (c *copies) freezeUntilTermIn(name string) {
 
 // The leader of three copies is killed and frozen in turn. A frozen one wakes when its successor works, and must
 // not take another step. Further freezes end during the election, at about the end of the lease.
+//
+//test:long
 func TestOneJobThroughKillsAndFreezes(t *testing.T) {
 	faults, c := jobcopies.Faults(t), &copies{jobcopies.New(t), t}
 	gaps := map[syscall.Signal][]time.Duration{}

@@ -19,6 +19,8 @@ func TestMain(m *testing.M) { jobcopies.Main(m, main) }
 
 // The leader is frozen, killed, asked for a transfer and stopped in turn. The lease is much longer than an election, so
 // only the wait of the successor keeps a leader that wakes from taking another step.
+//
+//test:long
 func TestOneJobOnAPlainRaft(t *testing.T) {
 	c := jobcopies.New(t, "-gossip", jobcopies.Addrs(t), "-timeout", "150ms", "-lease", "1s")
 	gaps := map[syscall.Signal][]time.Duration{}

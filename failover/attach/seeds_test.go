@@ -17,6 +17,8 @@ var (
 )
 
 // Each seed changes the lease of four servers as the manual says, with a fault before each step.
+//
+//test:long
 func TestSeeds(t *testing.T) {
 	calls := 0
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {

@@ -401,6 +401,8 @@ func TestLeaderLossIsNoticedInTime(t *testing.T) {
 
 // A follower that was away counts for commits as soon as it is back. A leader that
 // closes does not wait for one that is away.
+//
+//test:long
 func TestReturnedFollowerCountsAtOnce(t *testing.T) {
 	inCluster(t, 3, func(t *testing.T, all []*member) {
 		leader, away, other := all[0], all[1], all[2]

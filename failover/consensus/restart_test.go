@@ -112,6 +112,8 @@ func restartAll(t *testing.T, snapshot bool) {
 }
 
 // A leader may restart too. Requests during the restart fail, and none hangs.
+//
+//test:long
 func TestRestartOfALeader(t *testing.T) {
 	for _, n := range []int{1, 3} {
 		inCluster(t, n, func(t *testing.T, all []*member) {

@@ -96,6 +96,8 @@ func fieldsOf(c Command) fields {
 
 // encoding/json understands what Encode writes, it is canonical, and Decode returns
 // the same command.
+//
+//test:long
 func TestEncodeMatchesEncodingJSON(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 3))
 	for range 20_000 {

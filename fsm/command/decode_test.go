@@ -140,6 +140,8 @@ func TestEncodeRejects(t *testing.T) {
 }
 
 // MaxDataLen bytes with the longest encoding fit, and MaxCommandLen is exact.
+//
+//test:long
 func TestLengthLimit(t *testing.T) {
 	worst := bytes.Repeat([]byte{255}, MaxDataLen)
 	for _, c := range []Command{

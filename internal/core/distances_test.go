@@ -115,6 +115,7 @@ func TestFarNodeHearsOfItsDismissalAtTheStart(t *testing.T) {
 	})
 }
 
+//test:long
 func TestFarPrimaryStaysOnlyForAnOperator(t *testing.T) {
 	inRig(t, func(r *rig) {
 		far := r.primary

@@ -53,6 +53,7 @@ func TestShutdownAvoidsANodeBehindAFirewall(t *testing.T) {
 	})
 }
 
+//test:long
 func TestNoPrimaryResignsForANodeBehindAFirewall(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.exchange()
@@ -94,6 +95,7 @@ func TestFrozenNodeIsNoFirewall(t *testing.T) {
 	})
 }
 
+//test:long
 func TestOnlyLargePacketsThatHangMakeALinkNarrow(t *testing.T) {
 	for name, fault := range map[string]func(*host) *atomic.Bool{
 		"narrow": func(h *host) *atomic.Bool { return &h.narrow },

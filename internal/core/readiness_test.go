@@ -62,6 +62,7 @@ func (r *rig) withBacklog(h *host) {
 	h.reports.Store(failover.Condition{ReplayLag: 8 * maxReplayLag})
 }
 
+//test:long
 func TestSwitchoverIsRefusedWithoutAReadyNode(t *testing.T) {
 	inRig(t, func(r *rig) {
 		epoch := r.primary.Driver.Status().Epoch
@@ -160,6 +161,7 @@ func TestFailoverPrefersAReadyNode(t *testing.T) {
 	}
 }
 
+//test:long
 func TestReadinessNeverOverridesAPosition(t *testing.T) {
 	for range 8 {
 		inRig(t, func(r *rig) {
@@ -202,6 +204,7 @@ func TestNodeThatIsBeingRemovedIsTheLastChoice(t *testing.T) {
 	}
 }
 
+//test:long
 func TestPrimaryThatCannotCommitResigns(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.exchange()

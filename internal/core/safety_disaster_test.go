@@ -212,6 +212,8 @@ func (r *rig) duringUpgrade(phase upgrade.Phase, has string) RecoveryOrder {
 
 // Both forms of a recovery go on with the version that the remaining node has. No task of the upgrade is left that
 // would replace its data.
+//
+//test:long
 func TestRecoveryDuringAnUpgrade(t *testing.T) {
 	for _, c := range []struct {
 		phase, want upgrade.Phase

@@ -294,6 +294,8 @@ func (s site) fault() string {
 }
 
 // Two recoveries run in every order of their steps, may stop after any, and may see any of the nodes.
+//
+//test:long
 func TestModelOfDisasters(t *testing.T) {
 	first := site{nodes: [3]survivor{{lsn: 101, index: 20}, {lsn: 102, index: 19}, {lsn: 101, index: 19}}}
 	seen, both := map[site]bool{first: true}, 0

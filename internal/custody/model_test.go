@@ -238,6 +238,7 @@ func TestModelOfCopies(t *testing.T) {
 	}
 }
 
+//test:long
 func TestModelNeedsEveryRule(t *testing.T) {
 	for _, rule := range []without{"the identity of the database", "the answers of all nodes", "confirmed positions",
 		"the check of candidates", "the check of voters", "catching up with the primary", "the position in a permit",

@@ -54,6 +54,7 @@ func FuzzChange(f *testing.F) {
 	})
 }
 
+//test:long
 func TestBadArguments(t *testing.T) {
 	g := newGroup(t, 1)
 	g.Start(1)

@@ -222,6 +222,8 @@ type readerFunc func([]byte) (int, error)
 func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 // The pages of a dump have every record exactly once.
+//
+//test:long
 func TestDumpPages(t *testing.T) {
 	g := newGroup(t, 1)
 	g.Start(1)

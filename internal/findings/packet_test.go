@@ -17,6 +17,7 @@ func condition(warnings []string, coded ...Finding) *api.Condition {
 	return &api.Condition{Serving: true, Warnings: Texts(all), Findings: all}
 }
 
+//test:long
 func TestLongConditionFitsAReport(t *testing.T) {
 	long := condition(slices.Repeat([]string{"w"}, 499), Finding{Code: "c", Text: "t", Severity: critical, Next: "n"})
 	long.Fault, long.FaultCode = strings.Repeat("é<", 5000), strings.Repeat("c", packetLen)

@@ -163,6 +163,7 @@ func TestJobHandsOverAndClosesItsOwnNode(t *testing.T) {
 	}
 }
 
+//test:long
 func TestStuckJobMakesWay(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
@@ -211,6 +212,7 @@ func TestFailingJobMovesOnAndBacksOff(t *testing.T) {
 	}
 }
 
+//test:long
 func TestJobMovesToANewMember(t *testing.T) {
 	c := newJobCluster(t, 1, nil, func(ctx context.Context) error { <-ctx.Done(); return nil })
 	c.running(0)

@@ -131,6 +131,8 @@ func chooseFor(t *testing.T, seconds int, first time.Duration, world func(*Choos
 }
 
 // Whatever is measured, the timeout only rises within a day, so it changes less often than the ladder has steps.
+//
+//test:long
 func TestChoicesAreFew(t *testing.T) {
 	changes := 0
 	for seed := range uint64(8) {
@@ -231,6 +233,8 @@ func TestPrimaryIsInDangerIfItsTimeoutAllowsForNoLoss(t *testing.T) {
 }
 
 // Every half minute a node pauses or dies, for any length of time. Its last round trips and writes are very slow.
+//
+//test:long
 func TestNoOutageRaisesTheTimeout(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 2))

@@ -23,6 +23,8 @@ const ticksPerSecond = 2
 
 // TestModelOfWriteSets runs Copies in time, in clusters of several shapes. Two periods of faults are followed by
 // one without.
+//
+//test:long
 func TestModelOfWriteSets(t *testing.T) {
 	const silent = -1
 	explore(t, func(r *run) {

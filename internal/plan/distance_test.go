@@ -58,6 +58,8 @@ func (w atlas) table(second int, epoch protocol.Epoch) succession.Table {
 
 // TestModelOfDistance lets the primacy wander among the planners of all nodes, in every layout. A replica may come and
 // go, or a load may fill the queues of whichever node is primary.
+//
+//test:long
 func TestModelOfDistance(t *testing.T) {
 	const ms, seconds, step = time.Millisecond, 150, 5
 	explore(t, func(r *run) {

@@ -235,6 +235,7 @@ func (c club) advance(m Members, change fsm.MemberChange) (club, MemberStep) {
 	return c, step
 }
 
+//test:long
 func TestModelOfMembers(t *testing.T) {
 	for name, c := range map[string]club{
 		"three voters":                             {voters: 0b111},

@@ -152,6 +152,7 @@ func (r relocation) advance(m Members, handsOver bool) (relocation, string) {
 	return r, fmt.Sprint(step, " ", id)
 }
 
+//test:long
 func TestModelOfMoves(t *testing.T) {
 	for name, r := range map[string]relocation{
 		"three and three":         {first: 0b000111, second: 0b111000},

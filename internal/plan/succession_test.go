@@ -84,6 +84,8 @@ func (w trio) serves(id protocol.NodeID) bool {
 }
 
 // TestModelOfResignations compares the planner of a node that cannot commit with real ballots, in every trio.
+//
+//test:long
 func TestModelOfResignations(t *testing.T) {
 	explore(t, func(r *run) {
 		w, fault := anyTrio(r, 1, 2, 3), choose(r, "node 1", "is stuck", "has no lease", "replays", "recovers", "works")
@@ -119,6 +121,8 @@ func TestModelOfResignations(t *testing.T) {
 
 // TestModelOfOffers lets a leader that must not be primary offer leadership once a second, and no offer succeeds. Node
 // 2 may hear nobody for a while.
+//
+//test:long
 func TestModelOfOffers(t *testing.T) {
 	explore(t, func(r *run) {
 		w, muteFor := anyTrio(r, 2), choose(r, "node 2 is mute for", 0, 80)

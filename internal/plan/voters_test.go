@@ -286,6 +286,7 @@ func (r votersRules) search() (trace []string, states int) {
 	return search(first, lost, func(s electorate, next func(electorate, string)) { r.steps(s, next) })
 }
 
+//test:long
 func TestVoterChangesLoseNoWrite(t *testing.T) {
 	trace, states := votersRules{}.search()
 	if trace != nil {
@@ -294,6 +295,7 @@ func TestVoterChangesLoseNoWrite(t *testing.T) {
 	t.Logf("%d states", states)
 }
 
+//test:long
 func TestMoveLosesNoWrite(t *testing.T) {
 	if trace, _ := (votersRules{moves: true}).search(); trace != nil {
 		t.Errorf("a write is lost:\n%s", strings.Join(trace, "\n"))
@@ -304,6 +306,8 @@ func TestMoveLosesNoWrite(t *testing.T) {
 }
 
 // Each rule is needed: without it, a write is lost.
+//
+//test:long
 func TestEachRuleForVotersIsNeeded(t *testing.T) {
 	for name, r := range map[string]votersRules{
 		"databases count by the voters of their promotion":       {byTheFirst: true},

@@ -241,6 +241,8 @@ func TestWriteSetsLoseNoWrite(t *testing.T) {
 }
 
 // Each rule is needed: without it, a write is lost.
+//
+//test:long
 func TestEachRuleForWriteSetsIsNeeded(t *testing.T) {
 	for name, r := range map[string]copyRules{
 		"only a complete node becomes primary":            {anyPrimary: true},

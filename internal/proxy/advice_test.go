@@ -12,6 +12,7 @@ func (r *rig) expectLogged(part string) {
 	eventually(r.t, "the log says "+part, func() bool { return strings.Contains(r.logged.String(), part) })
 }
 
+//test:long
 func TestProxyWarnsIfNoStreamLeadsToThePrimary(t *testing.T) {
 	const warning = "cannot reach the API of the primary's node"
 	r := newRig(t)

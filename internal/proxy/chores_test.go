@@ -50,6 +50,7 @@ func TestDrainRepeatsASnapshotThatMetAMigration(t *testing.T) {
 	c.expect("execute s", "1")
 }
 
+//test:long
 func TestHeldCursorOrLockUsesTheDrain(t *testing.T) {
 	for name, steps := range map[string][3]string{
 		"cursor": {"declare c cursor with hold for select generate_series(1, 9)", "fetch c", "close c"},

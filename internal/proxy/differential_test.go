@@ -84,11 +84,14 @@ func nextPart(random *rand.Rand, user string) []string {
 // lastQuestions show what a conversation has left, and what RESET makes of it.
 var lastQuestions = []string{"run a", "run b", "run é", stateSQL, "reset role; reset all", stateSQL, "run a", "run b"}
 
+//test:long
 func TestDifferentialConversations(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, r, *conversations) })
 }
 
 // The sessions are on a real replica. They move because it is stopped or killed, or to even out the load.
+//
+//test:long
 func TestDifferentialConversationsOnReplicas(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, standbyRig(t, r), (*conversations+1)/2) })
 }

@@ -37,6 +37,7 @@ func (c *client) lastAnswers() (kinds string) {
 	}
 }
 
+//test:long
 func TestLastRequestsAreAnswered(t *testing.T) {
 	for _, mode := range []string{"disable", "require"} {
 		t.Run(mode, func(t *testing.T) {

@@ -44,6 +44,8 @@ func TestIdleSessionLeavesADeadConnection(t *testing.T) {
 }
 
 // The server ignores the data after its sleep.
+//
+//test:long
 func TestServerThatDoesNotReadIsNotDead(t *testing.T) {
 	r := rigWithServerSettings(t, "tcp_user_timeout=2000")
 	r.lead(r.server)

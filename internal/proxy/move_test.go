@@ -282,6 +282,8 @@ const stateSQL = `select session_user, current_user, current_setting('app.a', tr
  (select count(*) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid())`
 
 // Each session has a twin without the proxy, which runs the same statements and never moves.
+//
+//test:long
 func TestSeededStateIsEqualOrClosed(t *testing.T) {
 	r := newRig(t)
 	const sessions, rounds, steps = 12, 3, 6

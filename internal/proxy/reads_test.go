@@ -388,6 +388,7 @@ func TestSessionThatCanFallBackIsNotRefused(t *testing.T) {
 	r.expectOn(c, 1)
 }
 
+//test:long
 func TestWhatDoesNotProveAReplay(t *testing.T) {
 	for name, prepare := range map[string]func(*readRig, *client){
 		"a longer WAL of an old timeline": func(r *readRig, _ *client) {

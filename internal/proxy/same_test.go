@@ -126,6 +126,7 @@ func TestRecreatedDatabaseClosesTheSession(t *testing.T) {
 	c.expectClosed("another role or database")
 }
 
+//test:long
 func TestStatementKeepsItsMeaning(t *testing.T) {
 	withAndWithoutGuard(t, func(_ *testing.T, r *rig) {
 		for _, c := range [][3]string{

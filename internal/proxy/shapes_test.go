@@ -8,6 +8,8 @@ import (
 )
 
 // Node 2 is a real standby whose replay waits for a report. Node 3 has the migration.
+//
+//test:long
 func TestSessionLeavesAReplayThatWaitsForALock(t *testing.T) {
 	r := newReadRig(t, ReadConfig{OwnWrites: true, Wait: 3 * time.Second})
 	table, admin := r.table("n int"), r.direct()

@@ -233,6 +233,8 @@ func (m *model) check(db *DB) {
 }
 
 // Whatever the order of the faults, the last primary has every acknowledged write.
+//
+//test:long
 func TestModel(t *testing.T) {
 	seed := *modelSeed
 	rounds := 6

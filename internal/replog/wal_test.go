@@ -131,6 +131,8 @@ func TestLogOfOldFormat(t *testing.T) {
 
 // If the last write was cut off at any byte, the log opens with the complete records and
 // accepts new ones.
+//
+//test:long
 func TestTornTail(t *testing.T) {
 	dir := t.TempDir()
 	w := mustOpenWAL(t, dir)
@@ -178,6 +180,8 @@ func TestTornTail(t *testing.T) {
 
 // A damaged log does not open, even if the damage is in a part that the store does not
 // read when it opens.
+//
+//test:long
 func TestDamage(t *testing.T) {
 	dir := t.TempDir()
 	w := mustOpenWAL(t, dir)

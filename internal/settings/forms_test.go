@@ -46,6 +46,7 @@ func write(t *testing.T, path string, raw []byte) {
 	}
 }
 
+//test:long
 func TestOrdinaryFormsOfSettings(t *testing.T) {
 	read := func(environ ...string) (Settings, error) {
 		s, err := load(t, append(environ, "HOME=/home/a"))

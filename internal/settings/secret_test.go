@@ -15,6 +15,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+//test:long
 func TestOrdinaryFormsOfCredentials(t *testing.T) {
 	r, secret, tokens := rand.New(rand.NewPCG(1, 0)), file(t, ""), file(t, "")
 	cert, key := apiPair(t)

@@ -93,6 +93,7 @@ func copyChanged(t *testing.T, from string, change func(name, text string) []byt
 	return dir
 }
 
+//test:long
 func TestResavedDirectoryOpensWhole(t *testing.T) {
 	original, r := stoppedDirectory(t), rand.New(rand.NewPCG(1, 0))
 	twice := func(dir string) (string, error) {

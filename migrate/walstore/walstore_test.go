@@ -275,6 +275,8 @@ func TestWritesAfterTornTail(t *testing.T) {
 
 // TestDamage flips random bits in segments with acknowledged entries. The damage
 // must be detected, unless it is in unused bytes.
+//
+//test:long
 func TestDamage(t *testing.T) {
 	dir, segments := built(t, 400)
 	rng := rand.New(rand.NewPCG(5, 6))

@@ -1,7 +1,7 @@
 # Which tests make test runs (PART=quick), and which it leaves to make test-long (PART=long). A test chooses with a
 # line directly above its func:
 #
-#   //test:long    it takes more than a few seconds. bin/test-results.jsonl has the times.
+#   //test:long    it takes more than about a second. bin/test-results.jsonl has the times.
 #   //test:quick   it belongs to the sample of postgres or of PROCESSES, where a test without a mark is long.
 #
 # The marked names are a -run for one part and a -skip for the other, so every test is in exactly one of them. A mark

@@ -126,6 +126,8 @@ func FuzzBlock(f *testing.F) {
 }
 
 // A panic in a parser would end the node.
+//
+//test:long
 func TestParsersTakeAnyOrderOfWords(t *testing.T) {
 	starts := []string{"", "alter table t", "alter table t add", "alter table t alter k", "create table n (",
 		"create unique", "create node label", "insert into t", "insert into t values (", "create (:item {k:", "copy t",

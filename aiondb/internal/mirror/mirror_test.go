@@ -169,6 +169,7 @@ func TestDamagedLogOfTheServer(t *testing.T) {
 	}
 }
 
+//test:long
 func TestRoundIsWholeOrAbsent(t *testing.T) {
 	for parts := 1; parts <= 4; parts++ {
 		r := newRig(t)

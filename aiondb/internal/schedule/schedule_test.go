@@ -289,6 +289,7 @@ func (s *simulation) decide() {
 	}
 }
 
+//test:long
 func TestModelOfTheServerMeetsNoRace(t *testing.T) {
 	for seed := range uint64(300) {
 		if faults := simulate(seed, New[int](), seed%2 == 0); len(faults) > 0 {

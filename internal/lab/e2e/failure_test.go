@@ -11,8 +11,6 @@ import (
 )
 
 // A primary fails, because its lease file is truncated. It exits with 1 and says why, and can be started again.
-//
-//test:quick
 func TestFailedNodeExits(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("a lease file takes Linux")

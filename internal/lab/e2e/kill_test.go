@@ -31,8 +31,6 @@ func newRand(t *testing.T) *rand.Rand {
 
 // Nodes are killed at random times under write load and started again. Every node comes back,
 // and no acknowledged write is lost.
-//
-//test:quick
 func TestKillAnyNodeAtAnyMoment(t *testing.T) {
 	const rounds, nodes = 20, 3
 	random := newRand(t)

@@ -91,8 +91,6 @@ func isolated(t *testing.T, script string) (output string) {
 }
 
 // The trial of the guide runs as it is written.
-//
-//test:quick
 func TestTrial(t *testing.T) {
 	var script string
 	for line := range strings.Lines(section(t, "A trial on one machine", "aiondb-ha status", "status",
@@ -109,8 +107,6 @@ func TestTrial(t *testing.T) {
 }
 
 // A node gets the settings of the guide for access from other machines, and clients use it by the commands there.
-//
-//test:quick
 func TestAccess(t *testing.T) {
 	dir := t.TempDir()
 	var commands [2]string // before and after the start of the node
@@ -240,8 +236,6 @@ func TestAddAndRemoveNodes(t *testing.T) {
 }
 
 // The commands of the guide save the replicated state, and restore it into the same cluster and into a new one.
-//
-//test:quick
 func TestBackup(t *testing.T) {
 	const keys = 50
 	path := filepath.Join(t.TempDir(), "backup.txt")

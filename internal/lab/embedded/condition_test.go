@@ -33,6 +33,7 @@ func awaitProbes(t *testing.T, n *ha.Node, want string) {
 	})
 }
 
+//test:long
 func TestConditionOfTheDatabaseShowsEverywhere(t *testing.T) {
 	t.Parallel()
 	c := startSteady(t)

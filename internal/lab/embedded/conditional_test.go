@@ -108,6 +108,8 @@ func TestSubmit(t *testing.T) {
 
 // A write that is committed, but that the leader could not apply, must not be committed again: it would replace
 // what others have written since.
+//
+//test:long
 func TestSubmitOnlyOnce(t *testing.T) {
 	t.Parallel()
 	c := startSteady(t)
@@ -144,6 +146,8 @@ func TestSubmitOnlyOnce(t *testing.T) {
 }
 
 // At every node, the cluster behaves like a map with revisions.
+//
+//test:long
 func TestConditionalWritesAgainstAModel(t *testing.T) {
 	t.Parallel()
 	c := startSteady(t)
@@ -293,6 +297,8 @@ func (c *counter) note(number int, me string, err error) {
 
 // Many clients increment one counter with conditional writes at all nodes, while leadership
 // moves and a leader stops. No increment is lost or counted twice.
+//
+//test:long
 func TestConcurrentIncrements(t *testing.T) {
 	t.Parallel()
 	cluster := Start(t)

@@ -34,6 +34,8 @@ func TestLoneNodeListensBeforeItFounds(t *testing.T) {
 }
 
 // A copy of a directory that starts beside its original is refused, also later while the original is down.
+//
+//test:long
 func TestCloneIsRefused(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

@@ -165,6 +165,7 @@ func TestLostDirectoryIsNoVoter(t *testing.T) {
 	}
 }
 
+//test:long
 func TestNoQuorum(t *testing.T) {
 	t.Parallel()
 	c := Start(t)
@@ -269,6 +270,8 @@ func TestCloseTwiceAndAfterwards(t *testing.T) {
 
 // A node answers the others for as long as possible while it is being closed, because its
 // successor needs its answer to the ballot.
+//
+//test:long
 func TestClosingNodeAnswers(t *testing.T) {
 	t.Parallel()
 	c := Start(t)
@@ -282,6 +285,7 @@ func TestClosingNodeAnswers(t *testing.T) {
 	}
 }
 
+//test:long
 func TestOpenRefuses(t *testing.T) {
 	t.Parallel()
 	c := Start(t)
@@ -332,6 +336,8 @@ func TestBlockedByAnotherSecret(t *testing.T) {
 }
 
 // A node whose floor is lost or damaged does not start.
+//
+//test:long
 func TestFloorIsNeverMadeUp(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

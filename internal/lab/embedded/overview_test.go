@@ -7,6 +7,8 @@ import (
 )
 
 // The list of failovers and the dashboard send the same kind of request, and expect different answers.
+//
+//test:long
 func TestPeersReturnTheirFailovers(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

@@ -16,6 +16,8 @@ import (
 )
 
 // Rules can be set at any node, apply to all nodes, and are visible everywhere.
+//
+//test:long
 func TestPauseMaintenanceAndPermit(t *testing.T) {
 	t.Parallel()
 	c := Start(t)
@@ -71,6 +73,8 @@ func TestPauseMaintenanceAndPermit(t *testing.T) {
 }
 
 // A witness votes, is shown as a witness, and never becomes primary.
+//
+//test:long
 func TestWitnessNode(t *testing.T) {
 	t.Parallel()
 	c := startWithWitness(t, 3)

@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+//test:long
 func TestRemovalNamesTheShardsThatItDrops(t *testing.T) {
 	t.Parallel()
 	c := startSteady(t)

@@ -10,6 +10,8 @@ import (
 )
 
 // A founder that has given up its vote is in the status of all nodes, and none warns of it.
+//
+//test:long
 func TestFounderWithoutAVote(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+//test:long
 func TestResetBesideAPrimaryIsGradual(t *testing.T) {
 	t.Parallel()
 	c := Start(t)
@@ -29,6 +30,7 @@ func TestResetBesideAPrimaryIsGradual(t *testing.T) {
 	}
 }
 
+//test:long
 func TestOnlySettingsPinANewCluster(t *testing.T) {
 	t.Parallel()
 	for name, set := range map[string]func(*ha.Config){
@@ -57,6 +59,7 @@ func TestOnlySettingsPinANewCluster(t *testing.T) {
 	}
 }
 
+//test:long
 func TestTimeoutIsFreedAndPinnedAgain(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

@@ -12,6 +12,7 @@ import (
 )
 
 //nolint:staticcheck // it uses the deprecated fields, as programs do
+//test:long
 func TestReloadWithoutTokensKeepsThoseInUse(t *testing.T) {
 	t.Parallel()
 	repeatedSecret := func(name string) ha.Secret { return ha.NewSecret([]byte(strings.Repeat(name, 32))) }

@@ -16,6 +16,8 @@ import (
 
 // TestWatchWhileNodesRestart stops and starts the primary during writes. Each watcher continues on
 // another node. It sees every acknowledged write once and in order.
+//
+//test:long
 func TestWatchWhileNodesRestart(t *testing.T) {
 	t.Parallel()
 	const topics, end = 6, "end"

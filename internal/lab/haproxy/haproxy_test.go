@@ -161,6 +161,7 @@ func TestSlowHandshakeDropsNoPrimary(t *testing.T) {
 	s.session(s.Replicas, 3)
 }
 
+//test:long
 func TestSessionsEndWithANewPrimary(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)

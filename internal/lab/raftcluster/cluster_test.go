@@ -74,6 +74,8 @@ func everywhere(t *testing.T, scenario func(*Cluster)) {
 
 // TestElections stops one leader after the other as long as a quorum remains, and starts
 // them again.
+//
+//test:long
 func TestElections(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		for range 2 {
@@ -93,6 +95,8 @@ func TestElections(t *testing.T) {
 }
 
 // TestFullRestart stops all nodes and starts them again, three times.
+//
+//test:long
 func TestFullRestart(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		for range 3 {
@@ -110,6 +114,8 @@ func TestFullRestart(t *testing.T) {
 
 // TestLeaderCutOff separates a leader with entries that no other node has. It must delete
 // them when it reconnects.
+//
+//test:long
 func TestLeaderCutOff(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		old := c.Leader()
@@ -159,6 +165,8 @@ func TestOneWay(t *testing.T) {
 
 // TestSnapshotInstall restarts a node after the leader has deleted the entries that it
 // lacks.
+//
+//test:long
 func TestSnapshotInstall(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		for _, late := range c.Others(c.Leader()) {
@@ -236,6 +244,8 @@ func TestLeadershipTransfer(t *testing.T) {
 }
 
 // TestMembership adds a node, first without a vote, and removes the leader.
+//
+//test:long
 func TestMembership(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		added := c.Add(jsonl())
@@ -254,6 +264,8 @@ func TestMembership(t *testing.T) {
 
 // TestRollingMigration moves a cluster from raft-boltdb to jsonlstore and on to raft-wal,
 // a node at a time, and writes all the time.
+//
+//test:long
 func TestRollingMigration(t *testing.T) {
 	bolt := on(migrate.BoltDB())
 	c := New(t, bolt, bolt, bolt)

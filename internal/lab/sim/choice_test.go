@@ -86,6 +86,8 @@ func TestTimeoutOutlastsRecurringSpikes(t *testing.T) {
 }
 
 // The clients notice no change that the lease does not need.
+//
+//test:long
 func TestPrimaryKeepsItsTimeoutUntilItsEpochEnds(t *testing.T) {
 	inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, first *process) {
 		others, epoch := s.others(first.id), first.epoch()
@@ -124,6 +126,7 @@ func TestFarWinnerOfAFailoverMakesWay(t *testing.T) {
 	}
 }
 
+//test:long
 func TestChosenFarPrimaryStaysAndRaisesTheTimeout(t *testing.T) {
 	withClusterFor(t, Script{Nodes: 5, Seed: 1, Layout: "zones"}, Options{}, func(t *testing.T, s *testCluster) {
 		first := s.primaryAfter(0, 30*time.Second)

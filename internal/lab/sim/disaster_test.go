@@ -107,6 +107,8 @@ func (s *testCluster) bringBack(p *process, ids ...protocol.NodeID) (discarded [
 }
 
 // The node with the longest Raft log is not the one with the most data, and a majority of the remaining nodes lacks it.
+//
+//test:long
 func TestDisasterGoesOnFromTheBestPosition(t *testing.T) {
 	withSecondSite(t, 6, func(t *testing.T, s *testCluster, first *process) {
 		_, err := s.node(4).Recoverer.Recover(t.Context(), core.RecoveryOrder{Confirm: true, Lost: firstSite})
@@ -239,6 +241,8 @@ func TestDisasterNeedsASecondCopy(t *testing.T) {
 }
 
 // A single voter leads without anybody. It must acknowledge neither writes nor keys once it has heard of a recovery.
+//
+//test:long
 func TestSingleVoterStopsForARecovery(t *testing.T) {
 	withSecondSite(t, 4, func(t *testing.T, s *testCluster, _ *process) {
 		s.crash(2, 3, 4)

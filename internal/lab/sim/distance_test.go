@@ -31,6 +31,8 @@ func farScript(seed uint64) Script {
 }
 
 // No distance and no timeout costs safety, and the cluster recovers when the distance ends.
+//
+//test:long
 func TestSafetyAtDistance(t *testing.T) {
 	var failovers, commits, failed int
 	for i := range uint64(*farSeeds) {

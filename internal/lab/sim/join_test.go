@@ -15,6 +15,8 @@ import (
 
 // A majority that has lost its disks does not begin a new cluster, whether the third node is
 // down, runs or comes back.
+//
+//test:long
 func TestMajorityWithoutDisksBeginsNoCluster(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
 		epoch, others := first.epoch(), s.others(first.id)
@@ -39,6 +41,8 @@ func TestMajorityWithoutDisksBeginsNoCluster(t *testing.T) {
 
 // A voter that has lost its disk has no vote until an operator replaces it. Then it gets one
 // when it has caught up, and counts as a copy of new writes.
+//
+//test:long
 func TestReplaceVoter(t *testing.T) {
 	for _, primary := range []bool{false, true} {
 		withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {

@@ -157,6 +157,8 @@ func TestLinksChangeForAWhile(t *testing.T) {
 }
 
 // A commit takes a round trip to the nearest replica. The model's replicas pull, which can take a second one.
+//
+//test:long
 func TestCommitsCrossTheLinks(t *testing.T) {
 	for _, database := range []string{"", "replog"} {
 		r := runText(t, "nodes=3 seed=1 layout=100ms timeout=800ms "+database+"; 15s crash p 5s", Options{})

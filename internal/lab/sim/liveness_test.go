@@ -100,6 +100,8 @@ func TestVoterThatMissedNewMembersElects(t *testing.T) {
 
 // Node 2 gets an old snapshot in which it has a vote. Its replacement is not over then, so no second disk is lost: that
 // would leave one of two voters, and take `aiondb-ha recover`.
+//
+//test:long
 func TestReplacementLastsUntilThePrimaryGivesTheVote(t *testing.T) {
 	s, err := ParseScript("nodes=3 seed=1283 snapshots joining; 4.55s wipe 2 300ms; 6.076s swap 3 0s; 8.632s wipe p 0s")
 	if err != nil {
@@ -303,6 +305,8 @@ func TestNoEpochIsUsedWhileNoNodeCanWin(t *testing.T) {
 }
 
 // A primary in maintenance serves on while its only successor could not be elected.
+//
+//test:long
 func TestNoHandoverToANodeThatHearsNobody(t *testing.T) {
 	withClusterOf(t, 3, Options{witness: 3}, func(t *testing.T, s *testCluster) {
 		first := s.primaryAfter(0, 10*time.Second)

@@ -160,6 +160,8 @@ func TestAddAndRemoveWitness(t *testing.T) {
 }
 
 // A replica follows the primary and never votes, until it is added without that option.
+//
+//test:long
 func TestReplicaWithoutVote(t *testing.T) {
 	withSpare(t, func(t *testing.T, s *testCluster, first *process) {
 		if err := first.Members.Add(t.Context(), 4, core.MemberOptions{Replica: true}); err != nil {
@@ -216,6 +218,8 @@ func TestAddNodesInARow(t *testing.T) {
 }
 
 // A new node dies before it has its vote. That does not hold up other changes, and it can be removed.
+//
+//test:long
 func TestNewNodeDiesBeforeItVotes(t *testing.T) {
 	withClusterOf(t, 5, Options{founders: 3}, func(t *testing.T, s *testCluster) {
 		first := s.primaryAfter(0, 10*time.Second)

@@ -8,6 +8,8 @@ import (
 var replogSeeds = flag.Int("sim.replog", fewer(9), "how many seeds TestReplog runs, from -sim.seed on")
 
 // The real internal/replog runs the scripts of TestFailovers.
+//
+//test:long
 func TestReplog(t *testing.T) {
 	var sum Result
 	for i := range uint64(*replogSeeds) {
@@ -26,6 +28,8 @@ func TestReplog(t *testing.T) {
 }
 
 // A replica of internal/replog that was away for long gets a copy, and then serves as primary.
+//
+//test:long
 func TestReplogCopy(t *testing.T) {
 	s, err := ParseScript("nodes=3 seed=1 snapshots replog; 2s switch 1; 4s crash 2 8s; 15s switch 2; 17s crash 1 2s")
 	if err != nil {

@@ -222,6 +222,8 @@ func TestMaintenanceOfTheOnlyOne(t *testing.T) {
 
 // Two nodes with data and a witness: when either of the two dies, the other is primary with
 // every acknowledged write, and soon acknowledges alone. Both are needed again when both are back.
+//
+//test:long
 func TestWitness(t *testing.T) {
 	for _, lost := range []string{"primary", "replica"} {
 		t.Run(lost, func(t *testing.T) {
@@ -266,6 +268,8 @@ func (s *testCluster) writeSet(at *process) (set machine.WriteSet) {
 
 // The primary has acknowledged alone, and dies before the other node with data returns. That one is
 // not primary without these writes, unless an operator permits it.
+//
+//test:long
 func TestReplicaThatLacksWrites(t *testing.T) {
 	for _, permitted := range []bool{false, true} {
 		t.Run(fmt.Sprintf("permitted=%v", permitted), func(t *testing.T) {

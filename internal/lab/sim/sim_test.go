@@ -51,6 +51,8 @@ func scriptOf(seed uint64) Script {
 }
 
 // TestFailovers simulates at least -sim.failovers failovers and checks all invariants.
+//
+//test:long
 func TestFailovers(t *testing.T) {
 	seed := *firstSeed
 	if seed == 0 {

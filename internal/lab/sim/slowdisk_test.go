@@ -54,6 +54,8 @@ func TestFailoverWaitsForFewSyncs(t *testing.T) {
 // After all nodes have crashed there is a primary again, even if every sync takes a good part of a
 // second. Elections must not time out each other. Usually the first one succeeds, which takes about 15
 // syncs. The limit leaves time for two that fail.
+//
+//test:long
 func TestBlackoutWithSlowDisks(t *testing.T) {
 	const limit = 40
 	for _, sync := range []time.Duration{100 * time.Millisecond, 200 * time.Millisecond, 400 * time.Millisecond,

@@ -20,6 +20,8 @@ func (s *testCluster) usesTiming(timeout time.Duration) bool {
 
 // The timeouts change while the cluster runs. Each change takes one switchover, and no node
 // stands for election by itself.
+//
+//test:long
 func TestTimingChangesLive(t *testing.T) {
 	for _, nodes := range []int{1, 2, 3, 5} {
 		withCluster(t, nodes, func(t *testing.T, s *testCluster, first *process) {

@@ -43,6 +43,8 @@ func (s *testCluster) writesWithin(limit time.Duration) bool {
 }
 
 // A timing that is too short is refused. If the network slows down later, a reset repairs the cluster.
+//
+//test:long
 func TestTimingTooShortForTheNetwork(t *testing.T) {
 	const short = 40 * time.Millisecond
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
@@ -88,6 +90,7 @@ func TestTimingTooLong(t *testing.T) {
 	}
 }
 
+//test:long
 func TestResetWaitsForTheLastLease(t *testing.T) {
 	const long = 20 * time.Second
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {

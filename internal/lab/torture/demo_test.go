@@ -161,6 +161,8 @@ func (c *cancelAt) Write(p []byte) (int, error) {
 
 // After the fixed steps the cluster continues to run: killed nodes are restarted, a new
 // primary is reported, and the data is checked again at the end.
+//
+//test:long
 func TestDemoPlay(t *testing.T) {
 	left := temporaries(t)
 	ctx, cancel := context.WithCancel(deadline(t, 60*time.Second))

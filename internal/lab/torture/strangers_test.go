@@ -54,6 +54,8 @@ func alwaysGreen(t *testing.T) *localcluster.Cluster {
 
 // With the drawn lock_timeout, the workload catalog-lock refuses logins for a second, which is too short for a fault.
 // The bystander must not blame the node for that, but for a lock that stays.
+//
+//test:long
 func TestBystanderBesideACatalogLock(t *testing.T) {
 	j := &injector{cluster: alwaysGreen(t)}
 	n := j.cluster.Node(1)

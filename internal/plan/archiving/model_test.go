@@ -181,6 +181,8 @@ func (m *model) rounds(sends bool) {
 
 // Whatever happens, no node takes a missing file for archived, or removes one. In the end the archive has every file
 // that a living node has, and the primary names the others.
+//
+//test:long
 func TestModelOfTheArchive(t *testing.T) {
 	holes, forgotten := 0, 0
 	for seed := range uint64(40) {

@@ -328,6 +328,8 @@ func (w *world) whole() bool {
 
 // Every order of the steps of an upgrade, with writes, lagging replicas, kills, elections, failing tasks and a cancel,
 // keeps all acknowledged rows. From every state, the cluster gets to one version on all nodes by itself.
+//
+//test:long
 func TestModelOfUpgrades(t *testing.T) {
 	begun, err := View{Last: protocol.Fork{Epoch: firstEpoch, NodeID: modelSource + 1}, Established: firstEpoch,
 		Database: old, Members: modelIDs}.Accept(Request{Version: 18})

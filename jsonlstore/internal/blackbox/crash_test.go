@@ -295,6 +295,8 @@ func wantedImages(t *testing.T) int {
 
 // TestCrashInRandomWorkloads does the same at several points of many random
 // histories, and again during the recovery.
+//
+//test:long
 func TestCrashInRandomWorkloads(t *testing.T) {
 	const points, losses = 4, 24 // places in a history, images of each
 	seeds := uint64(wantedImages(t)+points*losses-1) / (points * losses)

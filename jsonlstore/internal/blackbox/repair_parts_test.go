@@ -192,6 +192,8 @@ func ends(t testing.TB, fs *memfs.FS) string {
 }
 
 // TestRepairOfParts checks that Repair keeps all entries before the damage.
+//
+//test:long
 func TestRepairOfParts(t *testing.T) {
 	for _, b := range brokenSamples(t) {
 		t.Run(b.what, func(t *testing.T) {

@@ -177,6 +177,8 @@ func TestFewFilesAreOpen(t *testing.T) {
 // TestReadersDuringPartChanges reads all entries while parts are sealed, deleted at
 // the front, reopened, and all deleted. A read must return the right entry or
 // ErrLogNotFound.
+//
+//test:long
 func TestReadersDuringPartChanges(t *testing.T) {
 	s := mustOpen(t, memDir, inParts(memfs.New(), 300))
 	stop := make(chan struct{})

@@ -191,6 +191,8 @@ func repairParts(t *testing.T, files map[string][]byte, name string, broken []by
 
 // TestToolsDuringWrites runs Verify, Cat and Stat while a store appends, seals
 // parts and deletes entries at both ends. They must not report damage.
+//
+//test:long
 func TestToolsDuringWrites(t *testing.T) {
 	for _, size := range partSizes {
 		t.Run(fmt.Sprint("parts of ", size), func(t *testing.T) {

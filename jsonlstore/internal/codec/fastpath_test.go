@@ -50,6 +50,7 @@ func somePayload(rng *rand.Rand) []byte {
 	return text
 }
 
+//test:long
 func TestEveryWrittenLineTakesTheFastDecoder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(31, 12))
 	entries := storetest.Samples()

@@ -101,6 +101,8 @@ func TestPayloadsWithLongBlanks(t *testing.T) {
 
 // TestTextsInBlocks has escapes at random positions, few or many, in texts around the
 // lengths that are processed in blocks.
+//
+//test:long
 func TestTextsInBlocks(t *testing.T) {
 	rng := rand.New(rand.NewPCG(8, 8))
 	escaped := []byte("\"\\\n\r\t")
@@ -121,6 +123,8 @@ func TestTextsInBlocks(t *testing.T) {
 }
 
 // TestEscapeText compares escapeText with the implementation for other CPUs.
+//
+//test:long
 func TestEscapeText(t *testing.T) {
 	rng := rand.New(rand.NewPCG(4, 4))
 	const plain = "plain text in 世界, é"

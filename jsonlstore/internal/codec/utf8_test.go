@@ -9,6 +9,8 @@ import (
 
 // TestUTF8 compares isUTF8 and isPrintable with the standard library for every text of
 // up to two bytes, and for longer ones of bytes at the boundaries of ranges.
+//
+//test:long
 func TestUTF8(t *testing.T) {
 	checkText := func(text []byte) {
 		want := utf8.Valid(text)

@@ -202,6 +202,7 @@ func walk(r rules, seed uint64, counts []int) string {
 	return fmt.Sprintf("seed %d: %s%s\n%+v", seed, m.violation, story(r, way), m.world)
 }
 
+//test:long
 func TestModelOfTheCluster(t *testing.T) {
 	r, counts := shippedRules(t), make([]int, len(events))
 	r.epochs, r.restarts, r.fileEdited = maxEpoch, 20, true
@@ -218,6 +219,7 @@ func TestModelOfTheCluster(t *testing.T) {
 	}
 }
 
+//test:long
 func TestModelOfDirectStreams(t *testing.T) {
 	all := shippedRules(t)
 	violation, reached := search(all)

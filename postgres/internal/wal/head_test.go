@@ -14,6 +14,8 @@ import (
 )
 
 // The head of a file ends with the last record that is whole, undamaged, and in the history of the primary.
+//
+//test:long
 func TestHeadIsWhatThePrimaryHas(t *testing.T) {
 	heads := 0
 	for seed := range uint64(60) {
