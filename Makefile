@@ -177,12 +177,14 @@ test-postgres test-processes: CHOICE = $(BY_SAMPLE_$(PART))
 # The packages of test-clock and test-race.
 ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list $(PACKAGES)) | grep -vE '$(PROCESSES)|/postgres$$|/lab/(releases|repo)$$'
 
-test-clock:
-	$(call test_listed,-cpu 1,$(ORDINARY) | grep -xF "$$($(SYNCTEST))")
+# Many tests wait for timers. In the quick part hardly any servers of PostgreSQL run beside, so more packages do.
+AT_ONCE_quick = -p $$(($(CORES) + 2))
 
-# Many of these tests wait for timers. In the quick part no servers of PostgreSQL run beside, so one more package does.
+test-clock:
+	$(call test_listed,$(AT_ONCE_$(PART)) -cpu 1,$(ORDINARY) | grep -xF "$$($(SYNCTEST))")
+
 test-race:
-	$(call test_listed,$(if $(filter quick,$(PART)),-p $$(($(CORES) + 1))),$(ORDINARY) | grep -vxF "$$($(SYNCTEST))")
+	$(call test_listed,$(AT_ONCE_$(PART)),$(ORDINARY) | grep -vxF "$$($(SYNCTEST))")
 
 # These tests search files in one goroutine. The race detector would only make them three times slower.
 test-repo: RACE =
