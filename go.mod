@@ -3,7 +3,7 @@ module github.com/aiondb/aiondb-ha
 go 1.26
 
 require (
-	github.com/aiondb/aiondb-ha/jsonlstore v0.0.0-20261231102142-bee3cbab805e
+	github.com/aiondb/aiondb-ha/jsonlstore v0.0.0-20270101020417-ebfd507f73e2
 	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261231102141-43cce2d55359
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/hashicorp/go-hclog v1.6.3
