@@ -2,4 +2,4 @@ module github.com/aiondb/aiondb-ha/logstore/walstore
 
 go 1.26
 
-require github.com/aiondb/aiondb-ha v0.0.0-20261231102145-51a48549a443
+require github.com/aiondb/aiondb-ha v0.0.0-20270101020425-ded61a2b6065
