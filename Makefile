@@ -174,8 +174,9 @@ $(GO_PARTS): export GORACE ?= atexit_sleep_ms=0
 
 test-clock test-race: CHOICE = $(BY_LONG_$(PART))
 test-postgres test-processes: CHOICE = $(BY_SAMPLE_$(PART))
-# The packages of test-clock and test-race.
-ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list $(PACKAGES)) | grep -vE '$(PROCESSES)|/postgres$$|/lab/(releases|repo)$$'
+# The packages of test-clock and test-race, without the one whose path ends with EXCEPT.
+ORDINARY = $(or $(PACKAGES_$(PART)),$(GO) list $(PACKAGES)) | \
+	grep -vE '$(PROCESSES)|/postgres$$|/lab/(releases|repo)$$$(EXCEPT:%=|%$$)'
 
 # Many tests wait for timers. In the quick part hardly any servers of PostgreSQL run beside, so more packages do.
 AT_ONCE_quick = -p $$(($(CORES) + 2))
