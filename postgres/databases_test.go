@@ -64,7 +64,7 @@ func TestReplicaWithoutALocaleIsNotReady(t *testing.T) {
 
 	// After a start it is never ready, also if pg_hba.conf keeps the node out of that database, and a lock fails
 	// the first visits. The node tries for pace.Patience.
-	locker := c.hold(1, "BEGIN; LOCK pg_ts_dict")
+	locker := c.hold(1, "BEGIN; LOCK pg_depend")
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.untilRows(2, "2")
 	c.edit(2, conf.RulesFile, func(text string) string { return conf.AccessRules + "local all all reject\n" + text })
