@@ -16,8 +16,8 @@ const askInvalid = `SELECT coalesce(string_agg(to_json(datname)::text, ', '), ''
 
 var invalidAnswer = regexp.MustCompile(`\t 1: invalid = "(.*)"\t`)
 
-// checkDatabases fails if restored data that is shut down has a database that cannot be opened. It asks the catalog,
-// because the DROP DATABASE can be older than the WAL that was replayed.
+// checkDatabases returns an error if a restored database is invalid. The server must be stopped. The check reads
+// pg_database, because the DROP DATABASE can be older than the replayed WAL.
 func (t Tool) checkDatabases(ctx context.Context, bin, dir string) (failed error) {
 	for _, database := range []string{"postgres", "template0"} { // the first may be the invalid one
 		args := append([]string{"--single"}, isolated(dir)...)
