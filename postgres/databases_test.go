@@ -103,7 +103,7 @@ func TestDatabasesThatTakeNoClientsDoNotCount(t *testing.T) {
 // Otherwise the owner of a database could take the current replicas out of service, in favor of a delayed one.
 func TestLateReplicaShowsNothingAboutANewNeed(t *testing.T) {
 	t.Parallel()
-	c := workingCluster(t, decide.WaySetting+" = relay") // a node ends the pause if it needs a new receiver for a move
+	c := workingCluster(t, decide.WaySetting+" = relay") // a move that has begun would end the pause
 	c.must(1, "CREATE DATABASE app")
 	c.untilAnswer(3, "SELECT count(*) FROM pg_database WHERE datname = 'app'", "1")
 	c.must(3, "SELECT pg_wal_replay_pause()")

@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"context"
 	"errors"
 	"strings"
 	"testing"
@@ -10,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/health"
 	"github.com/aiondb/aiondb-ha/postgres/internal/replica"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
+	"github.com/aiondb/aiondb-ha/postgres/internal/stream"
 )
 
 // A replica that has been away may have data of any age, so it does not serve before its stream works.
@@ -48,5 +50,47 @@ func TestNoMoveBeforeTheSettingIsRead(t *testing.T) {
 		Peers: db.peers, Quick: db.quick, Vitals: &unanswered, Delayed: db.mover.Delayed, Renewed: db.mover.Renewed}
 	if mover.Tend(c.within()); db.relay.Progress().Direct {
 		t.Error("the replica has left the relay")
+	}
+}
+
+func TestMoveWaitsForAPausedReplay(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.untilWay(2, decide.RelayWay, decide.WaySetting)
+	c.must(2, "SELECT pg_wal_replay_pause()")
+	db := c.nodes[1]
+	db.role.Update(func(cur *role.Standing) { cur.Target.Since = time.Now().Add(-time.Minute) })
+	var idle role.Shared[health.Vitals] // without new WAL, a paused replica keeps up
+	idle.Set(health.Vitals{KeepsUp: true, WayRead: true})
+	mover := &replica.Mover{Role: db.role, Server: db.server, Store: db.store, Relay: db.relay, Spares: db.spares,
+		Peers: db.peers, Quick: db.quick, Vitals: &idle, Delayed: db.mover.Delayed, Renewed: db.mover.Renewed}
+	c.until("the refusal of a move", func() error {
+		if mover.Tend(c.within()); db.relay.Progress().Direct {
+			t.Fatal("the replica has left the relay")
+		}
+		if _, reason := mover.Way(); !strings.Contains(reason, "the replay is paused") {
+			return errors.New(reason)
+		}
+		return nil
+	})
+}
+
+func TestUnansweredSampleKeepsTheReplayLag(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "recovery_min_apply_delay = 1h")
+	c.must(1, "CREATE TABLE late ()")
+	db := c.nodes[1]
+	m := &health.Monitor{Role: db.role, Server: db.server, Store: db.store, Tenure: db.monitor.Tenure,
+		Relay: new(stream.Relay), Quick: db.quick, Delayed: db.mover.Delayed}
+	c.until("a lag", func() error {
+		if m.Sample(c.within()); m.Condition().ReplayLag == 0 {
+			return errors.New("there is none")
+		}
+		return nil
+	})
+	over, cancel := context.WithCancel(t.Context())
+	cancel()
+	if m.Sample(over); m.Condition().ReplayLag == 0 {
+		t.Error("the lag is gone")
 	}
 }

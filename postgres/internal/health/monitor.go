@@ -347,6 +347,8 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ ti
 	}
 	if v.refusal, v.Way, v.WayRead = p.Refusal, m.way, m.wayRead; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
+	} else if last := m.Vitals.Look(); last.Server == v.Server { // neither the server nor a stream has told
+		v.replayLag = last.replayLag
 	}
 	v.starved = Starved(m.Server.Data(), p, syscall.Statfs)
 	// A replay that has no WAL left asks a receiver for more. A server that takes no connection yet has no clients to

@@ -87,7 +87,9 @@ func (m *Mover) Tend(ctx context.Context) {
 	switch next {
 	case decide.GoBack, decide.FallBack:
 		if next == decide.GoBack {
-			err = AskTurn(m.Peers, t, decide.ToLeave(now.Quorum), true)
+			if err = m.replays(ctx); err == nil {
+				err = AskTurn(m.Peers, t, decide.ToLeave(now.Quorum), true)
+			}
 		}
 		if err == nil {
 			m.Server.Log.Info("returning to the relay", "reason", reason)
@@ -97,6 +99,9 @@ func (m *Mover) Tend(ctx context.Context) {
 		var route stream.Route
 		m.moved = time.Now()
 		if route, err = ProbeDirect(m.Server.Home, t); err == nil {
+			err = m.replays(ctx)
+		}
+		if err == nil {
 			err = m.Relay.Move(t.Current, m.Server.Node, t.Epoch(), route)
 		}
 		if err == nil {
@@ -156,6 +161,15 @@ func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState 
 // receiver goes on showing its last wait.
 const receiverOnDisk = `SELECT pid FROM pg_stat_get_activity(NULL)
 	WHERE backend_type = 'walreceiver' AND wait_event_type = 'IO'`
+
+// replays fails if the replay is paused. The next receiver would start only after the node had ended that pause.
+func (m *Mover) replays(ctx context.Context) error {
+	rows, _ := m.Quick.Query(ctx, session.QuickPatience, "SELECT 1 WHERE pg_is_wal_replay_paused()")
+	if len(rows) > 0 {
+		return errors.New("the replay is paused, and would have to continue for a move")
+	}
+	return nil
+}
 
 // fail puts off the next move.
 func (m *Mover) fail(reason string) {
