@@ -77,7 +77,9 @@ func TestMoveWaitsForAPausedReplay(t *testing.T) {
 
 func TestUnansweredSampleKeepsTheReplayLag(t *testing.T) {
 	t.Parallel()
-	c := workingCluster(t, "recovery_min_apply_delay = 1h")
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.must(2, "SELECT pg_wal_replay_pause()")
+	c.untilAnswer(2, "SELECT pg_get_wal_replay_pause_state()", "paused")
 	c.must(1, "CREATE TABLE late ()")
 	db := c.nodes[1]
 	m := &health.Monitor{Role: db.role, Server: db.server, Store: db.store, Tenure: db.monitor.Tenure,
