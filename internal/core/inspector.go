@@ -96,7 +96,8 @@ func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at prot
 	return successor, err
 }
 
-// otherCopies returns the copies of the other voters that have answered lately, except those in maintenance.
+// otherCopies returns the copies of the other voters that have answered lately. Those in maintenance count, or
+// the advice would give up the data that they have.
 func (i *inspector) otherCopies() map[protocol.NodeID]custody.Copy {
 	copies, others := map[protocol.NodeID]custody.Copy{}, i.peers.Snapshot()
 	for _, id := range i.raft.Voters() {
@@ -104,7 +105,7 @@ func (i *inspector) otherCopies() map[protocol.NodeID]custody.Copy {
 		if id == i.local || !other.Joined || other.Custody == nil || other.Custody.Copy == nil {
 			continue
 		}
-		if _, answers := others.Report(id); answers && !slices.Contains(i.cluster.Rules().Maintenance, id) {
+		if _, answers := others.Report(id); answers {
 			copies[id] = *other.Custody.Copy
 		}
 	}

@@ -129,6 +129,22 @@ func TestForeignDataNeitherFollowsNorKeepsUp(t *testing.T) {
 	})
 }
 
+func TestAdviceCountsDataInMaintenance(t *testing.T) {
+	for advice, at := range map[string]protocol.Position{
+		"node discard": {Timeline: 77, LSN: 99}, "that one has the most data": {},
+	} {
+		inRig(t, func(r *rig) {
+			r.exchange()
+			for _, h := range []*host{r.replica, r.primary} {
+				r.commit(fsm.MaintenanceCommand(fsm.NodeMark{NodeID: h.id}))
+			}
+			r.third.holds(failover.Contents{}, at)
+			_, err := r.third.inspector.Candidate(r.Context(), 99, at)
+			r.refused(err, advice)
+		})
+	}
+}
+
 func TestNodeRemembersWhatItHasConfirmed(t *testing.T) {
 	for _, by := range []string{"its memo", "another node"} {
 		inRig(t, func(r *rig) {

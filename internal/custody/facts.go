@@ -71,7 +71,7 @@ type Facts struct {
 	Permit           *Permit // nil: none is in force
 	// Confirmed has the highest position at which each node was seen.
 	Confirmed map[protocol.NodeID]protocol.Position
-	// Others has the copies of the other nodes that answer and could take over. Only advice depends on it.
+	// Others has the copies of the other nodes that answer. Only advice depends on it.
 	Others map[protocol.NodeID]Copy
 }
 
