@@ -20,7 +20,8 @@ type Timing struct {
 	Automatic bool `json:"automatic,omitempty"`
 	// Gentle means that nobody has asked for this change, so the primary does not hand over for it without need.
 	Gentle bool `json:"gentle,omitempty"`
-	// Ordered is the revision of the last timing that was not gentle, if this one is.
+	// Ordered is the revision of the last timing that somebody has asked for, if this one is gentle or a recovery has
+	// repeated it.
 	Ordered uint64 `json:"ordered,omitempty"`
 	Mark
 }

@@ -317,7 +317,7 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 
 // commit commits a timing in place of a revision, unless an operator or another node was faster.
 func (k *Timekeeper) commit(t fsm.Timing, revision uint64) error {
-	if t.Gentle {
+	if t.Ordered = 0; t.Gentle {
 		t.Ordered = metadata.Ordered(k.cluster.State().Timing()) // that of revision, or the entry is refused
 	}
 	write, err := fsm.TimingCommand(t)

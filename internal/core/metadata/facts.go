@@ -103,7 +103,7 @@ func PermitInForce(s *fsm.State, last protocol.Epoch, now time.Time) *fsm.Permit
 
 // Ordered returns the revision of the last timing that somebody has asked for, up to a committed one.
 func Ordered(committed fsm.Timing, revision uint64) uint64 {
-	if committed.Gentle {
+	if committed.Gentle || committed.Ordered != 0 {
 		return committed.Ordered
 	}
 	return revision

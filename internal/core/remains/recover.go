@@ -268,7 +268,7 @@ func (s Survey) Refound(recovery custody.Recovery, permit fsm.Permit, changes []
 		apply(metadata.DatabaseCommand(s.Epoch, *s.FormerDatabase()))
 	}
 	if timing, revision := s.State.Timing(); revision != 0 { // a node that returns may have adopted a later revision
-		timing.Gentle, timing.Ordered = true, metadata.Ordered(timing, revision)
+		timing.Ordered = metadata.Ordered(timing, revision)
 		apply(fsm.TimingCommand(timing))
 	}
 	for _, c := range changes {

@@ -102,6 +102,21 @@ func TestEmptiedNodeEndsAnUpgradeAndGetsTheTiming(t *testing.T) {
 	})
 }
 
+func TestOrderedTimingIsAdoptedAfterARecovery(t *testing.T) {
+	withPair(t, 1, true, func(p *pair) {
+		at := p.primary()
+		if err := at.Timing.Set(p.t.Context(), timingOf(400*ms)); err != nil {
+			p.t.Fatal(err)
+		}
+		time.Sleep(pairTick) // all have the entry, and the primary has not handed over
+		p.give(operation{"recover", ops.Recovery, (*pair).recover})
+		p.settle()
+		if got := p.primary().Timing.Settings().CheckTimeout; got != 400*ms {
+			p.t.Errorf("the primary has a timeout of %v", got)
+		}
+	})
+}
+
 func TestPauseAndDrainDuringAConversionLeaveAPrimary(t *testing.T) {
 	withPair(t, 1, false, func(p *pair) {
 		at, ctx := p.primary(), p.t.Context()
