@@ -67,8 +67,7 @@ func start(r *raft.Raft, cfg Config, guard *fencing.Guard) (*Leader, error) {
 		return nil, errors.New("attach: this Raft has a Leader already: close that one first, or let one job do all work")
 	}
 	life, end := context.WithCancel(context.Background())
-	l := &Leader{cfg: cfg, life: life, turn: make(chan struct{}, 1),
-		transfers: &transfers{raft: r, voters: map[raft.ServerID]voter{}},
+	l := &Leader{cfg: cfg, life: life, turn: make(chan struct{}, 1), transfers: transfersOf(r),
 		lease: &lease{raft: r, guard: guard, length: cfg.Lease, longest: cfg.MaxLease, log: cfg.Logger,
 			opened: make(chan struct{}, 1)}}
 	l.runner = leader.New(func(ctx context.Context, token uint64) error {
@@ -77,12 +76,9 @@ func start(r *raft.Raft, cfg Config, guard *fencing.Guard) (*Leader, error) {
 	})
 	var tasks sync.WaitGroup
 	leased, release := context.WithCancel(context.Background()) // outlasts life, for the drain
-	observer := raft.NewObserver(nil, false, l.transfers.observe)
-	r.RegisterObserver(observer)
 	tasks.Go(func() {
 		l.lease.run(leased)
 		end()
-		r.DeregisterObserver(observer)
 		attached.Delete(r)
 	})
 	tasks.Go(l.supervise)

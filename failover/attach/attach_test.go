@@ -226,6 +226,22 @@ func TestVoterThatIsSilentOrLagsGetsNoOffers(t *testing.T) {
 	})
 }
 
+func TestMissedOfferIsRememberedAfterClose(t *testing.T) {
+	withRig(t, 1, 2, func(r *rig) {
+		s := r.attach(patient).on
+		s.lag.Store(int64(10 * timeout))
+		s.raft.Apply(nil, timeout)
+		r.pass(timeout)
+		r.must(s.Close())
+		s.attach(patient)
+		r.want(s.Switchover(r.t.Context(), ""), failover.ErrNoSuccessor)
+		s.crash()
+		if _, kept := watched.Load(s.raft); kept {
+			t.Error("a Raft is remembered after its shutdown")
+		}
+	})
+}
+
 func TestFirstLeaseCanBeOverdue(t *testing.T) {
 	withRig(t, 1, 3, func(r *rig) {
 		s := r.attach(Config{}).on

@@ -34,6 +34,22 @@ type transfers struct {
 	voters map[raft.ServerID]voter // since the last change of Raft's state
 }
 
+// watched has the transfers of each *raft.Raft until its shutdown, because a missed offer outlasts the Leader that has
+// made it.
+var watched sync.Map
+
+func transfersOf(r *raft.Raft) *transfers {
+	stored, known := watched.LoadOrStore(r, &transfers{raft: r, voters: map[raft.ServerID]voter{}})
+	t := stored.(*transfers)
+	if !known {
+		r.RegisterObserver(raft.NewObserver(nil, false, t.observe))
+	}
+	if r.State() == raft.Shutdown {
+		watched.Delete(r)
+	}
+	return t
+}
+
 // voter is what a leader has seen of another server.
 type voter struct {
 	silent         bool      // its last heartbeat has failed
@@ -44,6 +60,9 @@ type voter struct {
 func (t *transfers) observe(o *raft.Observation) bool {
 	switch seen := o.Data.(type) {
 	case raft.RaftState:
+		if seen == raft.Shutdown {
+			watched.Delete(t.raft)
+		}
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		clear(t.voters)
