@@ -5,10 +5,12 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fencing"
+	"github.com/hashicorp/raft"
 )
 
 var (
@@ -20,7 +22,7 @@ var (
 //
 //test:long
 func TestSeeds(t *testing.T) {
-	calls := 0
+	calls, split := 0, uint64(0)
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withRig(t, seed, 4, func(r *rig) {
@@ -47,12 +49,50 @@ func TestSeeds(t *testing.T) {
 				}
 				r.heal()
 				r.pass(both)
-				r.next(nil)
+				if r.splitOverVoters() {
+					split++
+				} else {
+					r.next(nil)
+				}
 				calls += len(r.history())
 			})
 		})
 	}
-	t.Logf("%d seeds, %d calls of the job", *seeds, calls)
+	t.Logf("%d seeds, %d calls of the job; Raft has ended without a leader in %d", *seeds, calls, split)
+	if split > 1+*seeds/100 {
+		t.Error("too few seeds have shown that a job begins again")
+	}
+}
+
+// splitOverVoters reports whether Raft elects nobody for a minute, while the servers disagree on who votes.
+func (r *rig) splitOverVoters() bool {
+	for range time.Minute / timeout {
+		if slices.ContainsFunc(r.servers, (*server).leads) {
+			return false
+		}
+		r.pass(timeout)
+	}
+	members := func(s *server) []raft.Server { return s.raft.GetConfiguration().Configuration().Servers }
+	return slices.ContainsFunc(r.servers, func(s *server) bool { return !slices.Equal(members(s), members(r.servers[0])) })
+}
+
+func (s *server) leads() bool { return s.raft.State() == raft.Leader }
+
+// Nothing is attached here, so TestSeeds cannot demand a job in this state.
+func TestPlainRaftCanSplitOverItsVoters(t *testing.T) {
+	withRig(t, 1, 2, func(r *rig) {
+		if r.pass(time.Minute); r.splitOverVoters() {
+			r.t.Fatal("a sound cluster counts as split")
+		}
+		s := r.servers[slices.IndexFunc(r.servers, (*server).leads)]
+		s.side.Store(1)
+		r.connect()
+		r.want(s.raft.DemoteVoter(s.id, 0, timeout).Error(), raft.ErrLeadershipLost)
+		r.pass(time.Second)
+		if r.heal(); !r.splitOverVoters() {
+			r.t.Error("Raft has elected a leader")
+		}
+	})
 }
 
 func (r *rig) disturb(random *rand.Rand) {
