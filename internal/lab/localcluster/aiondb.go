@@ -137,14 +137,11 @@ func (a *aiondbRows) query(ctx context.Context, node Node, table, sql string) (_
 		return nil, sent, &api.Error{Status: http.StatusServiceUnavailable, Code: api.CodeNotPrimary, Message: err.Error()}
 	}
 	sent.at = time.Now()
-	results, err := conn.Exec(ctx, sql).ReadAll()
+	results, err := execAlone(ctx, conn, sql)
 	if reported, ok := errors.AsType[*pgconn.PgError](err); ok && reported.Code == noTable {
 		if _, err = conn.Exec(ctx, strings.Replace(createTable, sqlTable, table, 1)).ReadAll(); err == nil {
-			results, err = conn.Exec(ctx, sql).ReadAll()
+			results, err = execAlone(ctx, conn, sql)
 		}
-	}
-	if !conn.IsClosed() && conn.TxStatus() != 'I' {
-		_ = conn.Exec(ctx, "ROLLBACK").Close() // an error closes the session
 	}
 	epoch, unknown := strconv.ParseUint(conn.ParameterStatus("aiondb_ha_epoch"), 10, 64)
 	if err = cmp.Or(err, unknown); err != nil {
@@ -152,6 +149,15 @@ func (a *aiondbRows) query(ctx context.Context, node Node, table, sql string) (_
 	}
 	sent.epoch = protocol.Epoch(epoch)
 	return results[0], sent, nil
+}
+
+// execAlone runs a script, and leaves no transaction open.
+func execAlone(ctx context.Context, conn *pgconn.PgConn, sql string) ([]*pgconn.Result, error) {
+	results, err := conn.Exec(ctx, sql).ReadAll()
+	if !conn.IsClosed() && conn.TxStatus() != 'I' {
+		_ = conn.Exec(ctx, "ROLLBACK").Close() // an error closes the session
+	}
+	return results, err
 }
 
 func sqlText(s string) string { return "'" + strings.ReplaceAll(s, "'", "''") + "'" }
