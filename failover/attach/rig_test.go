@@ -25,6 +25,8 @@ type rig struct {
 	servers []*server
 	work    func(context.Context, *server) error // the job; nil: it waits for the end of its context
 
+	bypassed bool // the program has called Raft's own transfer on a leader
+
 	mu    sync.Mutex
 	calls []*call
 }

@@ -5,12 +5,10 @@ import (
 	"flag"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"testing"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/fencing"
-	"github.com/hashicorp/raft"
 )
 
 var (
@@ -22,10 +20,11 @@ var (
 //
 //test:long
 func TestSeeds(t *testing.T) {
-	calls, split := 0, uint64(0)
+	calls, faults := 0, uint64(0)
 	for seed := *firstSeed; seed < *firstSeed+*seeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			withRig(t, seed, 4, func(r *rig) {
+			bypassed := false
+			play := func(r *rig) {
 				random := rand.New(rand.NewPCG(seed, 0))
 				for _, s := range r.servers {
 					s.percent = time.Duration(100 + (random.IntN(3)-1)*fencing.DriftPercent)
@@ -50,49 +49,25 @@ func TestSeeds(t *testing.T) {
 				r.heal()
 				r.pass(both)
 				if r.splitOverVoters() {
-					split++
+					faults++
 				} else {
+					r.restartIfBlocked()
 					r.next(nil)
 				}
 				calls += len(r.history())
-			})
+				bypassed = r.bypassed
+			}
+			if blocksATransfer(func() { withRig(t, seed, 4, play) }) {
+				if faults++; !bypassed {
+					t.Error("the transfers of this package alone have blocked Raft")
+				}
+			}
 		})
 	}
-	t.Logf("%d seeds, %d calls of the job; Raft has ended without a leader in %d", *seeds, calls, split)
-	if split > 1+*seeds/100 {
+	t.Logf("%d seeds, %d calls of the job; %d faults of Raft itself", *seeds, calls, faults)
+	if faults > 1+*seeds/100 {
 		t.Error("too few seeds have shown that a job begins again")
 	}
-}
-
-// splitOverVoters reports whether Raft elects nobody for a minute, while the servers disagree on who votes.
-func (r *rig) splitOverVoters() bool {
-	for range time.Minute / timeout {
-		if slices.ContainsFunc(r.servers, (*server).leads) {
-			return false
-		}
-		r.pass(timeout)
-	}
-	members := func(s *server) []raft.Server { return s.raft.GetConfiguration().Configuration().Servers }
-	return slices.ContainsFunc(r.servers, func(s *server) bool { return !slices.Equal(members(s), members(r.servers[0])) })
-}
-
-func (s *server) leads() bool { return s.raft.State() == raft.Leader }
-
-// Nothing is attached here, so TestSeeds cannot demand a job in this state.
-func TestPlainRaftCanSplitOverItsVoters(t *testing.T) {
-	withRig(t, 1, 2, func(r *rig) {
-		if r.pass(time.Minute); r.splitOverVoters() {
-			r.t.Fatal("a sound cluster counts as split")
-		}
-		s := r.servers[slices.IndexFunc(r.servers, (*server).leads)]
-		s.side.Store(1)
-		r.connect()
-		r.want(s.raft.DemoteVoter(s.id, 0, timeout).Error(), raft.ErrLeadershipLost)
-		r.pass(time.Second)
-		if r.heal(); !r.splitOverVoters() {
-			r.t.Error("Raft has elected a leader")
-		}
-	})
 }
 
 func (r *rig) disturb(random *rand.Rand) {
@@ -115,6 +90,7 @@ func (r *rig) disturb(random *rand.Rand) {
 	case 4:
 		_ = last.Switchover(ctx, "")
 	case 5:
+		r.bypassed = r.bypassed || last.leads()
 		last.raft.LeadershipTransfer()
 	case 6:
 		_ = outcome(ctx, last.raft.DemoteVoter(some.id, 0, timeout))
