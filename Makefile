@@ -246,7 +246,7 @@ mutants: ## remove each safety condition, and see its test fail; SAMPLE=text cho
 	$(GO) test -count=1 -timeout 2h -v ./internal/lab/mutants $(TESTFLAGS) -mutate $(SAMPLE:%=-mutate.sample=%)
 
 .PHONY: prove
-prove: ## run the long searches for a release, in stages that can be resumed (STAGES="fuzz seeds"); takes three hours
+prove: ## run the long searches for a release, in stages that can be resumed (STAGES="fuzz seeds"); takes five hours
 	@GO="$(GO)" tools/prove $(STAGES)
 
 .PHONY: sim-day

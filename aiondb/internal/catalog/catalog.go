@@ -49,9 +49,9 @@ type object struct {
 	state    format.Payload // the statistics of a table, or the value of a sequence; may be nil
 	groups   []key          // under which a drop of something else finds it
 
-	name      qualified // of a relation, or of the table of a trigger
+	name      qualified // of a relation or a schema, or of the table of a trigger
 	privilege *privilege
-	schema    uint64 // of a tenant
+	schema    uint64 // of a tenant or a relation
 }
 
 // Catalog is the result of the records so far.
@@ -110,7 +110,6 @@ func (c *Catalog) Records() (log []format.Payload) {
 			log = append(log, h.by.record, h.drop)
 		}
 	}
-	byPosition := func(a, b *object) int { return cmp.Compare(a.position, b.position) }
 	for _, o := range slices.SortedFunc(maps.Values(c.objects), byPosition) {
 		if log = append(log, o.record); o.state != nil {
 			log = append(log, o.state)
@@ -118,6 +117,8 @@ func (c *Catalog) Records() (log []format.Payload) {
 	}
 	return log
 }
+
+func byPosition(a, b *object) int { return cmp.Compare(a.position, b.position) }
 
 // put creates or replaces an object, which keeps its state.
 func (c *Catalog) put(k key, p format.Payload, groups ...key) *object {

@@ -165,3 +165,30 @@ func FuzzShortenedLogIsUnderstood(f *testing.F) {
 		}
 	})
 }
+
+func TestUnloggedRevocations(t *testing.T) {
+	use := func(kind format.Kind, schema string) format.Payload {
+		return text(kind, `"role_name":"r","privilege":"Usage","target":{"Schema":%q}`, schema)
+	}
+	const grant, revoke = format.Grant, format.Revoke
+	c := New()
+	for _, p := range (log{text(format.CreateSchema, `"schema_id":7,"name":"s"`), table(1, "old"), view(2, "v"),
+		sequence(format.CreateSequence, 1, 0, 1), read(grant, "r", "s", "old"), table(1, "new"), read(grant, "r", "", "NEW"),
+		read(grant, "r", "S", "v"), read(grant, "r", "s", "q1"), read(grant, "r", "public", "v"), use(grant, "S"),
+		use(grant, "public")}) {
+		if err := c.Apply(p); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, want := range []log{
+		{names(format.DropRole, "other"), read(revoke, "r", "s", "old"), read(revoke, "r", "public", "v")},
+		{drop(format.DropSchema, 7), use(revoke, "S")},
+		{drop(format.DropSchema, 1), use(revoke, "public")},
+		{drop(format.DropSchema, 9)},
+		{table(3, "old")},
+	} {
+		if got := c.Unlogged(want[0]); fmt.Sprintf("%q", got) != fmt.Sprintf("%q", want[1:]) {
+			t.Errorf("with %q: %q, want %q", want[0], got, want[1:])
+		}
+	}
+}

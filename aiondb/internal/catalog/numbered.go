@@ -83,7 +83,7 @@ func (c *Catalog) describeRelation(p format.Payload) (known bool) {
 			return false
 		}
 	}
-	o.name = d.Name
+	o.name, o.schema = d.Name, d.Schema
 	return o.key.id != 0 && d.Name.Name != ""
 }
 
@@ -143,7 +143,7 @@ func (c *Catalog) createSchema(p format.Payload) (known bool) {
 		return false
 	}
 	o := c.put(k, p)
-	o.schema = d.Schema
+	o.schema, o.name.Name = d.Schema, d.Name
 	if c.count(schemaIDs, d.Schema, o, drop); d.Tenant != 0 {
 		c.count(tenantIDs, d.Tenant, o, drop)
 	}

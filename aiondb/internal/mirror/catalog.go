@@ -20,11 +20,13 @@ type compactor struct {
 	sequences    *sequences
 	functions    functions
 	schema       *Schema
+	present      *catalog.Catalog // nil after a record of unknown effect
 }
 
 func newCompactor(d directory) *compactor {
 	return &compactor{out: logWriter{dir: d, log: format.Catalog}, transactions: newAssembler(format.Catalog),
-		values: map[uint64]format.Payload{}, sequences: newSequences(), functions: functions{}, schema: newSchema()}
+		values: map[uint64]format.Payload{}, sequences: newSequences(), functions: functions{}, schema: newSchema(),
+		present: catalog.New()}
 }
 
 // read takes the records of a view after a cursor.
@@ -43,8 +45,28 @@ func (c *compactor) read(v *view, at *cursor) error {
 		if err := c.writeValues(); err != nil { // t may drop their sequences
 			return err
 		}
+		c.addRevocations(t)
 		return t.encode(c.out.write)
 	}))
+}
+
+// addRevocations adds those that the server has made in a transaction, and not logged.
+func (c *compactor) addRevocations(t *transaction) {
+	var all []change
+	add := func(p format.Payload) {
+		if all = append(all, change{Payload: p}); c.present != nil && c.present.Apply(p) != nil {
+			c.present = nil
+		}
+	}
+	for _, next := range t.changes {
+		if c.present != nil {
+			for _, p := range c.present.Unlogged(next.Payload) {
+				add(p)
+			}
+		}
+		add(next.Payload)
+	}
+	t.changes = all
 }
 
 func (c *compactor) writeValues() error {

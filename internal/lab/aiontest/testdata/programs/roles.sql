@@ -46,6 +46,18 @@ ALTER TABLE @secret RENAME TO @hidden
 -- kind: DROP of a table with grants
 DROP TABLE @secret
 CREATE TABLE @secret (id INT, a TEXT)
+-- kind: reuse of a table's name after DROP ROLE
+ALTER TABLE @secret RENAME TO @former{n}
+CREATE ROLE @passing{n}
+DROP ROLE @passing{n}
+CREATE TABLE @secret (id INT, a TEXT)
+-- kind: reuse of a schema's name
+CREATE SCHEMA @again
+GRANT USAGE, CREATE ON SCHEMA @again TO @user
+DROP SCHEMA @again
+CREATE SCHEMA @again
+? SELECT has_schema_privilege('@user', '@again', 'CREATE')
+! SET LOCAL ROLE @user; CREATE TABLE @again.@made (id INT)
 -- kind: REASSIGN OWNED
 REASSIGN OWNED BY @user TO @group
 -- kind: DROP OWNED
