@@ -123,6 +123,7 @@ func (c *Consensus) newRaft(conf *raft.Config) (*raft.Raft, error) {
 	c.transport.heartbeat.Store(int64(conf.HeartbeatTimeout))
 	c.transport.replication.endurance.own.Store(int64(conf.LeaderLeaseTimeout))
 	c.transport.elections.timeout.Store(int64(conf.ElectionTimeout))
+	c.transport.elections.restraint.lift()
 	r, err := failstop.NewRaft(c.transport.failure, conf, watchedFSM{c.state, c}, c.stores.Log, c.stores.Stable,
 		c.transport.snapshots, openTransport{c.transport})
 	if err != nil {

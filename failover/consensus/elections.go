@@ -24,6 +24,7 @@ type elections struct {
 	polls       polls
 	candidacy   candidacy
 	prospects   prospects
+	restraint   restraint
 	knownCommit func() uint64                    // see Options.Committed
 	writeTime   func() time.Duration             // see Options.WriteTime
 	prospect    func() (bool, protocol.Position) // see Options.Prospect
@@ -45,7 +46,7 @@ func (e *elections) requestVote(id raft.ServerID, target raft.ServerAddress,
 func (e *elections) requestPreVote(id raft.ServerID, target raft.ServerAddress,
 	args *raft.RequestPreVoteRequest, resp *raft.RequestPreVoteResponse) error {
 	defer e.prospects.poll(args.Term)()
-	if err := cmp.Or(e.mayAsk(), e.checkLog(args.LastLogIndex)); err != nil {
+	if err := cmp.Or(e.mayAsk(), e.restraint.check(), e.checkLog(args.LastLogIndex)); err != nil {
 		return err
 	}
 	<-e.running // Raft may call the transport before serve

@@ -84,6 +84,7 @@ func (in *inbox) pass(rpc raft.RPC) bool {
 		if command.Term >= in.current().CurrentTerm() {
 			in.elections.candidacy.end()
 			in.elections.lastLeader.Store(uint64(ParseServerID(raft.ServerID(command.ID))))
+			in.elections.restraint.lift()
 		}
 		return in.replication.pass(rpc, command, in.handAndWait)
 	case *raft.InstallSnapshotRequest:

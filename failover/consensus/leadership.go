@@ -1,6 +1,10 @@
 package consensus
 
-import "github.com/aiondb/aiondb-ha/failover/machine"
+import (
+	"time"
+
+	"github.com/aiondb/aiondb-ha/failover/machine"
+)
 
 // notifyBuffer is how many changes Raft can report while relay is busy. relay never blocks,
 // so Raft never waits.
@@ -46,9 +50,11 @@ func (c *changes) take() {
 // change describes a change that Raft has just reported.
 func (c *Consensus) change(leading bool) machine.LeadershipChanged {
 	change := machine.LeadershipChanged{Leading: leading, Term: c.Raft().CurrentTerm()}
-	if leading {
-		change.Campaign = c.transport.elections.candidacy.of(change.Term)
-		c.transport.elections.candidacy.end()
+	if e := c.transport.elections; leading {
+		change.Campaign = e.candidacy.of(change.Term)
+		e.candidacy.end()
+	} else {
+		e.restraint.lost(c.Raft().CommitIndex(), time.Duration(e.timeout.Load()))
 	}
 	return change
 }

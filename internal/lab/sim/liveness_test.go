@@ -195,6 +195,21 @@ func TestStalledNodeMakesWay(t *testing.T) {
 	}
 }
 
+// Node 3 alone has adopted a shorter timeout, which is less than its round trips. So it always stands first.
+//
+//test:long
+func TestLeaderWithoutCommitsLetsOthersStand(t *testing.T) {
+	withoutRaceDetector(t)
+	s, err := ParseScript("nodes=3 seed=1798785386214 snapshots joining; 999ms timing 906 2.1s; 1.954s cut p f 2s; " +
+		"3.083s crash f 5.865s; 4.0325s lag 3 200ms forever")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged {
+		t.Errorf("%+v: %v", r.Liveness, r)
+	}
+}
+
 // The only node that may become primary needs a snapshot, which takes longer than the leader keeps its log.
 func TestSuccessorGetsASlowSnapshot(t *testing.T) {
 	withoutRaceDetector(t)
