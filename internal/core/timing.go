@@ -290,7 +290,8 @@ func (k *Timekeeper) uses(own *times) bool {
 // take carries out a step that was planned with this node's timing and the revision of the committed one.
 func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) error {
 	handover := ops.Housekeeping{Kind: ops.Timing, For: "a change of the timing", Spares: ops.Transactions}
-	if committed, _ := k.cluster.State().Timing(); committed.Gentle {
+	committed, _ := k.cluster.State().Timing()
+	if committed.Gentle {
 		handover.Kind, handover.Spares = ops.Handover, ops.Work
 	}
 	switch {
@@ -299,7 +300,7 @@ func (k *Timekeeper) take(step plan.TimingStep, own *times, revision uint64) err
 		first.Mark = k.cluster.Mark(cmp.Or(first.Reason, "the settings of the first primary"))
 		return k.commit(first, revision)
 	case step.Do == plan.CommitReset:
-		return k.commit(*own.reset, revision)
+		return k.commit(metadata.Anew(*own.reset, committed), revision)
 	case step.Do == plan.HandOver:
 		handover.To = step.Node
 		return k.handovers.housekeep(k.life, handover)

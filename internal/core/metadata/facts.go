@@ -101,6 +101,15 @@ func PermitInForce(s *fsm.State, last protocol.Epoch, now time.Time) *fsm.Permit
 	return p
 }
 
+// Anew returns a timing whose commit gets a later revision than the committed one. An equal value would keep that
+// revision.
+func Anew(t, committed fsm.Timing) fsm.Timing {
+	if t.At.Equal(committed.At) {
+		t.At = t.At.Add(time.Nanosecond)
+	}
+	return t
+}
+
 // Ordered returns the revision of the last timing that somebody has asked for, up to a committed one.
 func Ordered(committed fsm.Timing, revision uint64) uint64 {
 	if committed.Gentle || committed.Ordered != 0 {

@@ -269,7 +269,7 @@ func (s Survey) Refound(recovery custody.Recovery, permit fsm.Permit, changes []
 	}
 	if timing, revision := s.State.Timing(); revision != 0 { // a node that returns may have adopted a later revision
 		timing.Ordered = metadata.Ordered(timing, revision)
-		apply(fsm.TimingCommand(timing))
+		apply(fsm.TimingCommand(metadata.Anew(timing, timing)))
 	}
 	for _, c := range changes {
 		apply(fsm.MemberChangeCommand(c))

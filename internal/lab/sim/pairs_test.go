@@ -117,6 +117,21 @@ func TestOrderedTimingIsAdoptedAfterARecovery(t *testing.T) {
 	})
 }
 
+// The order of a reset can reach a node after the others have committed it.
+func TestResetToTheCommittedTimingEnds(t *testing.T) {
+	withPair(t, 1, false, func(p *pair) {
+		for range 2 {
+			if _, err := p.primary().Timing.Reset(p.t.Context(), timingOf(400*ms)); err != nil {
+				p.t.Fatal(err)
+			}
+			p.settle()
+			if !p.until(pairLimit, func() bool { _, _, adopted := p.newest().Timing.Committed(); return adopted }) {
+				p.t.Fatal("the reset is never committed")
+			}
+		}
+	})
+}
+
 func TestPauseAndDrainDuringAConversionLeaveAPrimary(t *testing.T) {
 	withPair(t, 1, false, func(p *pair) {
 		at, ctx := p.primary(), p.t.Context()
