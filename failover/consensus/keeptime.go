@@ -38,13 +38,17 @@ func (c *Consensus) keepTime() {
 		}
 		r, timeout := c.Raft(), time.Duration(t.heartbeat.Load()) // Restart replaces both
 		beat := timeout / beatsPerTimeout
+		if t.abstain(r, timeout) {
+			timer.Reset(beat)
+			continue
+		}
 		if r.State() == raft.Leader {
 			t.beat(r, timeout)
 			timer.Reset(pace.Next(t.local, t.beatInterval()))
 			continue
 		}
 		t.retune(r, func(is *raft.ReloadableConfig) {
-			if is.HeartbeatTimeout != timeout { // this node has led
+			if is.HeartbeatTimeout != timeout { // this node has led or abstained
 				is.HeartbeatTimeout, is.ElectionTimeout = timeout, time.Duration(t.elections.timeout.Load())
 			}
 		})

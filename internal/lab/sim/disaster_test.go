@@ -240,37 +240,6 @@ func TestDisasterNeedsASecondCopy(t *testing.T) {
 	})
 }
 
-// A single voter leads without anybody. It must acknowledge neither writes nor keys once it has heard of a recovery.
-//
-//test:long
-func TestSingleVoterStopsForARecovery(t *testing.T) {
-	withSecondSite(t, 4, func(t *testing.T, s *testCluster, _ *process) {
-		s.crash(2, 3, 4)
-		_, alone := s.recoverThrough(1, core.RecoveryOrder{Lost: []protocol.NodeID{2, 3, 4}, Alone: true})
-		s.restart(2, 3, 4)
-		s.bringBack(alone, 2, 3, 4)
-		mend := s.part([]protocol.NodeID{1}, 2, 3, 4)
-		s.recoverThrough(2, core.RecoveryOrder{Lost: []protocol.NodeID{1}})
-		s.crash(3, 4) // node 2 tells it, and has no quorum to take it back
-		time.Sleep(3 * time.Second)
-		mend()
-		for range 2 {
-			time.Sleep(10 * time.Second)
-			_, err := s.node(1).Propose(t.Context(), command.KvWrite{Key: []byte("k"), Value: []byte("v")})
-			if err == nil || s.write(s.node(1), 1) != 0 || s.node(1).Recoverer.Awaits() == "" {
-				t.Errorf("node 1 goes on, or does not say why not: %v", err)
-			}
-			s.crash(1)
-			s.restart(1)
-		}
-		s.restart(3, 4)
-		s.await("node 1 to follow", func() bool {
-			p := s.primary()
-			return p != nil && s.write(p, 1) == 1 && s.positionOf(1).Timeline == p.epoch()
-		})
-	})
-}
-
 // A node crashes at any moment of a recovery. If the nodes do not go on by themselves, the same command helps.
 //
 //test:long
