@@ -436,7 +436,7 @@ bench-aiondb: build ## compare a cluster with the lone AIONDB_BIN, or OLD=commit
 
 .PHONY: aiondb-test
 aiondb-test: ## test the engine aiondb on AIONDB_BIN and AIONDB_LINKED_BIN, with 50 kills and 200 seeds (FIRST=n)
-	$(GO) test -count=1 -race ./aiondb/... $(TESTFLAGS)
+	$(GO) test -count=1 -timeout 30m -race ./aiondb/... $(TESTFLAGS)
 	$(GO) test -count=1 -timeout 1h -v ./internal/lab/aiontest $(TESTFLAGS) -aiondb.kills=50 -aiondb.seeds=200 \
 		$(FIRST:%=-aiondb.seed=%)
 

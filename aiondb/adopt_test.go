@@ -24,7 +24,7 @@ func alone(t *testing.T, dir string, statements ...string) []string {
 // A snapshot by the process that created an edge label makes a lone server give wrong graph answers.
 func TestAdoptionAndRelease(t *testing.T) {
 	home := t.TempDir()
-	lone, kill := aiontest.Lone(t, aiontest.Server(t), home)
+	lone, kill := aiontest.Lone(t, aiontest.Server(t), home, racedLogins)
 	w := aiontest.StartWorkload(t, aiontest.ConnString(lone.Conn().RemoteAddr().String()))
 	w.Progress(0)
 	w.Stop()

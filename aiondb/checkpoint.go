@@ -121,11 +121,10 @@ func (db *DB) withAside(ctx context.Context, dir string, use func(*control) erro
 	defer p.stop()
 	// If memory runs out, Linux should kill this server and not that of the clients.
 	_ = os.WriteFile(fmt.Sprintf("/proc/%d/oom_score_adj", p.pid), []byte("1000"), 0o600)
-	first, err := p.await(ctx)
-	if err != nil {
+	c := &control{addr: p.addr, login: login}
+	defer c.close()
+	if err := p.await(ctx, c); err != nil {
 		return err
 	}
-	c := &control{addr: p.addr, login: login, first: first}
-	defer c.close()
 	return use(c)
 }

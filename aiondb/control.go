@@ -48,6 +48,9 @@ type control struct {
 	// knocking is held while silent has a connection, and shared while a client connects.
 	knocking sync.RWMutex
 
+	// running is held during a statement, before mu, and shared by suspend. Clients can connect meanwhile.
+	running sync.RWMutex
+
 	// mu is held during a statement, and shared while a client connects. The server may end the session at any
 	// statement, and a client must not take its place then.
 	mu    sync.RWMutex
@@ -119,6 +122,8 @@ func (c *control) insist(ctx context.Context, sql string) ([][]string, error) {
 }
 
 func (c *control) repeat(ctx context.Context, sql string, attempts int) (rows [][]string, err error) {
+	c.running.Lock()
+	defer c.running.Unlock()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for range attempts {
@@ -166,8 +171,16 @@ func stateOf(err error) string {
 // transient reports whether an error concerns the connection, the session or resources, and not the statement.
 func transient(err error) bool {
 	state := stateOf(err)
-	return len(state) < 2 || slices.Contains([]string{"08", "53", "54", "57"}, state[:2])
+	return len(state) < 2 || slices.Contains([]string{"08", "53", "54", "57"}, state[:2]) || loginTimedOut(err)
 }
+
+// loginTimedOut reports whether a busy machine has taken too long for a login. The server calls that an internal error.
+func loginTimedOut(err error) bool {
+	_, connecting := errors.AsType[*pgconn.ConnectError](err)
+	return connecting && strings.Contains(err.Error(), "startup timeout exceeded")
+}
+
+func refusesLogin(err error) bool { return strings.HasPrefix(stateOf(err), "28") }
 
 // awaitCommits returns after the commit that is between its two logs, if there is one. The commit of a transaction
 // with this isolation level takes the same lock.
@@ -183,6 +196,12 @@ func (c *control) mark(ctx context.Context) (uint64, error) {
 		return 0, cmp.Or(err, errors.New("the server does not tell the ID of a transaction"))
 	}
 	return strconv.ParseUint(rows[0][0], 10, 64)
+}
+
+// suspend implements gate.Config.Suspend.
+func (c *control) suspend() (resume func()) {
+	c.running.RLock()
+	return c.running.RUnlock
 }
 
 // overloads implements mirror.Shipping.Overloads.

@@ -49,6 +49,10 @@ func newGroup(t *testing.T, voters protocol.NodeID) *group {
 
 const table = "CREATE TABLE t (n INT PRIMARY KEY, v TEXT)"
 
+// racedLogins is for many logins at once. The server allows 5 s for each and then counts a wrong password, and the race
+// detector makes a client's hash nine times slower.
+const racedLogins = "AIONDB_PGWIRE_STARTUP_TIMEOUT_MS=45000"
+
 // begin starts nodes, promotes the first, and creates the table.
 func (g *group) begin(ids ...protocol.NodeID) *aiontest.Client {
 	g.T.Helper()
@@ -239,7 +243,7 @@ func TestAlteredRoleOfTheNode(t *testing.T) {
 
 func TestCheckpointsAndCopies(t *testing.T) {
 	g := newGroup(t, 3)
-	g.tune = func(c *Config) { c.CheckpointBytes = 32 << 10 }
+	g.tune = func(c *Config) { c.CheckpointBytes, c.Environ = 32<<10, aiontest.Environ(racedLogins) }
 	g.begin(1, 2)
 	w := aiontest.StartWorkload(t, aiontest.ConnString(g.addrs...))
 	g.await("checkpoints", func() bool {

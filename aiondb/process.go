@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -37,26 +38,14 @@ type process struct {
 	pid   int             // of a child process
 	alive context.Context // ends with the server; the cause says how
 	stop  func()          // ends the server, which has nothing to save
-}
 
-// privateAddr returns a free loopback address. Where it can, it avoids 127.0.0.1, whose ports outgoing connections
-// may take before the server listens.
-func privateAddr() (string, error) {
-	host := "127.0.0.1"
-	if manyLoopbacks {
-		host = "127.0.0.254"
-	}
-	l, err := net.Listen("tcp", host+":0")
-	if err != nil {
-		return "", fmt.Errorf("find a port for the server: %w", err)
-	}
-	return l.Addr().String(), l.Close()
+	inLogin atomic.Bool // the server may be waiting for the node
 }
 
 // spawn starts a server as a child process, without its HTTP API, which would write around the gate. It has
 // its data in dir, and home as its working directory.
 func spawn(bin string, env environment, home, dir string, login mirror.Login, log hclog.Logger) (*process, error) {
-	addr, err := privateAddr()
+	addr, release, err := reservePort()
 	if err != nil {
 		return nil, err
 	}
@@ -69,6 +58,7 @@ func spawn(bin string, env environment, home, dir string, login mirror.Login, lo
 	go func() {
 		runtime.LockOSThread() // see childAttributes
 		defer runtime.UnlockOSThread()
+		defer release()
 		err := cmd.Start()
 		if started <- err; err == nil {
 			_ = cmd.Wait() // ProcessState has the result
@@ -96,20 +86,27 @@ func (p *process) notePID(dir string) {
 	_ = os.WriteFile(filepath.Join(dir, pidName), fmt.Appendln(nil, p.pid), 0o600)
 }
 
-// await returns a connection when the server listens, which it does after its recovery.
-func (p *process) await(ctx context.Context) (net.Conn, error) {
+// await returns when c has logged in, which a server allows after its recovery. A listener alone may be another
+// program.
+func (p *process) await(ctx context.Context, c *control) (err error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(p.alive, func() { cancel(context.Cause(p.alive)) })()
 	tick := time.NewTicker(pace.PollUrgent)
 	defer tick.Stop()
 	for {
-		if conn, err := new(net.Dialer).DialContext(ctx, "tcp", p.addr); err == nil {
-			return conn, nil
+		c.close()
+		if c.first, err = new(net.Dialer).DialContext(ctx, "tcp", p.addr); err == nil {
+			p.inLogin.Store(true)
+			_, err = c.query(ctx, "BEGIN; ROLLBACK")
+			if p.inLogin.Store(false); !errors.Is(err, syscall.ECONNREFUSED) {
+				return err
+			}
 		}
 		select {
 		case <-tick.C:
-		case <-p.alive.Done():
-			return nil, context.Cause(p.alive)
 		case <-ctx.Done():
-			return nil, context.Cause(ctx)
+			return context.Cause(ctx)
 		}
 	}
 }

@@ -71,7 +71,7 @@ func (p *process) endIfStalled() (done func()) {
 		defer close(ended)
 		var watched progress
 		every(ctx, maintenanceInterval, func() {
-			if watched.stalled(p.pid, false) {
+			if watched.stalled(p.pid, p.inLogin.Load()) {
 				p.stop()
 			}
 		})

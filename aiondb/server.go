@@ -70,7 +70,7 @@ func (db *DB) startServer(ctx context.Context, epoch protocol.Epoch) error {
 	if s := db.server; s != nil {
 		s.epoch = epoch
 		err := s.attach(ctx)
-		if err == nil || ctx.Err() != nil || s.dir == db.home() {
+		if err == nil || ctx.Err() != nil || s.dir == db.home() || refusesLogin(err) {
 			return err
 		}
 		db.standby.fail(err)
@@ -135,25 +135,24 @@ func (db *DB) rehearse(ctx context.Context, dir string, login mirror.Login, resc
 		return err
 	}
 	defer p.stop()
-	conn, err := p.await(ctx)
-	if err != nil {
-		return err
-	}
-	return conn.Close()
+	c := &control{addr: p.addr, login: login}
+	defer c.close()
+	return p.await(ctx, c)
 }
 
 // host starts the server inside this process.
 func (db *DB) host(dir string, login mirror.Login) (*process, error) {
-	addr, err := privateAddr()
-	if err == nil {
-		err = os.WriteFile(filepath.Join(db.cfg.Dir, startingName), nil, 0o600)
-	}
+	addr, release, err := reservePort()
 	if err != nil {
+		return nil, err
+	}
+	if err := os.WriteFile(filepath.Join(db.cfg.Dir, startingName), nil, 0o600); err != nil {
+		release()
 		return nil, err
 	}
 	db.hosted = true
 	db.cfg.Host.Run(db.env.forServer(dir, addr, login))
-	return &process{addr: addr, alive: context.Background(), stop: func() {}}, nil
+	return &process{addr: addr, alive: context.Background(), stop: release}, nil
 }
 
 // attach waits for the server's recovery.
@@ -164,7 +163,7 @@ func (s *server) attach(ctx context.Context) (err error) {
 	if filepath.Base(s.dir) != serverName { // a cold start can take its place
 		defer s.endIfStalled()()
 	}
-	if s.control.first, err = s.await(ctx); err != nil {
+	if err := s.await(ctx, s.control); err != nil {
 		return err
 	}
 	_ = os.Remove(filepath.Join(filepath.Dir(s.dir), startingName)) // if it stays, the next start is rehearsed

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -56,6 +55,7 @@ func (db *DB) newTenure(p failover.Promotion) *tenure {
 		},
 		OwnUser: func() string { return db.mirror.Summary().Login.User },
 		Mark:    func() (uint64, error) { return t.server.control.mark(t.ctx) },
+		Suspend: func() func() { return t.server.control.suspend() },
 		Undo:    func(transaction, from, to uint64) { t.server.tail.Undo(transaction, from, to) },
 		Forgets: func(what string) { t.server.forgets.Store(what, nil) },
 		Logger:  db.logger, Traffic: &db.traffic, Scheduler: scheduler,
@@ -148,7 +148,10 @@ func (t *tenure) start(watchers *sync.WaitGroup) error {
 			return err
 		}
 	}
-	if err := db.startServer(t.ctx, t.Epoch); err != nil {
+	if err := db.startServer(t.ctx, t.Epoch); refusesLogin(err) {
+		// Somebody has altered the node's role: the next server creates another.
+		return errors.Join(err, mirror.SetLogin(db.markedLogin(), t.append))
+	} else if err != nil {
 		return err
 	}
 	t.server = db.server
@@ -159,11 +162,7 @@ func (t *tenure) start(watchers *sync.WaitGroup) error {
 		case <-t.ctx.Done():
 		}
 	})
-	err := t.server.prepare(t.ctx, db.env)
-	if strings.HasPrefix(stateOf(err), "28") { // somebody has altered the node's role: the next server creates another
-		return errors.Join(err, mirror.SetLogin(db.markedLogin(), t.append))
-	}
-	if err != nil {
+	if err := t.server.prepare(t.ctx, db.env); err != nil {
 		return err
 	}
 	return t.rounds.await()

@@ -129,7 +129,7 @@ func TestReleaseIsCheckedByAStart(t *testing.T) {
 
 func TestBackupOfAStandbyUnderLoad(t *testing.T) {
 	g, to := newGroup(t, 3), filepath.Join(t.TempDir(), "new", "monday")
-	g.tune = func(c *Config) { c.CheckpointBytes = 32 << 10 }
+	g.tune = func(c *Config) { c.CheckpointBytes, c.Environ = 32<<10, aiontest.Environ(racedLogins) }
 	c := g.begin(1, 2)
 	c.Do(insert(0, 40<<10))
 	g.await("a checkpoint", func() bool { return g.DBs[2].mirror.Summary().SnapshotBytes > 0 })

@@ -117,7 +117,7 @@ func (c *control) useAll(ctx context.Context, schema *mirror.Schema) (map[uint64
 		from := " FROM " + identifier(table.Name.Schema) + "." + identifier(table.Name.Name)
 		use := func(sql string) ([][]string, error) {
 			rows, err := c.repeat(ctx, sql+" LIMIT 1", 1)
-			if state := stateOf(err); state == "" {
+			if state := stateOf(err); state == "" || loginTimedOut(err) {
 				return rows, err
 			} else if strings.HasPrefix(state, "XX") {
 				failing[table.ID] = err.Error()

@@ -91,7 +91,7 @@ var dropColumn = []string{"CREATE TABLE u (id INT, a TEXT, b TEXT)", "INSERT INT
 
 func TestWayOutAloneSavesADroppedColumnUnderLoad(t *testing.T) {
 	g := newGroup(t, 3)
-	g.tune = func(c *Config) { c.uncorrected = true }
+	g.tune = func(c *Config) { c.uncorrected, c.Environ = true, aiontest.Environ(racedLogins) }
 	c := g.begin(1, 2)
 	w := aiontest.StartWorkload(t, aiontest.ConnString(g.addrs...))
 	w.Progress(0)

@@ -44,6 +44,8 @@ type Config struct {
 	Confirm func() error
 	// Mark makes the server log the start of a transaction, and returns its ID.
 	Mark func() (uint64, error)
+	// Suspend waits for the node's own statement, and delays the next until resume is called.
+	Suspend func() (resume func())
 	// Undo receives a rollback to a savepoint: the transaction has undone what it logged between two marks.
 	Undo func(transaction, savepointMark, rollbackMark uint64)
 	// Forgets receives the name of something that a client has created, and that a start of the server forgets.

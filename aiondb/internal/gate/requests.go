@@ -244,7 +244,7 @@ func (q *requests) passPart(r *request, sql string, message []byte) error {
 	} else if typed != sql {
 		sql, message = typed, query(typed)
 	}
-	if err := q.guardCommit(r.effects); err != nil {
+	if err := cmp.Or(q.guardCommit(r.effects), q.clearFor(r)); err != nil {
 		return err
 	}
 	if q.scheduler == nil {
@@ -286,7 +286,7 @@ func (q *requests) passExtended(message []byte) error {
 	if len(q.statements)+len(q.portals) > maxNamed {
 		return fmt.Errorf("%w: over %d prepared statements and portals are no queries: close some", errLimit, maxNamed)
 	}
-	if err := q.guardCommit(e); err != nil {
+	if err := cmp.Or(q.guardCommit(e), q.clearFor(r)); err != nil {
 		return err
 	}
 	switch {

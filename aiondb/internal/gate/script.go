@@ -35,6 +35,7 @@ type effects struct {
 	ends, commits  bool   // a statement may end the transaction, or commit it
 	copies         bool
 	block          bool   // a statement is a DO
+	snapshots      bool   // a statement is a CHECKPOINT
 	roles          bool   // a statement alters or drops roles
 	defines        bool   // a statement changes the catalog
 	forgotten      string // what a statement creates and a start forgets
@@ -148,6 +149,8 @@ func (e *effects) add(s *statement, text string, prepared func(name string) bool
 		e.roles = true
 	case s.is("copy"):
 		e.copies = true
+	case s.is("checkpoint"):
+		e.snapshots = true
 	case s.is("execute"):
 		if e.ends = true; prepared(identifier(s.tokens[1])) {
 			e.refusal = refusedIndirect

@@ -56,9 +56,9 @@ func (w *logWriter) flush() error {
 }
 
 // seal ends the log with an empty segment, and returns the place at which a server will append. If the mode is
-// unknown, the server creates that segment itself.
+// unknown, the server creates that segment itself. A server that has not read the log does not continue its LSNs.
 func (w *logWriter) seal() (place, error) {
-	at := place{number: w.number + 1, offset: format.HeaderBytes}
+	at := place{number: w.number + 1, offset: format.HeaderBytes, chain: w.chain}
 	if w.mode == 0 {
 		return at, nil
 	}
