@@ -117,6 +117,7 @@ type trial struct {
 	tally       *tally
 	programs    []*program // that have not failed
 	transcripts map[int]string
+	undone      []string // the texts of comments that were rolled back
 	command     string
 }
 
@@ -174,8 +175,9 @@ func (tr *trial) runPhase(phase int, e event, unfinished bool) bool {
 	tr.must(tr.suffer(e))
 	after, err := ask(ctx, tr.hosts(), seedOf, probes)
 	tr.must(err)
+	uncommented := correctComments(before, after, tr.undone)
 	found, corrected := differences(before, after)
-	tr.tally.addAnswers(before, corrected)
+	tr.tally.addAnswers(before, append(corrected, uncommented...))
 	for _, p := range tr.programs {
 		if texts := found[p.seed]; texts != nil {
 			tr.fail(p.seed, fmt.Sprintf("%d answers differ after %s:\n%s", len(texts), e, strings.Join(texts, "\n")))
@@ -195,6 +197,7 @@ func (tr *trial) runStep(s *sessions, seed int, st step, lone bool) {
 		tr.must(fmt.Errorf("seed %d: %w after\n%s", seed, err, transcript(st, outcomes)))
 	}
 	tr.tally.add(st, outcomes)
+	tr.undone = append(tr.undone, undoneComments(st, outcomes)...)
 	if slices.ContainsFunc(outcomes, func(o outcome) bool { return o.err != nil }) {
 		if k := st.statements[0].kind; seed == 0 || k != nil && strings.HasPrefix(k.name, "setup") {
 			tr.t.Errorf("seed %d: a step that must work has failed:\n%s", seed, transcript(st, outcomes))
