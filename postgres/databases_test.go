@@ -110,7 +110,15 @@ func TestLateReplicaShowsNothingAboutANewNeed(t *testing.T) {
 	c.untilAnswer(3, "SELECT pg_get_wal_replay_pause_state()", "paused")
 	c.must(1, "ALTER DATABASE app SET local_preload_libraries = absent")
 	for id := protocol.NodeID(1); id <= 2; id++ {
-		c.untilWarning(id, `absent" of the database "app"`)
+		c.until("the warning", func() error {
+			got := c.nodes[id-1].Condition()
+			if slices.Contains(c.nodes[0].Condition().Better, 3) { // one visit that times out later would hide this
+				t.Fatal("the primary prefers the late replica")
+			} else if !strings.Contains(fmt.Sprint(got.Warnings), `absent" of the database "app"`) {
+				return fmt.Errorf("node %d has %+v", id, got)
+			}
+			return nil
+		})
 		c.expectNoComplaint(id, "nothing else")
 	}
 }

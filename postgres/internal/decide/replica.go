@@ -57,6 +57,7 @@ type ReplicaState struct {
 
 	// The server:
 	Running  bool
+	Starting bool // it accepts no connections yet
 	Hangs    bool
 	Stuck    bool // its replay has long stood still, without a known cause
 	Limited  bool // its limits are lower than a primary's, so it has stopped its replay
@@ -72,6 +73,7 @@ type ReplicaState struct {
 	MayReplace  bool // the next election does not need this node's present data
 	Diverged    bool // this node has WAL that the primary does not have
 	Misled      bool // this node knows of a timeline without records that the primary does not continue
+	Skips       bool // epochs lie between this node's timeline and the primary's, and Connect may reserve them
 	Connected   bool // the relay leads there
 	OnTimeline  bool // this node has a record of its timeline
 
@@ -137,6 +139,8 @@ func Replica(o ReplicaState) Step {
 		return decideCut(o)
 	case o.Misled:
 		return Restart
+	case !o.Connected && o.Skips && o.Starting && !o.Asking: // it would take a reserved timeline for its target
+		return Await
 	case !o.Connected:
 		return Connect
 	}

@@ -58,7 +58,7 @@ func TestDecisionsKeepData(t *testing.T) {
 		for _, fact := range []*bool{&o.Usable, &o.Foreign, &o.Rejoining, &o.Complete, &o.Rewound, &o.Orphaned, &o.Running,
 			&o.Hangs, &o.Limited, &o.Delayed, &o.RenewDue, &o.Asking, &o.Open, &o.Working, &o.Named, &o.Established,
 			&o.MayReplace, &o.Diverged, &o.Misled, &o.Connected, &o.OnTimeline, &o.Shared, &o.Restored,
-			&o.Stuck, &o.Superseded} {
+			&o.Stuck, &o.Superseded, &o.Skips, &o.Starting} {
 			*fact = random.IntN(2) == 0
 		}
 		next := Replica(o)

@@ -259,6 +259,7 @@ func (f *Follower) observeWAL(r *Round, o data.Origin) (err error) {
 		return nil
 	}
 	f.object(o.ObjectToFollowing(r.end, t.Lineage))
+	r.Skips = t.Epoch() > r.end.Timeline+1
 	r.Diverged = t.Lineage.CommonPrefix(r.end.Own()) < r.end.LSN
 	r.Shared = r.Diverged && data.SharesPlaces(f.Server.Home)
 	// A primary can die after a replica has learned of its timeline, and before it has received a
@@ -276,6 +277,7 @@ func (f *Follower) observeServer(r *Round) {
 	if r.Running = p != nil; !r.Running {
 		return
 	}
+	r.Starting = !p.Ready()
 	r.Hangs, r.Delayed = health.Hangs(p), f.Delayed.Load() && !p.Launch.Undelayed
 	if v := f.Vitals.Look(); r.Asking || p.Ready() && (v.Server != p || !v.KeepsUp) {
 		f.asked = time.Now()
