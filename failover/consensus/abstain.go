@@ -24,9 +24,7 @@ func (h *host) abstain(r *raft.Raft, timeout time.Duration) bool {
 	h.retune(r, func(is *raft.ReloadableConfig) { is.HeartbeatTimeout, is.ElectionTimeout = endless, endless })
 	_, leader := r.LeaderWithID()
 	if last := r.LastContact(); r.State() != raft.Follower || last.IsZero() || leader != "" && time.Since(last) > timeout {
-		// A heartbeat without a sender makes Raft a follower of nobody, and starts its timeout.
-		h.hand(raft.RPC{RespChan: make(chan raft.RPCResponse, 1),
-			Command: &raft.AppendEntriesRequest{RPCHeader: header, Term: term}})
+		h.followNobody(term)
 	}
 	return true
 }

@@ -241,9 +241,25 @@ func (c *Consensus) Leadership() <-chan machine.LeadershipChanged { return c.lea
 // one. Raft sees a transfer of leadership from another node. That is always safe, because
 // any node may stand at any time. A nil error means that this node no longer leads in this
 // term; the voters decide who wins the next.
+//
+// Entries on their way are committed first, and further proposals wait, so that a planned change leaves no write
+// in doubt. That takes at most half of the time of ctx: a leader that cannot commit must still get its new term.
 func (c *Consensus) NewTerm(ctx context.Context) error {
-	if c.Raft().State() != raft.Leader {
+	r := c.Raft()
+	term := r.CurrentTerm()
+	if r.State() != raft.Leader {
 		return c.notLeader()
+	}
+	patience := c.transport.elections.patience()
+	if deadline, bounded := ctx.Deadline(); bounded {
+		patience = min(patience, time.Until(deadline)/2)
+	}
+	limited, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	release, _ := c.proposals.hold(limited, c.done)
+	defer release()
+	if r.State() != raft.Leader || r.CurrentTerm() != term { // it would depose its successor
+		return nil
 	}
 	if err := c.transport.elections.standNow(ctx); err != nil {
 		return fmt.Errorf("ask for a new term: %w", err)

@@ -19,6 +19,8 @@ type inbox struct {
 	postponed   []raft.RPC                 // received while Raft was busy, in order
 	holds       chan chan struct{}         // stop pump until the received channel is closed; see hold
 	own         chan raft.RPC              // snapshots of Consensus.Replace
+
+	suspect func(protocol.NodeID, uint64) bool // see Options.Suspect
 }
 
 // maxPostponed bounds how many messages are received while Raft is busy. More wait in their
@@ -69,6 +71,8 @@ func (in *inbox) pump() {
 // the old cluster, and so have a later term.
 var errRemoved = errors.New("the sender was removed from the cluster")
 
+var errSuspect = errors.New("this node does not know yet that the candidate shares its history")
+
 // pass passes one message on. For a message of a leader it waits for the answer, which Raft gives before it
 // takes the next message. It returns false when the transport is closed.
 func (in *inbox) pass(rpc raft.RPC) bool {
@@ -91,6 +95,9 @@ func (in *inbox) pass(rpc raft.RPC) bool {
 		in.snapshots.receive(rpc, command)
 		return true
 	case *raft.RequestVoteRequest:
+		if in.suspect != nil && in.suspect(ParseServerID(raft.ServerID(command.ID)), command.Term) {
+			return in.refuse(rpc, errSuspect)
+		}
 		return in.elections.passVote(rpc, *command)
 	case *raft.RequestPreVoteRequest:
 		return in.elections.passPreVote(rpc, command)

@@ -53,6 +53,7 @@ func (c *Consensus) keepTime() {
 			}
 		})
 		t.elections.adjustPatience(r)
+		t.forgetSilentWinner(r, timeout)
 		last := r.LastContact()
 		switch left, tick := timeout-time.Since(last), pace.Next(t.local, timeout-beat); {
 		case r.State() != raft.Follower || last.IsZero() || last.Equal(done):
@@ -67,6 +68,25 @@ func (c *Consensus) keepTime() {
 			timer.Reset(timeout / 2)
 		}
 	}
+}
+
+// forgetSilentWinner makes a candidate forget a leader that is silent, as Raft does only for a follower.
+//
+// A node that was told to stand stays a candidate when another one wins that term, and knows the winner as its leader.
+// If the winner dies then, it would refuse all votes for ever.
+func (h *host) forgetSilentWinner(r *raft.Raft, timeout time.Duration) {
+	term := r.CurrentTerm()
+	if _, leader := r.LeaderWithID(); leader != "" && r.State() == raft.Candidate &&
+		time.Since(r.LastContact()) > timeout {
+		h.followNobody(term)
+	}
+}
+
+// followNobody passes Raft a heartbeat without a sender, which clears its leader and starts its timeout. Raft ignores
+// it after that term.
+func (h *host) followNobody(term uint64) {
+	h.hand(raft.RPC{RespChan: make(chan raft.RPCResponse, 1),
+		Command: &raft.AppendEntriesRequest{RPCHeader: header, Term: term}})
 }
 
 // beat makes Raft send a heartbeat to every node now.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+
+	"github.com/aiondb/aiondb-ha/protocol"
 )
 
 // afterSlowWrite gives all nodes the longest patience.
@@ -68,4 +70,49 @@ func TestExclusivePreVotesBlockNoElection(t *testing.T) {
 			}
 		})
 	}
+}
+
+// withBeatenCandidate runs a test when a candidate knows the winner of its term, and has missed that one's last entry.
+func withBeatenCandidate(t *testing.T, test func(t *testing.T, beaten, winner, third *member)) {
+	inClusterOf(t, 3, true, func(t *testing.T, all []*member) {
+		beaten, winner, third := all[0], all[1], all[2]
+		must(t, <-beaten.proposing(t))
+		time.Sleep(100 * time.Millisecond)
+		hole := beaten.valve.swallow(func(raft.ServerID, any) bool { return true })
+		defer close(hole.over)
+		must(t, beaten.cons.NewTerm(bounded(t, time.Second)))
+		must(t, winner.cons.Stand(bounded(t, time.Second)))
+		time.Sleep(10 * time.Millisecond)
+		beaten.valve.hole.Store(nil)
+		winner.valve.cut.Store(ServerID(beaten.trans.local))
+		must(t, <-winner.proposing(t))
+		if leader, _ := beaten.cons.Leader(); beaten.raft.State() != raft.Candidate || leader != winner.trans.local {
+			t.Fatalf("the beaten node is a %s with the leader %d", beaten.raft.State(), leader)
+		}
+		test(t, beaten, winner, third)
+	})
+}
+
+func TestBeatenCandidateOutlivesTheWinner(t *testing.T) {
+	withBeatenCandidate(t, func(t *testing.T, beaten, winner, third *member) {
+		winner.inner.DisconnectAll()
+		beaten.inner.Disconnect(winner.inner.LocalAddr())
+		third.inner.Disconnect(winner.inner.LocalAddr())
+		time.Sleep(3 * time.Second)
+		if third.raft.State() != raft.Leader {
+			t.Errorf("the survivor with the longer log is a %s", third.raft.State())
+		}
+	})
+}
+
+// Clearing the leader must not raise the term, which would depose a winner that is only cut off.
+func TestBeatenCandidateSparesAWinnerThatItCannotHear(t *testing.T) {
+	withBeatenCandidate(t, func(t *testing.T, beaten, winner, _ *member) {
+		term := winner.raft.CurrentTerm()
+		time.Sleep(3 * time.Second)
+		if leader, own := beaten.cons.Leader(); leader != protocol.NoNode || own != term {
+			t.Errorf("the beaten node has the leader %d in term %d, want none in term %d", leader, own, term)
+		}
+		must(t, <-winner.proposing(t))
+	})
 }

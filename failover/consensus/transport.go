@@ -50,6 +50,8 @@ type Options struct {
 	// Removed reports whether a node was removed from the cluster for good. Its messages are
 	// rejected. nil: none was.
 	Removed func(protocol.NodeID) bool
+	// Suspect reports whether a candidate of a term gets no vote at present. nil: Raft's rules alone decide.
+	Suspect func(candidate protocol.NodeID, term uint64) bool
 	// Silent reports whether this node must neither ask for votes nor send entries at present. nil: it always may.
 	Silent func() bool
 
@@ -95,7 +97,8 @@ func NewTransport(inner Inner, opts Options) *Transport {
 		absences: absences{nodes: map[raft.ServerID]contact{}}}
 	t.snapshots = &snapshots{host: h, lease: t.lease, received: make(chan *reception)}
 	t.inbox = &inbox{host: h, lease: t.lease, elections: t.elections, replication: t.replication,
-		snapshots: t.snapshots, removed: opts.Removed, holds: make(chan chan struct{}), own: make(chan raft.RPC)}
+		snapshots: t.snapshots, removed: opts.Removed, suspect: opts.Suspect, holds: make(chan chan struct{}),
+		own: make(chan raft.RPC)}
 	return t
 }
 
