@@ -25,8 +25,7 @@ var (
 // removed (ErrRemoved), another one has taken its place (ErrReplaced), or it is an old copy
 // (ErrOldCopy). Other running nodes know that, and the first two are also stored in the identity.
 func (t *membership) checkDirectory(stores consensus.Stores) error {
-	// This delays the start only if another node accepts connections and does not answer yet.
-	others := t.peers.AskAll(t.life, t.calls.Distance().Extend(pace.Near.Echo()*3/2))
+	others := t.glance()
 	dismissed := t.dismissed(others)
 	if dismissed != nil {
 		t.rememberDismissal()
@@ -37,6 +36,22 @@ func (t *membership) checkDirectory(stores consensus.Stores) error {
 			protocol.ListNodes(nodes), foreign, t.local)
 	}
 	return errors.Join(dismissed, cmp.Or(t.checkStart(others), t.checkTraces(stores, others)))
+}
+
+// glance returns the introductions that come at once. It waits only for a node that neither answers nor refuses.
+func (t *membership) glance() map[protocol.NodeID]peers.Introduction {
+	return t.peers.AskAll(t.life, t.calls.Distance().Extend(pace.Near.Echo()*3/2))
+}
+
+// checkSeat returns ErrReplaced if an empty directory has its seat from nodes that a recovery has left behind, and the
+// recovered cluster counts on another directory. It would vote there without that one's log and data.
+func (t *membership) checkSeat(own Identity, others map[protocol.NodeID]peers.Introduction) error {
+	for _, other := range others {
+		if other.Side().Supersedes(own.Side()) && own.ReplacedBy(other.Seats[t.local]) {
+			return t.errReplaced()
+		}
+	}
+	return nil
 }
 
 // dismissed returns an error if another node knows that this directory is no longer a member. Its
@@ -54,6 +69,10 @@ func (t *membership) dismissed(others map[protocol.NodeID]peers.Introduction) er
 			"and run `aiondb-ha node add`. If a recovery has removed it, save its database first: it may have the last "+
 			"copy of some writes", ErrRemoved)
 	}
+	return t.errReplaced()
+}
+
+func (t *membership) errReplaced() error {
 	return fmt.Errorf("%w as node %s: use that directory, or empty this one and run `aiondb-ha node replace %s` "+
 		"on another node",
 		ErrReplaced, t.local, t.local)

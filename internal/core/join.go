@@ -160,7 +160,7 @@ func (t *membership) join() {
 		switch {
 		case accepted.Identity != "":
 			own.Since = accepted.Revision
-			if err = t.inheritFloor(others); err == nil {
+			if err = cmp.Or(t.checkSeat(own.Identity, others), t.inheritFloor(others)); err == nil {
 				err = t.takeSeat(own.Identity)
 			}
 			why = ""
@@ -173,7 +173,10 @@ func (t *membership) join() {
 				why = t.dir.Waits()
 			}
 		}
-		if err != nil {
+		if errors.Is(err, ErrReplaced) && t.dir.Own().Since > 0 { // until then, the recovered cluster can still seat it
+			t.exit.leave(err)
+			return
+		} else if err != nil {
 			why = err.Error()
 		}
 		before := t.dir.Waits()
@@ -217,6 +220,9 @@ func (t *membership) takeSeat(identity Identity) error {
 		return err
 	}
 	for t.raft.Raft().LastIndex() == 0 {
+		if err := t.checkSeat(identity, t.glance()); err != nil {
+			return err
+		}
 		if !upkeep.Pause(t.life, pace.Retry.First) {
 			return ErrNotJoined
 		}

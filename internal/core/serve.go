@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/core/route"
+	"github.com/aiondb/aiondb-ha/internal/custody"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -30,8 +31,23 @@ func (n *Node) HandleMessage(ctx context.Context, from protocol.NodeID, m protoc
 	if is {
 		return n.serveForward(ctx, from, request), nil
 	}
+	if ballot, is := m.(protocol.BallotRequest); is && n.suspect(from, uint64(ballot.Epoch)) {
+		return nil, ErrNotJoined
+	}
 	reply, err := n.Driver.HandleMessage(ctx, from, m)
 	return n.inspector.withoutForeign(reply), err
+}
+
+// suspect reports whether a candidate may come from a recovery that counts on an earlier directory of this node. Its
+// request can arrive before its introduction, so the leap of its term is the first sign.
+func (n *Node) suspect(candidate protocol.NodeID, term uint64) bool {
+	if n.dir.Own().Since == 0 || n.cluster.Pledged() {
+		return false
+	}
+	_, known := n.cluster.State().Applied()
+	other := n.peers.Snapshot().Of(candidate)
+	return term > known+custody.RecoveryEpochs/2 && (other.Answered.IsZero() || other.Introduction.Pledged.Epoch != 0 ||
+		other.Introduction.Side().Supersedes(n.dir.Own().Side()))
 }
 
 // serveForward handles a request that another node forwards to this one as the leader.

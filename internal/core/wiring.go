@@ -93,6 +93,7 @@ func (n *Node) buildRooms() *consensus.Transport {
 		Clock:         cfg.Clock,
 		Guard:         n.Guard,
 		Removed:       n.peers.Shuns,
+		Suspect:       n.suspect,
 		Applied:       n.FSM.Applied,
 		Committed:     n.ledger.Committed,
 		Silent:        n.cluster.Pledged,

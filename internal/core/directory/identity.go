@@ -63,6 +63,11 @@ func (i Identity) Fellow(other Identity) bool {
 		!i.Side().Supersedes(other.Side()) && !other.Side().Supersedes(i.Side())
 }
 
+// ReplacedBy reports whether a seat of this directory's node has gone to another directory.
+func (i Identity) ReplacedBy(s Seat) bool {
+	return s.Identity != "" && s.Identity != i.ID && s.Revision > i.Since
+}
+
 // Seat is which state directory is a node, by the latest change of that node.
 type Seat struct {
 	Identity string `json:"identity"` // "": the node was removed

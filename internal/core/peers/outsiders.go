@@ -90,5 +90,7 @@ func (t *Tracker) returned(side custody.Side, s directory.Seat) bool {
 // Shuns reports whether this node hears nothing from another one but introductions and the steps of a recovery.
 func (t *Tracker) Shuns(id protocol.NodeID) bool {
 	p := t.cfg.Directory.Pledge()
-	return t.Removed(id) || p.Epoch != 0 && !p.Admits(t.Snapshot().Of(id).Introduction.Side())
+	// A recovered cluster sends its state to whoever has a member's address, also if the lost side has put it there.
+	replaced := p.Epoch == 0 && t.cfg.Directory.Own().ReplacedBy(t.seats.Load()[t.cfg.Calls.Local])
+	return replaced || t.Removed(id) || p.Epoch != 0 && !p.Admits(t.Snapshot().Of(id).Introduction.Side())
 }

@@ -161,7 +161,8 @@ func (l *Router) askLeader(ctx context.Context, r Request) error {
 	case protocol.ForwardNotLeader, protocol.ForwardNoQuorum:
 		return &failover.NotLeaderError{Leader: leader}
 	case protocol.ForwardUnknown:
-		return fmt.Errorf("%w: %s", failover.ErrOutcomeUnknown, reply.Payload)
+		return fmt.Errorf("%w: %s", failover.ErrOutcomeUnknown,
+			bytes.TrimPrefix(reply.Payload, []byte(failover.ErrOutcomeUnknown.Error()+": ")))
 	case protocol.ForwardDiffers:
 		// protocol.Decode has checked the length.
 		return &fsm.RevisionError{Have: binary.LittleEndian.Uint64(reply.Payload)}
@@ -172,7 +173,7 @@ func (l *Router) askLeader(ctx context.Context, r Request) error {
 	return fmt.Errorf("node %s rejected the request: %s", leader, reply.Payload)
 }
 
-// callLeader forwards a request to the leader. It gives up when Raft has another leader,
+// callLeader forwards a request to the leader. It gives up soon after Raft has another leader,
 // because one that hangs never answers. A switchover is different: its answer comes from the
 // earlier primary, after the change.
 func (l *Router) callLeader(ctx context.Context, leader protocol.NodeID,
@@ -187,6 +188,9 @@ func (l *Router) callLeader(ctx context.Context, leader protocol.NodeID,
 	watch.Go(func() {
 		for upkeep.Pause(ctx, LeaderPollInterval) {
 			if now, _ := l.raft.Leader(); now != leader && now != protocol.NoNode {
+				if r.Kind != protocol.ForwardReadIndex { // only the answer tells whether a write may be repeated
+					upkeep.Pause(ctx, l.calls.Distance(leader).Echo())
+				}
 				cancel(fmt.Errorf("node %d leads now", now))
 				return
 			}

@@ -75,7 +75,9 @@ func (p *pair) replaceNode() attempt {
 	if p.meets(ops.Members, ops.Move, ops.Recovery) > 0 {
 		id = 4
 	}
-	if at := p.newest(); p.meets(ops.Recovery) == 0 || len(at.Consensus.Voters()) > 2 && p.lost.Load() == 0 {
+	at := p.newest()
+	knowsVoters := p.lost.Load() == 0 && at.FSM.Applied() >= p.pledged.Load() // see TestRecoveredVoterLosesItsDisk
+	if p.meets(ops.Recovery) == 0 || knowsVoters && len(at.Consensus.Voters()) > 2 {
 		p.last[id].kill()
 		p.wipe(id)
 		p.boot(id)
@@ -147,6 +149,7 @@ func (p *pair) recover() attempt {
 				done, err = at.Recoverer.Recover(context.Background(),
 					core.RecoveryOrder{Confirm: true, Lost: done.Lost, Mark: at.Mark("")})
 			}
+			p.pledged.Store(max(p.pledged.Load(), done.Pledge.Index))
 			p.ledger.logf("recover at node %d: %v", at.id, err)
 			if err == nil && !at.isDead() || p.primary() != nil {
 				break

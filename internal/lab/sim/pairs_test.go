@@ -43,6 +43,7 @@ type pair struct {
 	downAt map[protocol.NodeID]time.Time // when it was found dead
 
 	lost    atomic.Uint64 // a bit for each node that stays down until a recovery is over
+	pledged atomic.Uint64 // the index in Raft's log at which the last recovery goes on
 	acked   atomic.Int64
 	crashed bool
 }
@@ -350,10 +351,11 @@ func (p *pair) followAdvice() {
 	if mark := at.replicated().Rules().Pause; mark != nil && time.Since(mark.At) > 3*time.Second {
 		_ = at.CommitRule(ctx, fsm.ResumeCommand(), nil)
 	}
+	recovered := p.meets(ops.Recovery) > 0 || p.pledged.Load() > 0
 	for _, q := range p.all() {
 		if strings.Contains(q.Waiting(), "node replace") {
 			_ = at.Members.Replace(ctx, q.id, atRisk)
-		} else if p.meets(ops.Recovery) > 0 && strings.Contains(at.Custodian.Trouble(q.id), "node discard") {
+		} else if recovered && strings.Contains(at.Custodian.Trouble(q.id), "node discard") {
 			_ = at.Orders.Discard(ctx, q.id, at.Mark(""))
 		}
 	}
