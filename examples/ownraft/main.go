@@ -134,7 +134,10 @@ func startRaft(addrs []string, store *jsonlstore.Store, snapshots raft.SnapshotS
 	if err != nil && !errors.Is(err, raft.ErrCantBootstrap) { // that one means a restart
 		return nil, err
 	}
-	return raft.NewRaft(conf, fsm.New(logger), store, store, snapshots, transport)
+	r, err := raft.NewRaft(conf, fsm.New(logger), store, store, snapshots, transport)
+	// A heartbeat that bypasses Raft's main loop can leave a candidate with a dead leader, and it then refuses all votes.
+	transport.SetHeartbeatHandler(nil)
+	return r, err
 }
 
 func startGossip(addrs []string, logger hclog.Logger) (*gossip.Gossip, error) {

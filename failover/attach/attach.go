@@ -1,5 +1,6 @@
 // Package attach adds a lease, a fencing token and a job to a hashicorp/raft that the program has started itself:
 //
+//	transport.SetHeartbeatHandler(nil) // or a late heartbeat can block elections
 //	leader, err := attach.Start(r, attach.Config{Job: func(ctx context.Context, token uint64) error {
 //		return work(ctx, token)
 //	}})
