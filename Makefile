@@ -388,7 +388,7 @@ bench-release: ## compare writes, failovers and idle CPU with the last release (
 slow-tests: bin/testreport ## run the tests with real processes that take more than a few seconds each
 	@tests=$$(awk '/^func Test/ {sub(/\(.*/, "", $$2); name = $$2} /^\t+slow\(t\)/ {print name}' \
 			internal/lab/e2e/*_test.go | paste -s -d '|' -); \
-		AIONDB_E2E_SLOW=1 AIONDB_TEST_PG_NEXT=$(wildcard $(call pgbin,18)) \
+		AIONDB_E2E_SLOW=1 AIONDB_TEST_PG_FROM=$(wildcard $(PGFROM)) AIONDB_TEST_PG_NEXT=$(wildcard $(call pgbin,18)) \
 		$(GOTEST) -count=1 -run "^($$tests)\$$" ./internal/lab/e2e
 
 FUZZTIME ?= 1m

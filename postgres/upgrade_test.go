@@ -3,6 +3,7 @@ package postgres
 import (
 	"context"
 	"errors"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -15,10 +16,10 @@ import (
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 )
 
-// The steps of the guide lead from the installed major version to the one under test.
+// The steps of the guide lead from an earlier major version to the one under test.
 func TestMajorUpgrade(t *testing.T) {
 	next := emptyCluster(t)
-	t.Setenv("AIONDB_TEST_PG_BIN", "")
+	t.Setenv("AIONDB_TEST_PG_BIN", os.Getenv("AIONDB_TEST_PG_FROM")) // or the installed one
 	from, _ := process.Find(emptyCluster(t).bin)
 	s, err := newHome(Config{Bin: next.bin})
 	if check(t, err); s.Programs().Major <= from.Major || from.Major >= 17 {

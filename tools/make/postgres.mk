@@ -20,7 +20,8 @@ PGBINS ?= $(wildcard /usr/lib/postgresql/*/bin)
 postgres-versions: bin/testreport ## the same with each directory of programs in PGBINS; PGTESTS=regexp chooses
 	@test -n "$(PGBINS)" || { echo "name the directories of PostgreSQL's programs with PGBINS=..." >&2; exit 1; }
 	@for bin in $(PGBINS); do $$bin/postgres --version && \
-		AIONDB_TEST_PG_BIN=$$bin $(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres ./internal/proxy || exit 1; done
+		AIONDB_TEST_PG_BIN=$$bin AIONDB_TEST_PG_FROM=$(wildcard $(PGFROM)) \
+		$(GOTEST) -count=1 -run '$(PGTESTS)' ./postgres ./internal/proxy || exit 1; done
 
 # The tests that depend most on the version.
 postgres-short: PGTESTS = Failover|Guard|Agrees|LateReplica|ChecksFirst|LogicalSlot|CopiesSlots|OnlyPolls|MajorUpgrade|Differential|Snapshot|LibraryPath
@@ -30,6 +31,9 @@ PGMAJORS ?= 15 16 17 18
 # The user postgres must be able to enter it.
 PGPREFIX ?= $(if $(filter 0,$(shell id -u)),/opt/aiondb-ha-ci,$(CURDIR)/bin)
 pgbin     = $(or $(dir $(wildcard /usr/lib/postgresql/$(1)/bin/postgres)),$(PGPREFIX)/postgresql-$(1)/bin/)
+# Major upgrades start from this release. The system's own can be newer than conda-forge's 18, which then cannot restore
+# its schema: 15.20 needs a later one than 18.6.
+PGFROM   ?= $(PGPREFIX)/postgresql-15.18/bin
 
 $(PGPREFIX)/postgresql-%/bin/postgres:
 	@command -v micromamba >/dev/null || \
@@ -78,9 +82,9 @@ postgres-large: ## crash PostgreSQL servers with GB=5 of data and no checkpoint;
 MAJOR_MB ?= 1000,5000
 
 .PHONY: postgres-major
-postgres-major: $(call pgbin,18)postgres $(call pgbin,17)postgres ## upgrade to PostgreSQL 18 with MAJOR_MB=1000,5000 of data, and with a kill at each step
-	AIONDB_E2E_SLOW=1 AIONDB_TEST_PG_NEXT=$(<D) $(GO) test -count=1 -timeout 3h -v -run '^TestMajor' ./internal/lab/e2e \
-		-major-mb=$(MAJOR_MB) -major-kills $(TESTFLAGS)
+postgres-major: $(call pgbin,18)postgres $(call pgbin,17)postgres $(PGFROM)/postgres ## upgrade to PostgreSQL 18 with MAJOR_MB=1000,5000 of data, and with a kill at each step
+	AIONDB_E2E_SLOW=1 AIONDB_TEST_PG_FROM=$(PGFROM) AIONDB_TEST_PG_NEXT=$(<D) \
+		$(GO) test -count=1 -timeout 3h -v -run '^TestMajor' ./internal/lab/e2e -major-mb=$(MAJOR_MB) -major-kills $(TESTFLAGS)
 	AIONDB_TEST_PG_BIN=$(call pgbin,17) AIONDB_TEST_PG_NEXT=$(<D) $(GO) test -count=1 -v -run '^TestMajorSlots$$' \
 		./internal/lab/e2e -major-kills
 
@@ -96,8 +100,8 @@ postgres-life: $(call pgbin,18)postgres $(call pgbin,17)postgres ## as root, liv
 		$(GO) test -count=1 -timeout 10h -v -run '^TestLife$$/./$(TOOL)' ./internal/lab/e2e $(TESTFLAGS)
 
 .PHONY: postgres-incidents
-postgres-incidents: $(call pgbin,18)postgres ## as root, check status, alerts and runbook in each incident (INCIDENT=regexp)
-	AIONDB_E2E_INCIDENTS=1 AIONDB_TEST_PG_NEXT=$(<D) \
+postgres-incidents: $(call pgbin,18)postgres $(PGFROM)/postgres ## as root, check status, alerts and runbook in each incident (INCIDENT=regexp)
+	AIONDB_E2E_INCIDENTS=1 AIONDB_TEST_PG_BIN=$(PGFROM) AIONDB_TEST_PG_NEXT=$(<D) \
 		$(GO) test -count=1 -timeout 1h -v -run '^TestIncidents$$/($(INCIDENT))' ./internal/lab/e2e $(TESTFLAGS)
 
 .PHONY: bench-postgres

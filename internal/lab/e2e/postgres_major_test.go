@@ -31,6 +31,9 @@ import (
 // nextBinEnv names the programs of a later major version than that of the other tests.
 const nextBinEnv = "AIONDB_TEST_PG_NEXT"
 
+// fromBinEnv names the programs from which an upgrade starts, in place of the installed ones.
+const fromBinEnv = "AIONDB_TEST_PG_FROM"
+
 var (
 	majorSizes = flag.String("major-mb", "", "two sizes of the database for TestMajorPause, in MB, such as 1000,5000")
 	majorKills = flag.Bool("major-kills", false, "run TestMajorKills")
@@ -82,7 +85,7 @@ func startMajor(t *testing.T, megabytes int, settings ...string) *majorCluster {
 // prepareMajor returns the cluster without clients. Each spare machine has a replica without a vote.
 func prepareMajor(t *testing.T, cfg localcluster.Config, megabytes int, settings ...string) *majorCluster {
 	installed, _ := postgres.FindBin()
-	installed, later := cmp.Or(os.Getenv("AIONDB_TEST_PG_BIN"), installed), os.Getenv(nextBinEnv)
+	installed, later := cmp.Or(os.Getenv("AIONDB_TEST_PG_BIN"), os.Getenv(fromBinEnv), installed), os.Getenv(nextBinEnv)
 	if installed == "" || later == "" || majorOf(t, installed) >= majorOf(t, later) {
 		t.Skip("needs two major versions of PostgreSQL: make postgres-major")
 	}
@@ -467,6 +470,27 @@ func TestMajorVersion(t *testing.T) {
 	if failed := m.sql("select failed_count from pg_stat_archiver")[0][0]; failed != "0" {
 		t.Errorf("the archive has refused %s files", failed)
 	}
+}
+
+// A minor release can store what an older release of the next major version rejects: 15.20 adds an option to each
+// column, and 18.6 does not know it. pg_upgrade --check passes.
+func TestMajorTargetOlderThanSource(t *testing.T) {
+	slow(t)
+	m := startMajor(t, 1)
+	m.inApp(m.whole(), "update pg_attribute set attoptions = '{newer_option=1}' "+
+		"where attrelid = 'bulk'::regclass and attname = 't'")
+	before, err := m.WaitWhole(within(t, postgresPatience))
+	m.must(err)
+	r := m.command(1, "postgres", "upgrade", strconv.Itoa(m.next))
+	for _, want := range []string{"newer_option", fmt.Sprint("latest minor release of version ", m.next)} {
+		if !strings.Contains(r.stderr, want) {
+			t.Errorf("the refusal lacks %q:\n%s", want, r.stderr)
+		}
+	}
+	if after, _ := m.WaitWhole(within(t, postgresPatience)); after.Epoch != before.Epoch {
+		t.Errorf("the refusal has changed the epoch from %d to %d", before.Epoch, after.Epoch)
+	}
+	m.awaitWrites()
 }
 
 // A replica that has all WAL, but has not replayed it, gets a copy. pg_amcheck would not notice its missing rows.

@@ -196,7 +196,9 @@ func (u *Upgrader) restoreSchema(ctx context.Context, b *bench, found map[string
 			rows, err = b.query(ctx, name, askDatabase)
 		}
 		if err != nil {
-			return fmt.Errorf("the schema of the database %q cannot be restored: %w", name, err)
+			return fmt.Errorf("the schema of the database %q cannot be restored: %w. Install the latest minor release of "+
+				"version %d, because an old one can reject a newer server's schema. If the error remains, change the object",
+				name, err, b.in.Major)
 		}
 		for _, row := range rows {
 			found[row[0]] = append(found[row[0]], fmt.Sprintf("%q in %q", row[1], name))
