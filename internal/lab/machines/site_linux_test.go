@@ -114,7 +114,7 @@ func newSite(t *testing.T) *site {
 		t.Skip("make machines-test runs this test")
 	}
 	s := &site{T: t, dir: filepath.Join(os.Getenv(scratchEnv), t.Name()), machines: map[int]*exec.Cmd{}, began: time.Now()}
-	s.host("ip link add br0 up type bridge")
+	s.host("mkdir -p %s; ip link add br0 up type bridge", s.dir)
 	t.Cleanup(func() {
 		for n, running := range s.machines {
 			if running != nil && t.Failed() {
