@@ -61,7 +61,7 @@ func (t *membership) dismissed(others map[protocol.NodeID]peers.Introduction) er
 	if now.Lost.Epoch != 0 {
 		return t.recoverer.comeBack(now.Lost)
 	}
-	if now.Revision <= own.Since || now.Identity == own.ID {
+	if !own.Unseated(now) {
 		return nil
 	}
 	if now.Identity == "" {

@@ -104,6 +104,12 @@ func (r *Roster) hear(others map[protocol.NodeID]peers.Introduction) (own Identi
 	return own, r.heard[r.local]
 }
 
+// dismisses reports whether other nodes know that this directory was removed or replaced, and cannot return.
+func (r *Roster) dismisses(others map[protocol.NodeID]peers.Introduction) bool {
+	own, now := r.hear(others)
+	return now.Lost.Epoch == 0 && own.Unseated(now)
+}
+
 // Priority returns the priority of a node, 0 if this one has not heard of it yet.
 func (r *Roster) Priority(id protocol.NodeID) int {
 	if id == r.local {

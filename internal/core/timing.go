@@ -103,6 +103,7 @@ type Timekeeper struct {
 	times      *atomic.Pointer[times]
 	strain     *upkeep.Shared[plan.Strain]
 	operations *operations
+	roster     *Roster
 	reports    *Reports
 	handovers  *Handovers
 

@@ -178,9 +178,14 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	// All nodes restart Raft at once, so each may first wait until its requests to the others have timed out.
 	limited, cancel := context.WithTimeout(ctx, 6*k.calls.Distance().Answer())
 	defer cancel()
-	_, failed := peers.AskEach(k.local, k.cluster.Listed(), func(id protocol.NodeID) ([]byte, error) {
+	confirmed, failed := peers.AskEach(k.local, k.cluster.Listed(), func(id protocol.NodeID) ([]byte, error) {
 		return peers.Tell(limited, k.calls, id, protocol.ForwardRequest{Kind: protocol.ForwardResetTiming, Payload: payload})
 	})
+	// Nobody takes an order from a removed node, and that node may not know of its removal yet.
+	if len(confirmed) == 0 && k.roster.dismisses(k.peers.AskAll(ctx, k.calls.Distance().Answer())) {
+		<-own
+		return nil, route.Refuse("this node is no longer a member of the cluster, run the command on another")
+	}
 	return slices.Sorted(maps.Keys(failed)), <-own
 }
 

@@ -151,7 +151,8 @@ func (n *Node) buildActors() {
 	n.Timing = &Timekeeper{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, fsm: n.FSM, raft: n.Consensus,
 		driver: n.Driver, guard: n.Guard, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers,
 		health: n.Health, disk: n.Disk, proposer: n.proposer, times: &n.times, strain: &n.strain,
-		operations: n.operations, reports: n.Reports, handovers: n.Handovers, changes: make(chan func(context.Context))}
+		operations: n.operations, roster: n.Roster, reports: n.Reports, handovers: n.Handovers,
+		changes: make(chan func(context.Context))}
 	n.Members = &Members{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, fsm: n.FSM, raft: n.Consensus,
 		driver: n.Driver, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers, leader: n.leader,
 		proposer: n.proposer, moveStep: &n.moveStep, operations: n.operations, reports: n.Reports, timing: n.Timing}

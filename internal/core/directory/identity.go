@@ -63,10 +63,11 @@ func (i Identity) Fellow(other Identity) bool {
 		!i.Side().Supersedes(other.Side()) && !other.Side().Supersedes(i.Side())
 }
 
+// Unseated reports whether a seat of this directory's node removes the node, or goes to another directory.
+func (i Identity) Unseated(s Seat) bool { return s.Identity != i.ID && s.Revision > i.Since }
+
 // ReplacedBy reports whether a seat of this directory's node has gone to another directory.
-func (i Identity) ReplacedBy(s Seat) bool {
-	return s.Identity != "" && s.Identity != i.ID && s.Revision > i.Since
-}
+func (i Identity) ReplacedBy(s Seat) bool { return s.Identity != "" && i.Unseated(s) }
 
 // Seat is which state directory is a node, by the latest change of that node.
 type Seat struct {

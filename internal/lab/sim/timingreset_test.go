@@ -163,3 +163,19 @@ func TestTimingAfterABusyMoment(t *testing.T) {
 		s.changeTiming(first, time.Second)
 	})
 }
+
+// The others send a removed node nothing, so it learns of its removal only from its next question.
+func TestResetAtARemovedNodeIsRefused(t *testing.T) {
+	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
+		removed := s.node(first.id%3 + 1)
+		s.isolate(removed.id, true)
+		s.resetTimingThrough(removed, time.Second, 2) // it may still return as a member
+		if err := first.Members.Remove(t.Context(), removed.id, atRisk); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		s.isolate(removed.id, false)
+		_, err := removed.Timing.Reset(t.Context(), wantedTiming(2*time.Second))
+		refused(t, err, "run the command on another")
+	})
+}
