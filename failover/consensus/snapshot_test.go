@@ -396,6 +396,9 @@ func TestCandidateForgetsTheSenderOfASnapshot(t *testing.T) {
 		if err := sendTo(follower, request, &answer, bytes.NewReader(data)); err != nil || !answer.Success {
 			t.Fatalf("%+v, %v", answer, err)
 		}
+		if state := follower.raft.State(); state != raft.Follower {
+			t.Errorf("the node is %v, and so campaigns against the leader that it has just heard", state)
+		}
 		time.Sleep(5 * time.Second)
 		if _, id := follower.raft.LeaderWithID(); id != "" {
 			t.Errorf("it still has the leader %s, and so refuses its vote", id)

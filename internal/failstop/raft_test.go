@@ -230,6 +230,8 @@ func TestStartReturnsAnError(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			s := &store{Memory: logstore.NewMemory()}
 			must(t, prepare(s))
+			// A start that waits for the disk then succeeds, which fails the test. It would otherwise never end.
+			defer time.AfterFunc(time.Minute, func() { s.writes.Store(nil) }).Stop()
 			f, err := start(t, s)
 			if !strings.Contains(fmt.Sprint(err), want) || (f.latch.Err() == nil) != (want == "free space") {
 				t.Errorf("got %v and the failure %v, want %q", err, f.latch.Err(), want)
