@@ -325,6 +325,29 @@ func TestStopWaitsForNoCommitWithoutAQuorum(t *testing.T) {
 	}
 }
 
+// The replicas are connected, but confirm a commit only long after the stop has begun.
+func TestStopWaitsForACommitWithASlowQuorum(t *testing.T) {
+	c := workingCluster(t, "")
+	db := c.nodes[0]
+	c.untilWay(2, decide.DirectWay, "") // a replica has no receiver while it moves
+	c.untilWay(3, decide.DirectWay, "")
+	c.allowStalls(1, 2, 3)
+	db.server.Distances.Use(func(protocol.NodeID) time.Duration { return time.Hour }) // so no wait ends by its limit
+	conn, ctx, answer := c.client(), c.within(), make(chan error, 1)
+	check(t, db.PrepareHandover(ctx, failover.Handover{Progress: func(string) {}}))
+	second, third := c.suspend(2, "backend_type = 'walreceiver'"), c.suspend(3, "backend_type = 'walreceiver'")
+	go func() {
+		_, err := conn.Query(ctx, "INSERT INTO t VALUES (2)")
+		answer <- err
+	}()
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'SyncRep' AND query LIKE 'INSERT%'", "1")
+	time.AfterFunc(5*primary.LastGrace, func() { second(); third() })
+	check(t, db.StopWrites(ctx))
+	if err := <-answer; err != nil {
+		t.Errorf("the commit has lost its answer: %v", err)
+	}
+}
+
 // A server that archives completes its WAL file at the shutdown. Its last checkpoint must not remove that file while
 // the replicas still read it, also on a primary that has not made their slots yet.
 func TestHandoverKeepsTheLastWAL(t *testing.T) {
