@@ -11,15 +11,36 @@ import (
 // anyTable stands for all tables among the suspects.
 const anyTable = ""
 
-// audit is a block that fails for a value of another type in a key. It runs before the commit, where the gate cannot
+// audit is a query that counts the values of another type in a key. It runs before the commit, where the gate cannot
 // add a cast: after dynamic Cypher, and when a column becomes a key.
-type audit struct{ sql, refusal string }
+type audit struct{ count, refusal string }
 
 // auditCode passes over a table that the session cannot read. It writes nothing, so its savepoint needs no tracking.
-const auditCode = `DECLARE aiondb_ha_wrong BIGINT := 0; BEGIN SAVEPOINT aiondb_ha_audit;
-BEGIN SELECT count(*) INTO aiondb_ha_wrong FROM %s WHERE %s;
+// EXECUTE keeps the variables of a client's block from hiding a column.
+const auditCode = ` IF aiondb_ha_wrong = 0 THEN SAVEPOINT aiondb_ha_audit; BEGIN EXECUTE %s INTO aiondb_ha_wrong;
 EXCEPTION WHEN undefined_table OR undefined_column OR insufficient_privilege THEN ROLLBACK TO aiondb_ha_audit; END;
-RELEASE SAVEPOINT aiondb_ha_audit; IF aiondb_ha_wrong > 0 THEN RAISE EXCEPTION 'a key is damaged'; END IF; END`
+RELEASE SAVEPOINT aiondb_ha_audit; END IF;`
+
+// auditBlock returns a block that runs audits, and then the statements for their result.
+func auditBlock(sound, damaged string, audits ...audit) string {
+	var code strings.Builder
+	for _, a := range audits {
+		fmt.Fprintf(&code, auditCode, "'"+strings.ReplaceAll(a.count, "'", "''")+"'")
+	}
+	return fmt.Sprintf(" DECLARE aiondb_ha_wrong BIGINT := 0; BEGIN%s IF aiondb_ha_wrong = 0 THEN %s ELSE %s END IF; END;",
+		&code, sound, damaged)
+}
+
+// statement returns a DO statement that fails with stateRaised if the key is damaged.
+func (a audit) statement() string {
+	return doStatement(auditBlock("NULL;", "RAISE EXCEPTION 'a key is damaged';", a))
+}
+
+// auditing is stepping for a handler that covers the whole block. It commits where the handler can take a duplicate
+// key, but leaves a damaged key uncommitted, for the audit after the block.
+func auditing(audits []audit) rewrite {
+	return rewrite{leave: auditBlock(stepping.leave, "NULL;", audits...), handle: stepping.handle}
+}
 
 const stateRaised = "P0001"
 
@@ -60,7 +81,7 @@ func (d *drafts) audits(catalog *reach.Snapshot) (all []audit) {
 			if c.Type == "Text" {
 				wrong = fmt.Sprintf("jsonb_typeof(to_jsonb(%s)) <> 'string' AND %[1]s IS NOT NULL", column)
 			}
-			all = append(all, audit{doStatement(fmt.Sprintf(auditCode, table, wrong)),
+			all = append(all, audit{"SELECT count(*) FROM " + table + " WHERE " + wrong,
 				fmt.Sprintf("the key %s of %s would have values of another type from Cypher, and then accept duplicates: "+
 					"write CAST(value AS %s) in Cypher, and convert older values with UPDATE %[2]s SET %[1]s = CAST(%[1]s AS %[3]s)",
 					column, table, to)})
@@ -80,7 +101,7 @@ func (q *requests) executeAudited(s statementRequest, f footprint) (result attem
 		if err != nil || result.failure != nil {
 			break
 		}
-		if result.failure, err = q.own(s.kind, a.sql); result.has(stateRaised) {
+		if result.failure, err = q.own(s.kind, a.statement()); result.has(stateRaised) {
 			result.failure = (&denial{stateUnsupported, a.refusal}).message()
 		}
 		if result.failure != nil {

@@ -82,6 +82,9 @@ var rewritten = []string{
 	"BEGIN <<l>> LOOP‹ <<b>> DECLARE n INT; BEGIN BEGIN x; END;› EXCEPTION WHEN a THEN! END b; END LOOP; END -- $ha",
 	"BEGIN‹› EXCEPTION WHEN a THEN! CASE WHEN b THEN x; WHEN c THEN ABORT;¶ END CASE; WHEN d THEN! END",
 	"BEGIN IF CASE WHEN a THEN b END THEN EXECUTE« f(a, ';')» INTO b USING c; ELSE EXECUTE« x»; END IF; END",
+	"BEGIN‹‹ BEGIN› RETURN;› EXCEPTION WHEN a THEN!› RETURN; END;› EXCEPTION WHEN a THEN! RETURN; END",
+	"BEGIN <<l>> LOOP‹ BEGIN LOOP EXIT;› CONTINUE L; END LOOP;› EXIT;› EXCEPTION WHEN a THEN! EXIT; END; END LOOP; END",
+	"BEGIN‹ <<b>> BEGIN EXIT b WHEN x; END;› EXCEPTION WHEN a THEN! END",
 }
 
 var (
@@ -101,6 +104,13 @@ func TestRewrite(t *testing.T) {
 		if got := marksOf(withoutMarks.Replace(want)); got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
+	}
+}
+
+func TestRewriteOfAConditionalJump(t *testing.T) {
+	const want = `<<B>> BEGIN‹ EXIT B WHEN false; IF( f()) THEN›EXIT B; END IF;› EXCEPTION WHEN a THEN! END`
+	if got := marksOf(`<<B>> BEGIN EXIT B WHEN f(); EXCEPTION WHEN a THEN END`); got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }
 
@@ -133,6 +143,7 @@ func TestParsersTakeAnyOrderOfWords(t *testing.T) {
 		"create unique", "create node label", "insert into t", "insert into t values (", "create (:item {k:", "copy t",
 		"match (a) set", "begin", "begin execute", "get"}
 	words := strings.Fields("( ) ( ) [ ] { } , ; ; . : = $ 1 ' 'a' # < k t a begin end exception when then case loop " +
+		"exit continue return " +
 		"declare execute commit get row_count into values add drop rename to type column unique if not on set create")
 	random, catalog := rand.New(rand.NewPCG(1, 2)), labeledCatalog()
 	for range 20000 {

@@ -119,7 +119,7 @@ func (q *requests) runInSteps(s statementRequest, f footprint) (result attempt, 
 		}
 	}
 	if f.rewrite = stepping; !f.nested && q.drafts.suspects != nil { // the audit must come before the commit
-		f.rewrite = restarting
+		f.rewrite = auditing(q.drafts.audits(q.scheduler.catalog.Snapshot()))
 	}
 	result, err = q.transact(s, f)
 	var e pgproto3.ErrorResponse

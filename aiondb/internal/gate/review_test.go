@@ -1,7 +1,6 @@
 package gate
 
 import (
-	"fmt"
 	"strings"
 	"testing"
 
@@ -59,7 +58,8 @@ func TestFindingOfAnAuditFailsTheStatement(t *testing.T) {
 		eachWay(t, func(s *scheduled, way string) {
 			define(s.catalog, format.CreateNodeLabel, `{"label":"item","table_id":11}`)
 			s.start(s.connect(), way, sql)(stateUnsupported, 'I')
-			s.ran("BEGIN", sql, doStatement(fmt.Sprintf(auditCode, `"public"."t"`, `pg_column_size("k") <> 4`)), "ROLLBACK")
+			a := audit{count: `SELECT count(*) FROM "public"."t" WHERE pg_column_size("k") <> 4`}
+			s.ran("BEGIN", sql, a.statement(), "ROLLBACK")
 			s.start(s.connect(), way, "BEGIN", sql)(stateUnsupported, 'E')
 		})
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // rewrite is the statements that the gate adds to a DO block. AionDB undoes nothing before a handler, and runs what
-// follows a COMMIT outside a transaction. In each field, # stands for the depth of the block.
+// follows a COMMIT outside a transaction.
 type rewrite struct {
 	enter, leave string // around the statements that a handler covers
 	handle       string // at the start of a handler
@@ -26,17 +26,18 @@ var (
 	restarting = rewrite{handle: " ROLLBACK;" + startSQL}
 	// stepping gives the statements that a handler covers a transaction of their own.
 	stepping = rewrite{" COMMIT;" + startSQL, " COMMIT;" + startSQL, restarting.handle}
-	// rehearsing must never commit, because AionDB does not log a rollback to a savepoint.
+	// rehearsing must never commit, because AionDB does not log a rollback to a savepoint. # stands for the depth of
+	// the block.
 	rehearsing = rewrite{" SAVEPOINT aiondb_ha_#;", " RELEASE SAVEPOINT aiondb_ha_#;",
 		" ROLLBACK TO SAVEPOINT aiondb_ha_#; RELEASE SAVEPOINT aiondb_ha_#;"}
 )
 
 // apply returns a DO statement with a rewritten body, which also starts a transaction wherever it may have ended one.
 func (r rewrite) apply(body string) string {
-	w, l := rewriter{rewrite: r, head: -1}, lexer{sql: body}
+	w, l := rewriter{rewrite: r, head: -1, left: map[int]bool{}}, lexer{sql: body}
 	var ends []int
 	for token := l.next(); token != ""; token = l.next() {
-		w.t, ends = append(w.t, strings.ToLower(token)), append(ends, l.at)
+		w.t, w.spelled, ends = append(w.t, strings.ToLower(token)), append(w.spelled, token), append(ends, l.at)
 	}
 	w.after, w.counts = map[int]string{}, r.enter != "" && w.t.has("row_count")
 	for i := 0; i < len(w.t); {
@@ -62,16 +63,21 @@ func doStatement(text string) string {
 // rewriter follows the structure of PL/pgSQL.
 type rewriter struct {
 	rewrite
-	t      tokens
-	after  map[int]string // what is added after a token
-	open   []frame
-	head   int  // the place of the label or DECLARE of the next block, or -1
-	counts bool // the body reads ROW_COUNT
+	t       tokens
+	spelled []string       // t in its original case
+	after   map[int]string // what is added after a token
+	left    map[int]bool   // the jumps that have got rewrite.leave
+	open    []frame
+	head    int  // the place of the label or DECLARE of the next block, or -1
+	counts  bool // the body reads ROW_COUNT
 }
 
-// frame is a block or a CASE statement.
+// frame is a block, a loop or a CASE statement.
 type frame struct {
 	entry    int // the token after which rewrite.enter belongs
+	label    string
+	jumps    []int // the places of the statements that leave it early
+	loop     bool
 	handlers bool
 }
 
@@ -95,6 +101,9 @@ func (w *rewriter) step(i int) int {
 			top.handlers = true
 			w.add(top.entry, w.enter)
 			w.add(i-1, w.leave)
+			for _, jump := range top.jumps {
+				w.leaveAt(jump)
+			}
 		}
 	case "case", "if", "elsif", "elseif", "when":
 		if i = w.find(i+1, "then"); word == "case" {
@@ -103,7 +112,7 @@ func (w *rewriter) step(i int) int {
 			w.add(i, w.handle)
 		}
 	case "while", "for", "foreach", "loop":
-		w.head = -1
+		w.open, w.head = append(w.open, frame{label: w.label(), loop: true}), -1
 		return w.find(i, "loop")
 	case "else":
 	default:
@@ -125,7 +134,7 @@ func (w *rewriter) begin(i int) {
 		}
 		w.after[i-1] += " aiondb_ha_rows BIGINT := 0;\n"
 	}
-	w.open, w.head = append(w.open, frame{entry: i}), -1
+	w.open, w.head = append(w.open, frame{entry: i, label: w.label()}), -1
 }
 
 func (w *rewriter) simple(i int) int {
@@ -135,8 +144,10 @@ func (w *rewriter) simple(i int) int {
 	}
 	switch word, next := w.t[i], w.t.at(i+1); {
 	case w.head >= 0, next == ":", next == "=": // a declaration or an assignment
-	case word == "end" && next != "if" && next != "loop":
+	case word == "end" && next != "if":
 		w.open = w.open[:max(len(w.open)-1, 0)]
+	case word == "return", word == "exit", word == "continue":
+		w.noteJump(i)
 	case controlVerbs[word]:
 		w.after[end] += startSQL
 	case word == "execute": // as a part of the same text, the start leaves ROW_COUNT and FOUND alone
@@ -148,8 +159,11 @@ func (w *rewriter) simple(i int) int {
 
 // add adds statements for the innermost block, which keep the value of FOUND.
 func (w *rewriter) add(after int, sql string) {
+	if w.rewrite == rehearsing {
+		sql = strings.ReplaceAll(sql, "#", strconv.Itoa(len(w.open)))
+	}
 	if sql != "" {
-		w.after[after] += " DECLARE found BOOLEAN; BEGIN" + strings.ReplaceAll(sql, "#", strconv.Itoa(len(w.open))) + " END; "
+		w.after[after] += " DECLARE found BOOLEAN; BEGIN" + sql + " END; "
 	}
 }
 

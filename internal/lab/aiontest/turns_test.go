@@ -104,6 +104,22 @@ var turnCases = map[string]func(a, b *Client){
 		a.bothWays("", do(put+"(2); BEGIN "+put+"(1)"+handler+"NULL; END"), "2")
 		a.bothWays("", do(put+"(1)"+handler+put+"(2)"), "2")
 	},
+	"handlers and jumps": func(a, _ *Client) {
+		const put, handler = "INSERT INTO t VALUES ", "; EXCEPTION WHEN unique_violation THEN "
+		for _, jump := range []string{"RETURN", "EXIT", "EXIT WHEN i > 2 -- why\n", "EXIT L WHEN(FOUND)",
+			"CONTINUE WHEN i = 3; EXIT", "EXIT b WHEN CASE WHEN i = 3 THEN true ELSE false END; RETURN",
+			"LOOP EXIT l; END LOOP", "BEGIN IF true THEN RETURN; END IF; END"} {
+			a.bothWays("", do("<<l>> FOR i IN 3..6 LOOP <<b>> BEGIN "+put+"(i * 2), (i + 3); "+jump+handler+
+				"NULL; END; END LOOP"), "7", "8")
+		}
+		for _, stays := range []string{"LOOP EXIT; END LOOP", "<<c>> LOOP EXIT c; END LOOP", "EXIT WHEN false"} {
+			a.bothWays("", do("FOR i IN 1..1 LOOP BEGIN "+put+"(3); "+stays+"; "+put+"(1)"+handler+"NULL; END; END LOOP"))
+		}
+		a.bothWays("", do("FOR i IN 3..5 LOOP BEGIN BEGIN "+put+"(i), (3); EXIT WHEN true"+handler+"NULL; END"+handler+
+			"RETURN; END; END LOOP"), "3", "4")
+		a.bothWays("", do("EXECUTE lower('"+put+"(2), (3)'); RETURN; "+put+"(4)"+handler+"NULL"), "2", "3")
+		a.bothWays("", do(put+"(3), (3); RETURN"+handler+put+"(2)"), "2")
+	},
 	"a block keeps only what it has committed": func(a, _ *Client) {
 		const put, others = "INSERT INTO t VALUES ", "; EXCEPTION WHEN others THEN "
 		const inner = "; BEGIN " + put + "(4); " + put + "(1)" + others + "NULL; END"
@@ -263,11 +279,28 @@ var turnCases = map[string]func(a, b *Client){
 	},
 }
 
+// addCypherFunction makes the gate audit the keys of labels after every statement that may run dynamic SQL.
+func addCypherFunction(a *Client) {
+	a.Do(`CREATE TABLE "it's #1" (id INT PRIMARY KEY)`, `CREATE NODE LABEL odd ON "it's #1"`,
+		"CREATE FUNCTION odd() RETURNS INT AS $$ BEGIN EXECUTE 'CREATE (:odd {id: ' || 1 || '})'; RETURN 1; END $$ "+
+			"LANGUAGE plpgsql")
+	const damage, handler = "EXECUTE lower('SELECT odd()')", "; EXCEPTION WHEN others THEN NULL"
+	a.fails("0A000", "DO $$ DECLARE id INT := 1; BEGIN "+damage+handler+"; END $$")
+	a.fails("0A000", do(damage+"; RETURN"+handler))
+	a.Want(`SELECT count(id) FROM "it's #1"`, "0")
+}
+
 func TestTurnsOnTheRealServer(t *testing.T) {
 	needRealServer(t, false)
+	t.Run("plain", func(t *testing.T) { playTurns(t, func(*Client) {}) })
+	t.Run("audited", func(t *testing.T) { playTurns(t, addCypherFunction) })
+}
+
+func playTurns(t *testing.T, prepare func(*Client)) {
 	c := newCluster(t, false)
 	c.env = []string{"AIONDB_HA_CLUSTER_NODES=" + c.Node(1).Addr}
 	c.must(c.Start(1))
+	prepare(Connect(t, c.hosts()))
 	for name, run := range turnCases {
 		t.Run(name, func(t *testing.T) {
 			a, b := Connect(t, c.hosts()), Connect(t, c.hosts())
