@@ -16,9 +16,9 @@ const anyTable = ""
 type audit struct{ count, refusal string }
 
 // auditCode passes over a table that the session cannot read. It writes nothing, so its savepoint needs no tracking.
-// EXECUTE keeps the variables of a client's block from hiding a column.
+// EXECUTE keeps the variables of a client's block from hiding a column. AionDB has no name for 42501.
 const auditCode = ` IF aiondb_ha_wrong = 0 THEN SAVEPOINT aiondb_ha_audit; BEGIN EXECUTE %s INTO aiondb_ha_wrong;
-EXCEPTION WHEN undefined_table OR undefined_column OR insufficient_privilege THEN ROLLBACK TO aiondb_ha_audit; END;
+EXCEPTION WHEN undefined_table OR undefined_column OR SQLSTATE '42501' THEN ROLLBACK TO aiondb_ha_audit; END;
 RELEASE SAVEPOINT aiondb_ha_audit; END IF;`
 
 // auditBlock returns a block that runs audits, and then the statements for their result.

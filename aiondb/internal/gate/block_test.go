@@ -84,6 +84,7 @@ var rewritten = []string{
 	"BEGIN IF CASE WHEN a THEN b END THEN EXECUTE« f(a, ';')» INTO b USING c; ELSE EXECUTE« x»; END IF; END",
 	"BEGIN‹‹ BEGIN› RETURN;› EXCEPTION WHEN a THEN!› RETURN; END;› EXCEPTION WHEN a THEN! RETURN; END",
 	"BEGIN <<l>> LOOP‹ BEGIN LOOP EXIT;› CONTINUE L; END LOOP;› EXIT;› EXCEPTION WHEN a THEN! EXIT; END; END LOOP; END",
+	"BEGIN‹ LOOP‹ BEGIN EXIT;› EXCEPTION WHEN a THEN! END; END LOOP;› EXCEPTION WHEN a THEN! END",
 	"BEGIN‹ <<b>> BEGIN EXIT b WHEN x; END;› EXCEPTION WHEN a THEN! END",
 }
 
@@ -108,7 +109,8 @@ func TestRewrite(t *testing.T) {
 }
 
 func TestRewriteOfAConditionalJump(t *testing.T) {
-	const want = `<<B>> BEGIN‹ EXIT B WHEN false; IF( f()) THEN›EXIT B; END IF;› EXCEPTION WHEN a THEN! END`
+	const want = `<<B>> BEGIN‹ EXIT B WHEN false; DECLARE aiondb_ha_jumps BOOLEAN; BEGIN aiondb_ha_jumps :=  f(); ` +
+		`IF aiondb_ha_jumps THEN›EXIT B; END IF; END;› EXCEPTION WHEN a THEN! END`
 	if got := marksOf(`<<B>> BEGIN EXIT B WHEN f(); EXCEPTION WHEN a THEN END`); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

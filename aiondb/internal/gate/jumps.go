@@ -10,35 +10,44 @@ func (w *rewriter) label() string {
 	return strings.Trim(w.t.at(w.head+2), `"`)
 }
 
-// noteJump records a RETURN, EXIT or CONTINUE in each frame that it leaves.
-func (w *rewriter) noteJump(i int) {
-	label := ""
-	if w.find(i, "when") > i+1 {
-		label = strings.Trim(w.t[i+1], `"`)
-	}
-	for depth := len(w.open) - 1; depth >= 0; depth-- {
-		f := &w.open[depth]
-		f.jumps = append(f.jumps, i)
-		if w.t[i] != "return" && (label == "" && f.loop || label != "" && f.label == label) {
-			return
-		}
-	}
+// jump is a RETURN, EXIT or CONTINUE.
+type jump struct {
+	at   int
+	from *frame
 }
 
-// leaveAt adds rewrite.leave before a jump. AionDB finds some duplicate keys only in a commit, which must therefore
-// come while the handlers still apply. A jump's condition moves into an IF statement, and is evaluated once.
-func (w *rewriter) leaveAt(jump int) {
-	if w.leave == "" || w.left[jump] {
-		return
+// escapes reports whether handlers cover a jump, and none of them covers its target.
+func (w *rewriter) escapes(j jump) bool {
+	label, covered, arrived := "", false, false
+	if w.find(j.at, "when") > j.at+1 {
+		label = strings.Trim(w.t[j.at+1], `"`)
 	}
-	w.left[jump] = true
-	when, end := w.find(jump, "when"), w.find(jump, ";")
-	if when == end {
-		w.add(jump-1, w.leave)
-		return
+	for f := j.from; f != nil; f = f.outer {
+		if f.handlers > j.at {
+			covered = !arrived
+		}
+		target := label == "" && f.loop || label != "" && f.label == label
+		arrived = arrived || target && w.t[j.at] != "return"
 	}
-	w.after[when] += " false; IF("
-	w.after[end-1] += ") THEN"
-	w.add(end-1, w.leave)
-	w.after[end-1] += strings.Join(w.spelled[jump:when], " ") + "; END IF"
+	return covered
+}
+
+// commitAtJumps adds rewrite.leave before each jump that escapes. AionDB finds some duplicate keys only in a commit,
+// which must therefore come while the handlers apply. Other jumps get none, so that an outer handler can still undo.
+func (w *rewriter) commitAtJumps() {
+	for _, j := range w.jumps {
+		if w.leave == "" || w.rewrite == rehearsing || !w.escapes(j) {
+			continue
+		}
+		when, end := w.find(j.at, "when"), w.find(j.at, ";")
+		if when == end {
+			w.add(j.at-1, w.leave)
+			continue
+		}
+		// An assignment takes every condition as it is. IF takes no bare CASE, and brackets take no FROM.
+		w.after[when] += " false; DECLARE aiondb_ha_jumps BOOLEAN; BEGIN aiondb_ha_jumps := "
+		w.after[end-1] += "; IF aiondb_ha_jumps THEN"
+		w.add(end-1, w.leave)
+		w.after[end-1] += strings.Join(w.spelled[j.at:when], " ") + "; END IF; END"
+	}
 }

@@ -34,7 +34,7 @@ var (
 
 // apply returns a DO statement with a rewritten body, which also starts a transaction wherever it may have ended one.
 func (r rewrite) apply(body string) string {
-	w, l := rewriter{rewrite: r, head: -1, left: map[int]bool{}}, lexer{sql: body}
+	w, l := rewriter{rewrite: r, head: -1}, lexer{sql: body}
 	var ends []int
 	for token := l.next(); token != ""; token = l.next() {
 		w.t, w.spelled, ends = append(w.t, strings.ToLower(token)), append(w.spelled, token), append(ends, l.at)
@@ -43,6 +43,7 @@ func (r rewrite) apply(body string) string {
 	for i := 0; i < len(w.t); {
 		i = w.step(i) + 1
 	}
+	w.commitAtJumps()
 	var out strings.Builder
 	copied := 0
 	for i, end := range ends {
@@ -66,19 +67,32 @@ type rewriter struct {
 	t       tokens
 	spelled []string       // t in its original case
 	after   map[int]string // what is added after a token
-	left    map[int]bool   // the jumps that have got rewrite.leave
-	open    []frame
+	jumps   []jump
+	open    []*frame
 	head    int  // the place of the label or DECLARE of the next block, or -1
 	counts  bool // the body reads ROW_COUNT
 }
 
 // frame is a block, a loop or a CASE statement.
 type frame struct {
+	outer    *frame
 	entry    int // the token after which rewrite.enter belongs
+	handlers int // the place of its EXCEPTION, or 0
 	label    string
-	jumps    []int // the places of the statements that leave it early
 	loop     bool
-	handlers bool
+}
+
+// top returns the innermost open frame, or nil.
+func (w *rewriter) top() *frame {
+	if len(w.open) == 0 {
+		return nil
+	}
+	return w.open[len(w.open)-1]
+}
+
+func (w *rewriter) push(f frame) {
+	f.outer, f.label = w.top(), w.label()
+	w.open, w.head = append(w.open, &f), -1
 }
 
 // step takes the statement or the part of a compound statement at a place, and returns the place of its last token.
@@ -96,23 +110,15 @@ func (w *rewriter) step(i int) int {
 	case "begin":
 		w.begin(i)
 	case "exception":
-		if len(w.open) > 0 {
-			top := &w.open[len(w.open)-1]
-			top.handlers = true
-			w.add(top.entry, w.enter)
-			w.add(i-1, w.leave)
-			for _, jump := range top.jumps {
-				w.leaveAt(jump)
-			}
-		}
+		w.exception(i)
 	case "case", "if", "elsif", "elseif", "when":
 		if i = w.find(i+1, "then"); word == "case" {
-			w.open = append(w.open, frame{})
-		} else if word == "when" && len(w.open) > 0 && w.open[len(w.open)-1].handlers {
+			w.push(frame{})
+		} else if word == "when" && len(w.open) > 0 && w.top().handlers > 0 {
 			w.add(i, w.handle)
 		}
 	case "while", "for", "foreach", "loop":
-		w.open, w.head = append(w.open, frame{label: w.label(), loop: true}), -1
+		w.push(frame{loop: true})
 		return w.find(i, "loop")
 	case "else":
 	default:
@@ -134,7 +140,21 @@ func (w *rewriter) begin(i int) {
 		}
 		w.after[i-1] += " aiondb_ha_rows BIGINT := 0;\n"
 	}
-	w.open, w.head = append(w.open, frame{entry: i, label: w.label()}), -1
+	w.push(frame{entry: i})
+}
+
+// exception ends the statements that the handlers of a block cover.
+func (w *rewriter) exception(i int) {
+	top, inner := w.top(), ""
+	if top == nil {
+		return
+	}
+	if top.handlers = i; top.outer == nil { // an inner block may be entered at the same token
+		inner, w.after[top.entry] = w.after[top.entry], ""
+	}
+	w.add(top.entry, w.enter)
+	w.after[top.entry] += inner
+	w.add(i-1, w.leave)
 }
 
 func (w *rewriter) simple(i int) int {
@@ -147,7 +167,7 @@ func (w *rewriter) simple(i int) int {
 	case word == "end" && next != "if":
 		w.open = w.open[:max(len(w.open)-1, 0)]
 	case word == "return", word == "exit", word == "continue":
-		w.noteJump(i)
+		w.jumps = append(w.jumps, jump{i, w.top()})
 	case controlVerbs[word]:
 		w.after[end] += startSQL
 	case word == "execute": // as a part of the same text, the start leaves ROW_COUNT and FOUND alone

@@ -108,13 +108,19 @@ var turnCases = map[string]func(a, b *Client){
 		const put, handler = "INSERT INTO t VALUES ", "; EXCEPTION WHEN unique_violation THEN "
 		for _, jump := range []string{"RETURN", "EXIT", "EXIT WHEN i > 2 -- why\n", "EXIT L WHEN(FOUND)",
 			"CONTINUE WHEN i = 3; EXIT", "EXIT b WHEN CASE WHEN i = 3 THEN true ELSE false END; RETURN",
-			"LOOP EXIT l; END LOOP", "BEGIN IF true THEN RETURN; END IF; END"} {
+			"LOOP EXIT l; END LOOP", "BEGIN IF true THEN RETURN; END IF; END", "EXIT WHEN count(*) > 1 FROM t",
+			"EXIT WHEN NULL; EXIT"} {
 			a.bothWays("", do("<<l>> FOR i IN 3..6 LOOP <<b>> BEGIN "+put+"(i * 2), (i + 3); "+jump+handler+
 				"NULL; END; END LOOP"), "7", "8")
 		}
 		for _, stays := range []string{"LOOP EXIT; END LOOP", "<<c>> LOOP EXIT c; END LOOP", "EXIT WHEN false"} {
 			a.bothWays("", do("FOR i IN 1..1 LOOP BEGIN "+put+"(3); "+stays+"; "+put+"(1)"+handler+"NULL; END; END LOOP"))
 		}
+		for _, end := range []string{"; RETURN; END", "; END"} {
+			a.bothWays("", do("BEGIN "+put+"(1)"+handler+put+"(3)"+end+handler+"NULL"), "3")
+		}
+		a.bothWays("", do("FOR i IN 1..3 LOOP BEGIN "+put+"(i); EXIT"+handler+"NULL; END; END LOOP; "+put+"(1)"+
+			handler+"NULL"))
 		a.bothWays("", do("FOR i IN 3..5 LOOP BEGIN BEGIN "+put+"(i), (3); EXIT WHEN true"+handler+"NULL; END"+handler+
 			"RETURN; END; END LOOP"), "3", "4")
 		a.bothWays("", do("EXECUTE lower('"+put+"(2), (3)'); RETURN; "+put+"(4)"+handler+"NULL"), "2", "3")
@@ -158,6 +164,11 @@ var turnCases = map[string]func(a, b *Client){
 		a.exchange("12E0A000Z", &parse{Query: "SELECT make('3')"}, &bind{}, &execute{}, &syncing{})
 		a.Do("COMMIT")
 		a.Do("SELECT make('CAST(2 AS INT)')", "INSERT INTO t SELECT id FROM things")
+	},
+	"a role that cannot read the labels": func(a, b *Client) {
+		a.Do("CREATE ROLE app", "GRANT ALL ON t TO app")
+		b.Do("SET ROLE app", do("INSERT INTO t VALUES (1)"),
+			do("EXECUTE lower('INSERT INTO t VALUES (2)'); EXCEPTION WHEN others THEN NULL"))
 	},
 	"a later key": func(a, _ *Client) {
 		a.Do(`CREATE TABLE late (id INT, n INT, "S" TEXT)`, "CREATE NODE LABEL late ON late", "CREATE (:late {n: 1, S: 1})",
