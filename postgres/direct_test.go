@@ -218,18 +218,23 @@ func TestReasonsForTheRelay(t *testing.T) {
 
 // blackHole passes connections on to an address, until it is shut. Then it swallows all, as a firewall does.
 func blackHole(t *testing.T, to string) (address string, shut *atomic.Bool) {
+	shut = new(atomic.Bool)
+	return gatedLink(t, to, func() bool { return !shut.Load() }), shut
+}
+
+// gatedLink passes connections on to an address, in parts of up to 8 kB for which passes returns true.
+func gatedLink(t *testing.T, to string, passes func() bool) (address string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	t.Cleanup(func() { l.Close() })
-	shut = new(atomic.Bool)
 	pass := func(to, from net.Conn) {
 		defer to.Close()
-		for part := make([]byte, 64<<10); ; {
+		for part := make([]byte, 8<<10); ; {
 			n, err := from.Read(part)
 			if err != nil {
 				return
 			}
-			if !shut.Load() {
+			if passes() {
 				to.Write(part[:n])
 			}
 		}
@@ -242,7 +247,7 @@ func blackHole(t *testing.T, to string) (address string, shut *atomic.Bool) {
 			}
 		}
 	}()
-	return l.Addr().String(), shut
+	return l.Addr().String()
 }
 
 // A firewall closes the primary's port while the nodes still reach each other. Commits go on through the relay, without
@@ -266,6 +271,35 @@ func TestStandstillReturnsToTheRelay(t *testing.T) {
 			t.Errorf("the direct stream of node %d has ended because of %q", id, why)
 		}
 	}
+}
+
+// A direct stream begins with the part of the last WAL file that the replica has. Here that would take eight seconds.
+func TestSlowMoveReturnsToTheRelay(t *testing.T) {
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	line := time.NewTicker(20 * time.Millisecond)
+	address := gatedLink(t, c.addrs[0], func() bool { <-line.C; return true })
+	db := c.nodes[1]
+	check(t, db.Demote(c.within(), failover.Demotion{Epoch: 2, Primary: 1, Address: address, Lineage: c.lineage(2),
+		Established: true}))
+	c.switchWAL(1)
+	c.writeWAL(1, 3000)
+	c.untilFlushed(2, 1)
+
+	c.configure(2, decide.WaySetting+" = direct")
+	c.until("the return to the relay", func() error {
+		c.must(1, "UPDATE t SET id = id")
+		if got := db.Condition(); got.Stream != decide.RelayWay || !strings.Contains(got.StreamReason, "next WAL file") {
+			return fmt.Errorf("it uses %q: %s", got.Stream, got.StreamReason)
+		}
+		return nil
+	})
+	c.must(1, "INSERT INTO t VALUES (2)")
+	c.untilRows(2, "2")
+
+	c.switchWAL(1)
+	c.untilWay(2, decide.DirectWay, "")
+	c.must(1, "INSERT INTO t VALUES (3)")
+	c.untilRows(2, "3")
 }
 
 // The services of the server's user stay available to dblink, postgres_fdw and subscriptions.

@@ -23,7 +23,13 @@ func Flow(floor time.Duration, d pace.Distance) time.Duration {
 func Far(d pace.Distance) bool { return time.Duration(d) >= farFrom }
 
 // StandsStill reports whether WAL has failed to arrive on a direct stream for so long that the relay is the better way.
-func StandsStill(p Progress) bool { return p.Behind >= Flow(StandstillAfter, p.Distance) }
+// A new stream has less time, because readers of the replica have already waited for its login.
+func StandsStill(p Progress) bool {
+	if p.Repeats {
+		return p.Behind >= Flow(pace.PatienceBrief, p.Distance)
+	}
+	return p.Behind >= Flow(StandstillAfter, p.Distance)
+}
 
 // Unfed reports whether a receiver may soon need another primary, because it has not heard from one as usual. The beats
 // of a direct stream come at each poll, and a relay asks an idle primary once a second.

@@ -33,6 +33,8 @@ type Progress struct {
 	// Of a direct stream, the primary's node says how far it is, five times a second. Replayed is 0.
 	Direct bool
 	Behind time.Duration // for so long, that node has seen WAL that does not arrive
+	// Repeats means that the stream still brings WAL that the replica has. It began at the start of a file.
+	Repeats bool
 }
 
 // The looks in a row, one a second, after which an overdue WAL receiver is told to exit, and is killed. They are

@@ -33,6 +33,11 @@ type WayState struct {
 	// when that costs no wait for the replay.
 	Outdated bool
 
+	// Repeated is how many bytes of the last WAL file a direct stream would send again, and Managed how many the last one
+	// had sent when it was given up for that. Both are 0 if none was.
+	Repeated, Managed uint64
+	Idle              bool // no WAL has arrived for a while
+
 	Failure string // of the last move or direct stream, if the next attempt is not due
 }
 
@@ -58,6 +63,8 @@ func Way(o WayState) (_ Step, reason string) {
 		return Rest, o.Impossible.Error()
 	case keepRelay:
 		return Rest, reason
+	case o.Repeated > o.Managed/2 && !o.Idle:
+		return Rest, "a direct stream took too long to catch up, so the replica moves when the next WAL file begins"
 	case o.Failure != "":
 		return Rest, o.Failure
 	case !o.Working || !o.Counted || !o.Settled:

@@ -131,9 +131,10 @@ type directFlow struct {
 	receiver receiverProcess
 	began    time.Time
 	last     Beat
-	behind   time.Time // since when the beats show WAL that does not arrive; zero: they do not
-	beaten   time.Time // the last beat
-	why      string    // see Leave
+	behind   time.Time    // since when the beats show WAL that does not arrive; zero: they do not
+	beaten   time.Time    // the last beat
+	why      string       // see Leave
+	reached  protocol.LSN // see Ended
 }
 
 // redirect sends a receiver on to the primary, and returns when it has exited. The end of the connection to the usher
@@ -169,7 +170,8 @@ func (r *Relay) redirect(down *net.UnixConn, hello pgwire.Startup) {
 	r.mu.Lock()
 	delete(r.streams, s)
 	if s.epoch == r.epoch && r.primary != (Peer{}) {
-		r.lastDirect = Ended{At: time.Now(), Lasted: time.Since(s.direct.began), Why: s.direct.why}
+		r.lastDirect = Ended{At: time.Now(), Lasted: time.Since(s.direct.began), Why: s.direct.why,
+			Reached: s.direct.reached}
 	}
 	r.mu.Unlock()
 	close(s.done)
@@ -206,6 +208,9 @@ func (r *Relay) admitDirect(down net.Conn, hello pgwire.Startup, receiver receiv
 	return s
 }
 
+// repeats reports whether the receiver writes WAL that it had before. Meanwhile it reports its former end as flushed.
+func (b Beat) repeats() bool { return b.Written < b.Flushed }
+
 // beat notes what the primary's node says about a direct stream.
 func (r *Relay) beat(s *stream, b Beat) {
 	r.mu.Lock()
@@ -214,10 +219,15 @@ func (r *Relay) beat(s *stream, b Beat) {
 	if now.Sub(d.beaten) > decide.StandstillAfter { // a node was suspended, so nobody has watched the stream
 		d.behind = time.Time{}
 	}
-	if b.Written != 0 && (b.Flushed >= b.Primary || b.Written != d.last.Written || b.Flushed != d.last.Flushed) {
-		s.advanced, s.fed, s.flushed, d.behind = true, now, b.Flushed, time.Time{}
-	} else if d.behind.IsZero() {
+	first := b.Written != 0 && d.last.Written == 0 // the login is over, but that says nothing about new WAL
+	news := !first && !b.repeats() && (b.Written != d.last.Written || b.Flushed != d.last.Flushed)
+	if b.Written != 0 && (b.Flushed >= b.Primary || news) {
+		s.fed, d.behind = now, time.Time{}
+	} else if first || d.behind.IsZero() {
 		d.behind = now
+	}
+	if b.Written != 0 {
+		s.advanced, s.flushed = true, b.Flushed
 	}
 	d.last, d.beaten = b, now
 }
@@ -227,6 +237,8 @@ type Ended struct {
 	At     time.Time
 	Lasted time.Duration
 	Why    string // "": this node has not chosen to end it
+	// Reached is how far it had got, if this node gave it up before it had brought new WAL. Otherwise it is 0.
+	Reached protocol.LSN
 }
 
 // LastDirect returns how the last direct stream from the present primary has ended.
@@ -241,7 +253,10 @@ func (r *Relay) Leave(why string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, s := range r.streams.end(func(s *stream) bool { return s.direct != nil }) {
-		s.direct.why = cmp.Or(s.direct.why, why)
+		d := s.direct
+		if d.why = cmp.Or(d.why, why); d.last.repeats() {
+			d.reached = d.last.Written
+		}
 	}
 }
 

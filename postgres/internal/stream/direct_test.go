@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 )
@@ -167,5 +168,29 @@ func TestMoveLeadsToASocketThatOnlyTheOwnerCanUse(t *testing.T) {
 		down.Close()
 		m.Raise(t.Context(), 4)
 		<-m.ended
+	}
+}
+
+func TestOnlyNewWALFeedsADirectStream(t *testing.T) {
+	r, s := &Relay{}, &stream{direct: &directFlow{}}
+	for _, c := range []struct {
+		event string
+		beat  Beat
+		feeds bool
+	}{
+		{"the receiver logs in", Beat{Primary: 900}, false},
+		{"it reports what it had", Beat{Primary: 900, Written: 800, Flushed: 800}, false},
+		{"it gets the start of the file", Beat{Primary: 900, Written: 100, Flushed: 800}, false},
+		{"and more of it", Beat{Primary: 900, Written: 200, Flushed: 800}, false},
+		{"the same, had the primary been idle", Beat{Primary: 800, Written: 300, Flushed: 800}, true},
+		{"it writes new WAL", Beat{Primary: 900, Written: 850, Flushed: 800}, true},
+		{"it flushes that", Beat{Primary: 900, Written: 850, Flushed: 850}, true},
+		{"nothing arrives", Beat{Primary: 900, Written: 850, Flushed: 850}, false},
+		{"the sender has gone", Beat{Primary: 900}, false},
+	} {
+		s.fed = time.Time{}
+		if r.beat(s, c.beat); s.fed.IsZero() == c.feeds || s.direct.behind.IsZero() != c.feeds {
+			t.Errorf("%s: fed at %v, and behind since %v", c.event, s.fed, s.direct.behind)
+		}
 	}
 }
