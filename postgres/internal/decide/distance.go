@@ -23,12 +23,9 @@ func Flow(floor time.Duration, d pace.Distance) time.Duration {
 func Far(d pace.Distance) bool { return time.Duration(d) >= farFrom }
 
 // StandsStill reports whether WAL has failed to arrive on a direct stream for so long that the relay is the better way.
-// A new stream has less time, because readers of the replica have already waited for its login.
+// A new stream gets round trips for TCP's slow start, but no time for the queues that it fills.
 func StandsStill(p Progress) bool {
-	if p.Repeats {
-		return p.Behind >= Flow(pace.PatienceBrief, p.Distance)
-	}
-	return p.Behind >= Flow(StandstillAfter, p.Distance)
+	return p.Behind >= Flow(StandstillAfter, p.Distance) || p.Repeats && p.Behind >= Flow(repeatFor, p.Path)
 }
 
 // Unfed reports whether a receiver may soon need another primary, because it has not heard from one as usual. The beats

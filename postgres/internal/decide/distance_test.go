@@ -53,6 +53,18 @@ func TestRemediesWaitForRoundTrips(t *testing.T) {
 	}
 }
 
+func TestRepeatedWALGetsTimeForDistanceButNotForQueues(t *testing.T) {
+	for _, c := range []struct {
+		path, age time.Duration
+		want      bool
+	}{{0, 200 * ms, false}, {0, 400 * ms, true}, {300 * ms, 11 * 300 * ms, false}, {300 * ms, 5200 * ms, true}} {
+		p := Progress{Distance: pace.Distance(300 * ms), Path: pace.Distance(c.path), Repeats: true, Behind: c.age}
+		if StandsStill(p) != c.want {
+			t.Errorf("%+v", c)
+		}
+	}
+}
+
 func TestOnlyAnUnusualSilenceMakesAReplicaDialAhead(t *testing.T) {
 	now := time.Unix(100, 0)
 	for _, c := range []struct {

@@ -13,6 +13,8 @@ const (
 	UndefinedFile = "58P01"
 	// StandstillAfter is the floor of StandsStill.
 	StandstillAfter = time.Second
+	// repeatFor is its floor for a new stream that Repeats: two beats. Readers have already waited for the login.
+	repeatFor = 3 * pace.Poll / 2
 )
 
 // Progress is what the relay has seen of the WAL receiver. It needs neither SQL nor the server's log.
@@ -31,10 +33,10 @@ type Progress struct {
 	Distance  pace.Distance // of the primary
 
 	// Of a direct stream, the primary's node says how far it is, five times a second. Replayed is 0.
-	Direct bool
-	Behind time.Duration // for so long, that node has seen WAL that does not arrive
-	// Repeats means that the stream still brings WAL that the replica has. It began at the start of a file.
-	Repeats bool
+	Direct  bool
+	Behind  time.Duration // for so long, that node has seen WAL that does not arrive
+	Repeats bool          // it has begun at the start of a file, and still brings WAL that the replica has
+	Path    pace.Distance // Distance without queues
 }
 
 // The looks in a row, one a second, after which an overdue WAL receiver is told to exit, and is killed. They are

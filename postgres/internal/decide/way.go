@@ -34,7 +34,7 @@ type WayState struct {
 	Outdated bool
 
 	// Repeated is how many bytes of the last WAL file a direct stream would send again, and Managed how many the last one
-	// had sent when it was given up for that. Both are 0 if none was.
+	// had sent when it was given up for that. Both are 0 unless the link is known to be so slow.
 	Repeated, Managed uint64
 	Idle              bool // no WAL has arrived for a while
 

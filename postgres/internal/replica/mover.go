@@ -40,17 +40,20 @@ type Mover struct {
 	Renewed *role.Shared[time.Time] // when the password last changed
 
 	// Owned by Tend:
-	about             context.Context // of the target that the failures are about
-	unproven          time.Time       // when its timeline was last seen without a quorum
-	pause             time.Duration   // after the last failure
-	failure           string
-	retryAt           time.Time
-	ended             time.Time // of the last direct stream that was counted
-	moved             time.Time // when the last move to a direct stream began
-	setting           string
-	managed, fileSize uint64       // see decide.WayState; 0: no direct stream was too slow
-	known             protocol.LSN // the end of the WAL
-	grown             time.Time    // when that last changed
+	about    context.Context // of the target that the failures are about
+	unproven time.Time       // when its timeline was last seen without a quorum
+	pause    time.Duration   // after the last failure
+	failure  string
+	retryAt  time.Time
+	ended    time.Time // of the last direct stream that was counted
+	moved    time.Time // when the last move to a direct stream began
+	setting  string
+
+	slow     int          // direct streams in a row that were given up before they brought new WAL
+	reached  protocol.LSN // by the last of them
+	fileSize uint64       // of the WAL
+	known    protocol.LSN // its end
+	grown    time.Time    // when that last changed
 
 	reason role.Shared[string] // see decide.Way
 }
@@ -128,24 +131,25 @@ func (m *Mover) Tend(ctx context.Context) {
 func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState {
 	t := now.Target
 	if t.Current != m.about {
-		m.about, m.unproven, m.pause, m.failure, m.retryAt, m.managed = t.Current, t.Since, 0, "", time.Time{}, 0
+		m.about, m.unproven, m.pause, m.failure, m.retryAt, m.slow = t.Current, t.Since, 0, "", time.Time{}, 0
 	}
 	if !t.Established {
 		m.unproven = time.Now()
 	}
 	v := m.Vitals.Look()
 	if v.Way != m.setting {
-		m.setting, m.pause, m.retryAt, m.managed = v.Way, 0, time.Time{}, 0
+		m.setting, m.pause, m.retryAt, m.slow = v.Way, 0, time.Time{}, 0
 	}
 	if last := m.Relay.LastDirect(); last.At.After(m.ended) {
 		if m.ended = last.At; last.Lasted >= pace.Memory { // its end is no failed move
 			m.pause = 0
 		}
-		m.fail(cmp.Or(last.Why, "the last direct stream has ended, and the replica will move again"))
-		m.managed = 0
-		if w, err := wal.Open(m.Server.Data()); err == nil {
-			m.managed, m.fileSize = uint64(last.Reached)%w.SegmentSize, w.SegmentSize
+		if w, err := wal.Open(m.Server.Data()); err == nil && last.Reached != 0 {
+			m.slow, m.reached, m.fileSize, m.pause = m.slow+1, last.Reached, w.SegmentSize, max(m.pause, pace.PatienceShort)
+		} else {
+			m.slow = 0
 		}
+		m.fail(cmp.Or(last.Why, "the last direct stream has ended, and the replica will move again"))
 	}
 	if end := m.Store.WAL.Known(); end != m.known {
 		m.known, m.grown = end, time.Now()
@@ -155,8 +159,8 @@ func (m *Mover) observe(ctx context.Context, now role.Standing) decide.WayState 
 		Settled: time.Since(m.unproven) >= pace.PatienceShort, // that spares a failover the load
 		Delayed: m.Delayed.Load(), KeepsUp: v.KeepsUp, Outdated: m.moved.Before(m.Renewed.Look())}
 	o.Settled = o.Settled && v.WayRead // the operator may have chosen the relay
-	if m.managed != 0 {
-		o.Repeated, o.Managed = uint64(m.known)%m.fileSize, m.managed
+	if m.slow > 1 {                    // one may have met a busy moment
+		o.Repeated, o.Managed = uint64(m.known)%m.fileSize, uint64(m.reached)%m.fileSize
 		o.Idle = time.Since(m.grown) >= pace.PatienceShort
 	}
 	if !m.Peers.Trusted {

@@ -110,7 +110,7 @@ func (r *Relay) Progress() Progress {
 			p.Silent = now.Sub(s.fed)
 		}
 		if d := s.direct; d != nil {
-			p.Direct, p.Repeats = true, d.last.repeats()
+			p.Direct, p.Repeats, p.Path = true, d.last.repeats(), r.upstream.Distances.Path(r.primary.Node)
 			if !d.behind.IsZero() {
 				p.Behind = d.beaten.Sub(d.behind)
 			}
