@@ -31,6 +31,13 @@ func parseGuardReport(text string) guardReport {
 	return guardReport{words[0], words[1], words[2], words[3]}
 }
 
+// values returns the fields of the listing, without the custom variables that are only defined.
+func (r guardReport) values() []string {
+	return slices.DeleteFunc(strings.Fields(r.listing), func(f string) bool {
+		return strings.HasPrefix(f, kindDefined+":")
+	})
+}
+
 // version names the state of a session apart from its settings and its unnamed statement.
 type version struct {
 	changes, drops, identity string
@@ -162,7 +169,7 @@ func (s *session) recall() *snapshot {
 
 // checkLogin checks that a session whose reserve is only its login would begin in the same way on a new link.
 func checkLogin(l, old *link) error {
-	if l.login.identity != old.login.identity || l.login.listing != old.login.listing {
+	if l.login.identity != old.login.identity || !slices.Equal(l.login.values(), old.login.values()) {
 		return errors.New("on the new server, a login has another role or other defaults")
 	}
 	return nil

@@ -98,6 +98,32 @@ func TestRolesAndDefaultsStayTheSame(t *testing.T) {
 	})
 }
 
+// A server keeps such a variable defined until it restarts, so two servers differ in that for a long time.
+func TestVariableThatLeavesTheConfigurationClosesNoSession(t *testing.T) {
+	r := newGuardedRig(t)
+	for _, steps := range []string{"select 1", "select 1\nrest", "parse s select 1\nbusy"} {
+		name := fmt.Sprint("conf.v", names.Add(1))
+		configure := func(change, want string) {
+			r.admin.must("set " + name + " = 0")
+			r.admin.must("alter system " + change)
+			r.admin.must("select pg_reload_conf()")
+			eventually(t, "the reload", func() bool {
+				c := r.direct()
+				defer c.Close(c.ctx())
+				return c.must("select current_setting('"+name+"', true)") == want
+			})
+		}
+		configure("set "+name+" = 1", "1")
+		p := r.newTwins(r.server, r.newUser())
+		p.play(strings.Split(steps, "\n")...)
+		configure("reset "+name, "")
+		if p.play("crash", "show "+name, "move", "show "+name); p.closed != "" {
+			t.Errorf("the session was closed with %q, after\n%s", p.closed, p.history())
+		}
+		p.hangUp()
+	}
+}
+
 // The proxy has no list of custom variables here, which such a session does not need.
 func TestFreshSessionKeepsItsRole(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, shared *rig) {

@@ -472,8 +472,11 @@ func (state *snapshot) difference(other *snapshot) string {
 		for _, it := range pair[1] {
 			has[it] = true
 		}
-		// A report lacks the privileged settings of the login. They count as defaults too.
-		differs := func(it item) bool { return !has[it] && (!state.updated || it.kind != kindLogin) }
+		// A report lacks the privileged settings of the login. They count as defaults too. A server keeps a custom
+		// variable defined after it has left the configuration, so that says nothing about the session.
+		differs := func(it item) bool {
+			return !has[it] && it.kind != kindDefined && (!state.updated || it.kind != kindLogin)
+		}
 		if i := slices.IndexFunc(pair[0], differs); i >= 0 {
 			return pair[0][i].label() + " differs"
 		}
