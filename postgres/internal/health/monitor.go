@@ -75,7 +75,6 @@ type Monitor struct {
 	// Owned by Sample:
 	flowed    time.Time           // when commits or WAL last got through
 	streamed  *process.Postmaster // the server that has had a working stream since it became ready
-	counted   time.Time           // when commits last got through
 	answered  time.Time
 	confirmed protocol.LSN
 	received  protocol.LSN
@@ -84,6 +83,7 @@ type Monitor struct {
 	lockedOut int // see lockoutAfter
 	flush     flushWatch
 	advance   advanceWatch
+	backlog   backlog
 	replay    ReplayWatch
 	// unlocked is where the replay stood when logins last needed no wait, or 0. On a replica, only WAL brings such locks.
 	unlocked protocol.LSN
@@ -105,7 +105,7 @@ type Vitals struct {
 	mute        time.Duration // since a new session would last have got an answer, be it a refusal
 	still       time.Duration // since commits or WAL last got through
 	distance    pace.Distance // of the nodes that those depend on
-	uncounted   time.Duration // like still, without the progress of replicas that catch up
+	unconfirmed time.Duration // for so long, the oldest WAL of a primary has waited for a quorum
 	unfed       bool          // the replica has had no working stream since it became ready
 	walHangs    bool          // see flushWatch
 	starved     bool          // see Starved
@@ -159,7 +159,7 @@ func (m *Monitor) Condition() failover.Condition {
 		c.Fault, c.FaultCode, c.Disconnected = m.Server.Keeps(reason, now.Target.Named()), "", false
 	}
 	warnings := m.refusal(now)
-	if c.Fault == "" && now.Primacy != nil && v.uncounted > decide.Flow(faultAfter, v.distance) {
+	if c.Fault == "" && now.Primacy != nil && v.unconfirmed > decide.Flow(faultAfter, v.distance) {
 		warnings.Add(codes.PostgresCommitsWait, warnCatchUp)
 	}
 	if held.Restored() {
@@ -269,12 +269,12 @@ func (m *Monitor) Sample(ctx context.Context) {
 	m.breakLockout(now.Primacy, flows || fed.After(m.flowed), err, v.distance)
 	at := time.Now()
 	if flows || !v.ready { // a new role starts no new period of grace
-		m.flowed, m.counted = at, at
+		m.flowed = at
 	} else if fed.After(m.flowed) {
 		m.flowed = fed
 	}
-	if now.Primacy == nil {
-		m.counted = m.flowed
+	if now.Primacy == nil || !v.ready {
+		m.backlog = nil
 	}
 	if !rests && !errors.Is(err, context.DeadlineExceeded) && pgwire.Code(err) != LockNotAvailable || m.answered.IsZero() {
 		m.answered = at
@@ -285,7 +285,7 @@ func (m *Monitor) Sample(ctx context.Context) {
 		m.streamed = p
 	}
 	v.unfed = m.streamed != p
-	v.still, v.uncounted, v.mute = at.Sub(m.flowed), at.Sub(m.counted), at.Sub(m.answered)
+	v.still, v.mute = at.Sub(m.flowed), at.Sub(m.answered)
 	v.primacy, v.at, v.Safe = now.Primacy, at, m.Vitals.Look().Safe
 	if len(v.Senders) > 0 && v.Senders[0].Confirmed > now.Primacy.Fork.LSN { // earlier WAL is not of this timeline
 		v.Safe = protocol.Position{Timeline: now.Primacy.Epoch, LSN: v.Senders[0].Confirmed}
@@ -324,6 +324,7 @@ func (m *Monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum, v *
 	}
 	before := m.confirmed
 	m.confirmed = q.Durable(all.Flushed)
+	v.unconfirmed = m.backlog.observe(time.Now(), all.Own(), m.confirmed)
 	return m.confirmed > before || m.confirmed >= all.Own(), nil
 }
 
