@@ -17,6 +17,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/decide"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/wal"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -204,16 +205,43 @@ func TestPrimaryCanCommitWhileAReplicaCatchesUp(t *testing.T) {
 	wires[2].thin.Store(true)
 	c.writeWAL(1, 30_000)
 	c.nodes[1].relay.Stop(c.within()) // the follower connects it again
+	c.untilCommitsWait()
+	wires[2].thin.Store(false)
+	c.must(1, "INSERT INTO t VALUES (2)")
+}
+
+func (c *cluster) untilCommitsWait() {
+	c.t.Helper()
 	c.until("the warning", func() error {
 		got := c.nodes[0].Condition()
 		if got.CannotCommit {
-			t.Fatalf("the primary has the fault %q", got.Fault)
+			c.t.Fatalf("the primary has the fault %q", got.Fault)
 		}
 		if !slices.ContainsFunc(got.Warnings, func(w string) bool { return strings.Contains(w, "catches up") }) {
 			return fmt.Errorf("it has %q", got.Warnings)
 		}
 		return nil
 	})
+}
+
+// Both replicas stream and advance, but need a minute for a bulk load. Then only one does, which is not the successor.
+func TestBulkLoadOnThinLinks(t *testing.T) {
+	c, wires := farCluster(t, decide.WaySetting+" = relay")
+	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication WHERE state = 'streaming'", "2")
+	wires[2].thin.Store(true)
+	wires[3].thin.Store(true)
+	c.writeWAL(1, 60_000)
+	c.untilCommitsWait()
+
 	wires[2].thin.Store(false)
 	c.must(1, "INSERT INTO t VALUES (2)")
+	c.handOver(stepTimeout)
+	if log := process.LogTail(c.nodes[0].server.Path(process.LogFile)); strings.Contains(log, "immediate shutdown") {
+		t.Errorf("the shutdown has waited for node 3 until its limit:\n%s", log)
+	}
+	c.untilLevel(2)
+	wires[3].thin.Store(false)
+	c.elect(3, 2, 3)
+	c.demote(3, 3, 2)
+	c.untilRows(3, "2")
 }

@@ -97,9 +97,10 @@ func (h *Handover) StopWrites(ctx context.Context) error {
 		h.awaitDecoding(ctx)
 		limit += h.Server.Distances.To().Work()
 	}
+	late := h.laggards(ctx, now)
 	watching, stop := context.WithCancel(h.Role.Life)
 	var watcher sync.WaitGroup
-	watcher.Go(func() { h.hurryShutdown(watching, now, senders) })
+	watcher.Go(func() { h.hurryShutdown(watching, now, senders, late) })
 	inTime := h.Server.Stop(process.FastShutdown, limit)
 	stop()
 	if watcher.Wait(); !inTime {
@@ -134,9 +135,26 @@ func (h *Handover) awaitDecoding(ctx context.Context) {
 	}
 }
 
+// laggardBytes is how much WAL a replica may lack without being a laggard: one message of a WAL sender.
+const laggardBytes = 128 << 10
+
+// laggards returns the names of the senders whose replicas are behind, and can get the rest from the next primary.
+func (h *Handover) laggards(ctx context.Context, now role.Standing) (names []string) {
+	if now.Planned.To == protocol.NoNode && !now.Planned.Stays { // any of them may be that primary
+		return nil
+	}
+	all, _ := h.Quick.Senders(ctx, now.Primacy.Quorum) // without an answer, the shutdown waits for all
+	for _, s := range all {
+		if s.Member != now.Planned.To && min(s.Written, s.Flushed)+laggardBytes < all.Own() {
+			names = append(names, s.Name)
+		}
+	}
+	return names
+}
+
 // hurryShutdown keeps a shutdown from waiting for a receiver of WAL or an archive that has stalled, until ctx ends.
 // Before an upgrade it lets the shutdown wait for all nodes, because one that lacks the last record needs a full copy.
-func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders []backend) {
+func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders []backend, late []string) {
 	s, began, grace := h.Server, time.Now(), pace.PatienceBrief
 	if now.Upgrading {
 		grace = decide.Flow(pace.PatienceShort, s.Distances.To())
@@ -147,13 +165,13 @@ func (h *Handover) hurryShutdown(ctx context.Context, now role.Standing, senders
 		case err != nil:
 		case now.Upgrading && strings.HasPrefix(b.name, stream.MemberPrefix):
 			awaited = append(awaited, p)
-		case s.Names().Node(now.Primacy.Quorum, b.name) == protocol.NoNode:
+		case s.Names().Node(now.Primacy.Quorum, b.name) == protocol.NoNode, slices.Contains(late, b.name):
 			consumers = append(consumers, p)
 		}
 	}
 	runs := func(p *os.Process) bool { return p.Signal(syscall.Signal(0)) == nil }
 	for sent, flowed := h.Usher.Taken(), began; role.Sleep(ctx, pace.Tick) == nil; {
-		if time.Since(began) >= grace { // for backups, logical consumers and other standbys
+		if time.Since(began) >= grace { // for backups, logical consumers, other standbys and laggards
 			for _, p := range consumers { // again and again, because its farewell can block on the same full socket
 				_, _ = p.Signal(syscall.SIGTERM), p.Signal(syscall.SIGCONT) // an error means that it has ended
 			}
