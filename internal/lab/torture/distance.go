@@ -25,6 +25,18 @@ func (j *injector) scaled(d time.Duration) time.Duration {
 	return d + BoundRoundTrips*j.layout.RoundTrip()
 }
 
+// slowedBy returns what scaled would add for the delay of FaultSlowNet, if that fault was under way during an interval.
+func (j *injector) slowedBy(during localcluster.Interval) time.Duration {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if slices.ContainsFunc(j.disruptions, func(d Disruption) bool {
+		return d.Kind == Slow && d.From < during.To && d.To > during.From
+	}) {
+		return BoundRoundTrips * slowDelay
+	}
+	return 0
+}
+
 // place gives the machines the links of the layout.
 func (j *injector) place() error {
 	if !j.layout.Distant() {

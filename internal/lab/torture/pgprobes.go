@@ -131,7 +131,7 @@ func (r *run) judgeProbes(id protocol.NodeID, seen *nodeWatch) {
 		r.verdict.CheckedProbes += len(seen.answers[name])
 		for _, w := range wrongAnswers(seen.answers[name], evidence[name][0], evidence[name][1]) {
 			r.verdict.LongestWrongProbeMS = max(r.verdict.LongestWrongProbeMS, localcluster.Milliseconds(w.Length()))
-			if w.Length() > cmp.Or(r.cfg.MaxWrongProbe, MaxWrongProbe) {
+			if w.Length() > cmp.Or(r.cfg.MaxWrongProbe, r.scaled(MaxWrongProbe)+r.slowedBy(w.Interval)) {
 				r.violation("/%s of node %d %s, for %v from %v on", name, id, claims[w.ok], w.Length().Round(grain),
 					(w.From - r.from).Round(trialEvery))
 			}

@@ -27,3 +27,28 @@ func TestOutageUnderAGreenProbeFailsTheRun(t *testing.T) {
 		}
 	}
 }
+
+// A node waits 1.5 s and 16 round trips for WAL, and looks every 200 ms. It cannot tell slow-net from a layout.
+func TestSlowNetCountsAsDistanceForProbes(t *testing.T) {
+	const promised = 1700*time.Millisecond + 16*(slowDelay+slowJitter)
+	for _, c := range []struct {
+		outage time.Duration
+		fault  Disruption
+		fails  bool
+	}{
+		{promised, Disruption{Kind: Slow, To: 5 * sec}, false},
+		{promised, Disruption{Kind: Slow, From: 5 * sec, To: 9 * sec}, true},
+		{promised, Disruption{Kind: Cut, To: 5 * sec}, true},
+		{5 * sec / 2, Disruption{Kind: Slow, To: 5 * sec}, true},
+	} {
+		seen := &nodeWatch{answers: map[string][]answer{}}
+		for at := sec; at <= sec+c.outage; at += trialEvery {
+			seen.answers[api.ProbeReplica] = append(seen.answers[api.ProbeReplica], answer{at, true})
+		}
+		r := &run{injector: newInjector(term.NewStory(io.Discard, term.Style{}, false), nil)}
+		r.disruptions = []Disruption{c.fault}
+		if r.judgeProbes(1, seen); len(r.violations) > 0 != c.fails {
+			t.Errorf("%+v: %q", c, r.violations)
+		}
+	}
+}

@@ -82,7 +82,7 @@ type Config struct {
 	// connected; 0 means localcluster.MaxWithoutPrimary and BoundRoundTrips.
 	MaxGap time.Duration
 	// MaxWrongProbe is how long a probe may contradict what a client of PostgreSQL finds; 0 means the constant
-	// and BoundRoundTrips.
+	// and BoundRoundTrips, of the layout and of FaultSlowNet.
 	MaxWrongProbe time.Duration
 	// Plain leaves PostgreSQL with its default settings, without other workloads, and its probes unchecked.
 	Plain bool
@@ -215,7 +215,6 @@ func Run(ctx context.Context, cfg Config) (Verdict, error) {
 	r.binary, r.diskMachine, r.voters = cfg.Binary, cfg.Nodes, []electorate{firstVoters(cfg.Nodes)}
 	r.engine, r.layout = cfg.Engine, cfg.Layout
 	r.cfg.MaxGap = cmp.Or(cfg.MaxGap, r.scaled(localcluster.MaxWithoutPrimary))
-	r.cfg.MaxWrongProbe = cmp.Or(cfg.MaxWrongProbe, r.scaled(MaxWrongProbe))
 	r.verdict.Layout, r.verdict.MaxGapMS = cfg.Layout.Name, localcluster.Milliseconds(r.cfg.MaxGap)
 	err := errors.Join(r.run(ctx), box.Close())
 	if err != nil {
