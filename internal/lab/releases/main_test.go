@@ -45,8 +45,8 @@ func TestMain(m *testing.M) {
 		os.Exit(1)
 	}
 	defer os.RemoveAll(scratch)
-	// With -trimpath, builds in different directories share the build cache.
-	os.Setenv("GOFLAGS", "-trimpath -buildvcs=false -modcacherw")
+	// With -trimpath, builds in different directories share the build cache. -w shortens each link.
+	os.Setenv("GOFLAGS", "-trimpath -buildvcs=false -modcacherw -ldflags=-w")
 	os.Setenv("CARGO_TARGET_DIR", filepath.Join(scratch, "cargo"))
 	m.Run()
 }
