@@ -8,6 +8,7 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
+	"syscall"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -107,6 +108,18 @@ func (w countingWriter) Write(p []byte) (int, error) {
 	n, err := w.to.Write(p)
 	w.count.Add(int64(n))
 	return n, err
+}
+
+// hasGone reports whether a read would return the end of a connection. It neither waits nor consumes anything.
+func hasGone(conn *net.UnixConn) (gone bool) {
+	raw, err := conn.SyscallConn()
+	if err == nil {
+		err = raw.Control(func(fd uintptr) {
+			n, _, err := syscall.Recvfrom(int(fd), make([]byte, 1), syscall.MSG_PEEK)
+			gone = n == 0 && err == nil
+		})
+	}
+	return gone || err != nil
 }
 
 func closeWrite(conn net.Conn) {

@@ -128,8 +128,7 @@ func (r *Relay) take(c *net.UnixConn, peer client) {
 	})
 }
 
-// serve waits for a primary, and then copies in both directions until one side closes. If
-// the receiver has gone meanwhile, that ends at once.
+// serve waits for a primary, and then copies in both directions until one side closes.
 func (r *Relay) serve(down *net.UnixConn) {
 	hello, err := pgwire.ReadStartup(down)
 	if err != nil {
@@ -169,6 +168,9 @@ func (r *Relay) serve(down *net.UnixConn) {
 			attempt = -1
 			continue
 		case <-due:
+		}
+		if hasGone(down) { // its login would take the seat from the next receiver
+			return
 		}
 		up, err := r.upstream.Dial.connect(change, primary, r.upstream.Distances.To(primary.Node))
 		if err != nil {

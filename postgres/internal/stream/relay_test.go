@@ -136,6 +136,18 @@ func TestRelayFence(t *testing.T) {
 	greet(t, down, next)
 }
 
+func TestReceiverThatEndsDuringAnElectionReachesNoPrimary(t *testing.T) {
+	r := newRelay(t, func() ([]int, error) { return nil, nil })
+	primary, ended := sender(t), receiver(t, r)
+	io.WriteString(ended, hello)
+	ended.CloseWrite()
+	r.Follow(3, at(primary), true)
+	io.Copy(io.Discard, ended) // until the relay is done with it
+
+	next := receiver(t, r)
+	transfer(t, next, greet(t, next, primary), "Q\x00\x00\x00\x06ab") // on the primary's first connection
+}
+
 // TestRelayRenames checks that a primary does not count a server that needs it to start.
 func TestRelayRenames(t *testing.T) {
 	r := newRelay(t, func() ([]int, error) { return nil, nil })
