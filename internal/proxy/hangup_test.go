@@ -2,9 +2,11 @@ package proxy
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"net"
+	"strings"
 	"testing"
 	"time"
 
@@ -26,13 +28,12 @@ func (c *client) lastRequests(requests []byte, halfClose bool) {
 // lastAnswers returns the types of all messages up to the end of the connection.
 func (c *client) lastAnswers() (kinds string) {
 	c.t.Helper()
-	answers, err := io.ReadAll(c.Conn())
-	check(c.t, err)
-	for in := pgproto3.NewFrontend(bytes.NewReader(answers), nil); ; {
-		m, err := in.Receive()
-		if err != nil {
+	for {
+		m, err := c.Frontend().Receive() // not from the socket: after a slow write, pgconn reads ahead
+		if errors.Is(err, io.ErrUnexpectedEOF) {
 			return kinds
 		}
+		check(c.t, err)
 		kinds += string(encode(nil, m)[:1])
 	}
 }
@@ -68,7 +69,7 @@ func TestLastRequestsAreAnswered(t *testing.T) {
 					seen[i] = c.lastAnswers() + " "
 					seen[i] += admin.must("with d as (delete from " + table + " returning 1) select count(*) from d")
 				}
-				if seen[0] != seen[1] {
+				if seen[0] != seen[1] || !strings.HasPrefix(seen[0], "CZCZCZ") {
 					t.Errorf("%s: the answers and rows are %s directly, and %s through the proxy", name, seen[0], seen[1])
 				}
 			}

@@ -184,6 +184,7 @@ func TestLargeMessagesPassInPieces(t *testing.T) {
 	r := startRig(t, realServers(t).guarded, "127.0.0.1:0", Config{Server: "sslmode=disable"}) // alone, to count memory
 	c := r.connect("app")
 	c.expect("select length('"+strings.Repeat("x", 3*bufferBytes)+"')", "24576")
+	check(t, c.SyncConn(c.ctx()))
 	var before, after runtime.MemStats
 	buf := make([]byte, bufferBytes)
 	runtime.ReadMemStats(&before)

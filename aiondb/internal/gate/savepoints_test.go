@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"strings"
 	"sync"
@@ -269,7 +268,11 @@ func TestClientThatClosesItsSideGetsAllAnswers(t *testing.T) {
 	goodbye, _ := new(pgproto3.Terminate).Encode(query("BEGIN; SAVEPOINT s; COMMIT"))
 	c.Conn().Write(goodbye)
 	c.Conn().(*net.TCPConn).CloseWrite()
-	if got, _ := io.ReadAll(c.Conn()); !bytes.Contains(got, messages("C:COMMIT| Z:I")) {
+	var got []byte
+	for m, err := c.Frontend().Receive(); err == nil; m, err = c.Frontend().Receive() {
+		got, _ = m.Encode(got)
+	}
+	if !bytes.Contains(got, messages("C:COMMIT| Z:I")) {
 		t.Errorf("got %q", got)
 	}
 	j.want(t, "BEGIN, SAVEPOINT s, mark 11, COMMIT")
