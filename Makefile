@@ -76,6 +76,12 @@ test-rust: lib bin/testreport ## test the Rust crates; says so if Rust is not in
 	@$(UNCACHE)
 	@rust/test $(CRATES)
 
+# CI compiles ahead what test-rust and rust-demo need.
+.PHONY: compile-rust
+compile-rust: build lib
+	@rust/test --no-run $(CRATES)
+	cd examples/rust-db && $(CARGO) build --quiet --release
+
 TOUR    ?= -kills 20 -stops 10 -cuts 3
 TOURDIR ?= $(or $(TMPDIR),/tmp)
 
