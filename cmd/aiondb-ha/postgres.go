@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
@@ -82,22 +83,26 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 	if interrupts {
 		a.askAndNoteSessions(c, "the restart")
 	}
+	limit := cmp.Or(time.Duration(in.timeout), orderTimeout)
 	var finished []protocol.NodeID
 	for len(finished) < len(nodes) {
 		left := nodes[len(finished):]
 		followPrimary(a.ctx, c, left)
 		n := left[0]
-		ctx, cancel := context.WithTimeout(a.ctx, cmp.Or(time.Duration(in.timeout), orderTimeout))
-		if interrupts {
-			err = a.awaitServers(ctx, c, n.NodeID)
-		}
-		if err == nil {
-			stop := a.showHandover(c)
-			err = send(ctx, filepath.Join(dir, engines.Postgres.Dir), n.NodeID)
-			stop()
-		}
-		if cancel(); err != nil && followPrimary(a.ctx, c, left) {
-			err = nil
+		err := attendOrder(a.ctx, c, n.NodeID, limit, func(ctx context.Context) error {
+			if interrupts {
+				if err := a.awaitServers(ctx, c, n.NodeID); err != nil {
+					return err
+				}
+			}
+			defer a.showHandover(c)()
+			return send(ctx, filepath.Join(dir, engines.Postgres.Dir), n.NodeID)
+		})
+		if errors.Is(err, errLeftCluster) {
+			fmt.Fprintf(a.stderr, "node %s %v, and is left out\n", n.NodeID, err)
+			nodes = slices.Delete(nodes, len(finished), len(finished)+1)
+			continue
+		} else if err != nil && followPrimary(a.ctx, c, left) {
 			continue
 		} else if err != nil && a.dryRun() {
 			return fmt.Errorf("it would stop at node %s, and nothing was changed: %s", n.NodeID, term.Safe(err.Error()))

@@ -327,7 +327,11 @@ func (l *living) program(id protocol.NodeID, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, binary, args...)
 	cmd.Env = slices.Concat(os.Environ(), l.tool.environ(l.Node(id)),
 		[]string{"NO_COLOR=1", "AIONDB_HA_API_TOKEN=" + l.token, "AIONDB_HA_API_ADDR=" + l.Node(id).APIAddr})
-	return outputOf(cmd)
+	out, err := outputOf(cmd)
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		l.t.Errorf("a command hangs: %v", err)
+	}
+	return out, err
 }
 
 // order runs it on the primary's.
