@@ -81,6 +81,15 @@ func (c *campaigns) favor(candidate rank, term uint64) {
 	c.favorite, c.term = candidate, term
 }
 
+// concede ends the claim of a node that has voted for itself in a term, and has lost.
+func (c *campaigns) concede(local protocol.NodeID, term uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.favorite == standing(local) && c.term == term {
+		c.favorite = rank{}
+	}
+}
+
 // favorsOther reports whether this node would have voted for a node that goes before a candidate, less than hold ago.
 // So nobody refuses the first of all candidates. Otherwise each could keep too few nodes to win, for ever.
 func (c *campaigns) favorsOther(candidate rank, hold time.Duration) bool {

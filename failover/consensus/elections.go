@@ -39,7 +39,11 @@ func (e *elections) requestVote(id raft.ServerID, target raft.ServerAddress,
 		return err
 	}
 	e.candidacy.stood(args.Term)
-	return exchange(e.outbox.Load(), Inner.RequestVote, id, target, args, resp)
+	err := exchange(e.outbox.Load(), Inner.RequestVote, id, target, args, resp)
+	if err != nil || !resp.Granted {
+		e.prospects.missed.add(args.Term, 1)
+	}
+	return err
 }
 
 // requestPreVote asks whether a vote would be granted, unless the disk hangs.

@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -32,6 +33,54 @@ func TestFailedPreVoteIsRepeatedSoon(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		if !slices.ContainsFunc(all, func(m *member) bool { return m.raft.State() == raft.Leader }) {
 			t.Error("no leader two seconds after the disks have returned")
+		}
+	})
+}
+
+func TestSplitVoteIsRepeatedSoon(t *testing.T) {
+	for _, voters := range []int{3, 4, 5} {
+		inCluster(t, voters, func(t *testing.T, all []*member) {
+			afterSlowWrite(all)
+			for _, m := range all {
+				m.inner.DisconnectAll()
+			}
+			survivors := all[1:]
+			for _, m := range survivors {
+				must(t, m.cons.Stand(bounded(t, time.Second)))
+				m.trans.elections.campaigns.favor(standing(m.trans.local), all[0].raft.CurrentTerm()+1) // see OwnVote
+			}
+			time.Sleep(time.Millisecond)
+			for _, m := range survivors {
+				for _, other := range survivors {
+					m.inner.Connect(other.inner.LocalAddr(), other.inner)
+				}
+			}
+			time.Sleep(2 * time.Second)
+			if !slices.ContainsFunc(survivors, func(m *member) bool { return m.raft.State() == raft.Leader }) {
+				t.Errorf("%d voters have no leader two seconds after a split vote", voters)
+			}
+		})
+	}
+}
+
+func TestCandidateWaitsForAVoteThatWouldDecide(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, all []*member) {
+		afterSlowWrite(all)
+		candidate, slow := all[1], all[2]
+		for _, m := range all {
+			m.inner.DisconnectAll()
+		}
+		var gaveUp atomic.Bool
+		hole := candidate.valve.swallow(func(to raft.ServerID, request any) bool {
+			if _, is := request.(*raft.RequestPreVoteRequest); is {
+				gaveUp.Store(true)
+			}
+			return to == ServerID(slow.trans.local)
+		})
+		defer close(hole.over)
+		must(t, candidate.cons.Stand(bounded(t, time.Second)))
+		if time.Sleep(2 * time.Second); gaveUp.Load() {
+			t.Error("the candidate has begun another campaign")
 		}
 	})
 }

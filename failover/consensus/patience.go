@@ -2,6 +2,7 @@ package consensus
 
 import (
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -70,12 +71,14 @@ func (e *elections) exclusive() time.Duration {
 // A campaign that is lost ends after the configured timeout.
 func (e *elections) adjustPatience(r *raft.Raft) {
 	want, configured := e.patience(), time.Duration(e.timeout.Load())
+	term := r.CurrentTerm()
 	lost := r.ReloadableConfig().ElectionTimeout > configured && e.prospects.newlyLost(r)
 	if lost {
 		want = configured // the next call sets it back, before the next campaign
 	}
 	e.retune(r, func(is *raft.ReloadableConfig) { is.ElectionTimeout = want })
 	if lost {
+		e.campaigns.concede(e.local, term)
 		e.look(r) // a candidate sets its timer again
 	}
 }
@@ -86,16 +89,48 @@ type prospects struct {
 	polled atomic.Uint64 // their term; 0 once newlyLost has reported them
 	stood  atomic.Uint64 // the last term in which this node voted for itself
 	beaten uint64        // the last term that newlyLost has reported as won by another node
+	missed missedVotes
+}
+
+// missedVotes counts the votes that the latest campaign will not get. Raft asks each voter once.
+type missedVotes struct {
+	mu    sync.Mutex
+	term  uint64
+	count int
+}
+
+// add counts votes for a term, unless a campaign for a later one has begun.
+func (m *missedVotes) add(term uint64, count int) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if term > m.term {
+		m.term, m.count = term, 0
+	}
+	if term == m.term {
+		m.count += count
+	}
+}
+
+// leaveNoQuorum reports once that too few voters remain to win a term.
+func (m *missedVotes) leaveNoQuorum(term uint64, voters int) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if term != m.term || voters-m.count > voters/2 {
+		return false
+	}
+	m.term, m.count = term+1, 0
+	return true
 }
 
 // poll records a request for a pre-vote.
 func (p *prospects) poll(term uint64) (answered func()) {
 	p.open.Add(1)
 	p.polled.Store(term)
+	p.missed.add(term, 0)
 	return func() { p.open.Add(-1) }
 }
 
-// newlyLost reports once for each campaign that its pre-vote has failed, or that another node leads.
+// newlyLost reports once for each campaign that its pre-vote or its vote has failed, or that another node leads.
 func (p *prospects) newlyLost(r *raft.Raft) bool {
 	term := r.CurrentTerm()
 	if r.State() != raft.Candidate {
@@ -103,6 +138,9 @@ func (p *prospects) newlyLost(r *raft.Raft) bool {
 	}
 	if _, leader := r.LeaderWithID(); leader != "" && p.beaten != term {
 		p.beaten = term
+		return true
+	}
+	if p.missed.leaveNoQuorum(term, len(votersOf(r))) {
 		return true
 	}
 	return p.open.Load() == 0 && p.polled.Swap(0) > max(term, p.stood.Load())
