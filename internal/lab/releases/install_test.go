@@ -1,6 +1,7 @@
 package releases
 
 import (
+	"debug/buildinfo"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -137,13 +138,32 @@ func TestInstallCrate(t *testing.T) {
 	})
 }
 
+// checkLicenses fails if programs contain a module whose license is not among the documents.
+func checkLicenses(t *testing.T, documents string, programs ...string) {
+	t.Helper()
+	licenses := read(t, documents, "THIRD-PARTY-LICENSES")
+	for _, program := range programs {
+		built, err := buildinfo.ReadFile(program)
+		check(t, err)
+		for _, m := range built.Deps {
+			if !strings.HasPrefix(m.Path, module) && !strings.Contains(licenses, m.Path+"@"+m.Version+": ") {
+				t.Errorf("%s contains %s %s without its license", filepath.Base(program), m.Path, m.Version)
+			}
+		}
+	}
+	if !strings.Contains(licenses, "Mozilla Public License") {
+		t.Error("the text of Raft's license is missing")
+	}
+}
+
 func TestInstallArchiveAndPackage(t *testing.T) {
 	needHistory(t)
 	dist := filepath.Join(t.TempDir(), "dist")
 	in(t, root, "VERSION=v9.9.9", "PLATFORMS=linux/"+runtime.GOARCH, "GUARDS=installed", "DPKG_DEB_COMPRESSOR_LEVEL=0").
 		run("tools/release", dist)
 	in(t, dist).run("sha256sum", "--check", "SHA256SUMS")
-	use := func(t *testing.T, prefix string) {
+	use := func(t *testing.T, prefix, documents string) {
+		checkLicenses(t, documents, prefix+"/bin/aiondb-ha", prefix+"/lib/libaiondb_ha.so")
 		checkServes(t, prefix+"/bin/aiondb-ha")
 		runC(t, root+"/examples/c/node.c", prefix+"/include", prefix+"/lib")
 	}
@@ -151,13 +171,13 @@ func TestInstallArchiveAndPackage(t *testing.T) {
 		name := "aiondb-ha_v9.9.9_linux_" + runtime.GOARCH
 		sh := in(t, t.TempDir())
 		sh.run("tar", "xzf", filepath.Join(dist, name+".tar.gz"))
-		use(t, filepath.Join(sh.dir, name))
+		use(t, filepath.Join(sh.dir, name), filepath.Join(sh.dir, name))
 	})
 	t.Run("deb", func(t *testing.T) { // only unpacked: its scripts would add a user to this machine
 		need(t, "dpkg-deb")
 		sh := in(t, t.TempDir())
 		sh.run("dpkg-deb", "--extract", filepath.Join(dist, "aiondb-ha_v9.9.9_"+runtime.GOARCH+".deb"), ".")
-		use(t, sh.dir+"/usr")
+		use(t, sh.dir+"/usr", sh.dir+"/usr/share/doc/aiondb-ha")
 		headers, _ := filepath.Glob("/usr/include/postgresql/*/server/postgres.h") // the pattern is valid
 		for _, header := range headers {
 			major := strings.Split(header, "/")[4]
