@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -361,6 +362,10 @@ func TestHandoverKeepsTheLastWAL(t *testing.T) {
 		_, log, _ := strings.Cut(contentOf(c.nodes[0].server.Path(process.LogFile)), "received smart shutdown")
 		if strings.Contains(log, "has already been removed") {
 			t.Fatal("the shutdown has removed WAL that a replica needed")
+		}
+		// Quick replicas can read the file before its removal, so the log alone proves too little.
+		if slots, err := os.ReadDir(c.nodes[0].server.DataPath("pg_replslot")); len(slots) < 2 {
+			t.Fatalf("the server has stopped without a slot for each replica: %v, %v", slots, err)
 		}
 		c.resume()
 	}
