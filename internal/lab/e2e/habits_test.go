@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -92,10 +93,19 @@ func TestDryRunAnswersAsTheRealCommand(t *testing.T) {
 }
 
 // checkDryRunsBesideOldNodes needs a cluster in which only node 1 is new, and is not primary.
-func checkDryRunsBesideOldNodes(t *testing.T, c *localcluster.Cluster) {
+func checkDryRunsBesideOldNodes(t *testing.T, c *localcluster.Cluster, old string) {
 	before := controlled(t, c, 1)
+	help, err := exec.Command(old, "help").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	lacksMove := !strings.Contains(string(help), "\n  move ")
 	for _, line := range []string{"switchover --to 1", "switchover", "pause", "node drain 2", "node drain 3",
 		"node remove 3 --yes", "move --to 1,2 --yes", "timing reset 3s", "kv put dry a", "config set a b"} {
+		if lacksMove && strings.HasPrefix(line, "move ") {
+			says(t, c.Node(1), line+" --dry-run", 1, "upgrade it")
+			continue
+		}
 		says(t, c.Node(1), line+" --dry-run", 0, "would ")
 		if r := cli(t, c.Node(2), strings.Fields(line+" --dry-run")...); !strings.HasPrefix(r.stdout, "would ") &&
 			!strings.Contains(r.stderr, "a release without dry runs") {

@@ -15,7 +15,6 @@ import (
 
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/lab/localcluster"
-	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -58,8 +57,8 @@ func watchSenders(t *testing.T, c *localcluster.Cluster) (stop func()) {
 }
 
 // setTLS gives all servers a certificate, or turns TLS off, as an operator would.
-func setTLS(t *testing.T, c *localcluster.Cluster, on bool) {
-	for _, node := range c.Nodes() {
+func setTLS(n *postgresNodes, on bool) {
+	for _, node := range n.Nodes() {
 		data := filepath.Join(node.PostgresDir(), "data")
 		script := `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test -days 1 \
 			-keyout server.key -out server.crt && chown --reference=. server.* && echo 'ssl = on' >> postgresql.conf`
@@ -69,11 +68,9 @@ func setTLS(t *testing.T, c *localcluster.Cluster, on bool) {
 		shell := exec.Command("sh", "-c", script)
 		shell.Dir = data
 		if out, err := shell.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
+			n.t.Fatalf("%v: %s", err, out)
 		}
-		if err := postgres.Reload(t.Context(), node.PostgresDir(), node.ID); err != nil {
-			t.Fatal(err)
-		}
+		n.sql(node.ID, "SELECT pg_reload_conf()") // not every release has postgres reload
 	}
 }
 
@@ -96,7 +93,7 @@ func upgradePostgres(t *testing.T, old string, ssl bool) {
 	if _, err := os.Stat(filepath.Join(n.Node(first).PostgresDir(), "data", "server.crt")); err == nil {
 		withOldPrimary = ""
 	}
-	setTLS(t, n.Cluster, ssl)
+	setTLS(n, ssl)
 	defer watchSenders(t, n.Cluster)()
 	// streams waits until a replica uses the relay for a reason, or with TLS streams directly if that is "".
 	streams := func(id protocol.NodeID, reason string) {

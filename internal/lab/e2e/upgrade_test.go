@@ -66,7 +66,7 @@ func TestUpgrade(t *testing.T) {
 		s := status()
 		return len(s.Versions) == 2 && s.RestartRisk == ""
 	})
-	checkDryRunsBesideOldNodes(t, c)
+	checkDryRunsBesideOldNodes(t, c, old)
 	restart(2)
 	restart(3)
 	await(t, "all nodes have the new version", func() bool { return len(status().Versions) == 1 })
