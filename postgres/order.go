@@ -153,8 +153,8 @@ func (db *DB) obey(order string) error {
 	if len(rows) > 0 {
 		return fmt.Errorf("pg_hba.conf, line %s: %s", rows[0][0], rows[0][1])
 	}
-	if err := db.configurer.CheckOwn(ctx, len(db.role.Look().Quorum.Nodes)); err != nil {
-		return fmt.Errorf("the server would not start with its configuration. %w", err)
+	if err := db.configurer.CheckOwn(ctx, db.server.Current(), len(db.role.Look().Quorum.Nodes)); err != nil {
+		return err
 	}
 	if dryRun {
 		return rehearse(db, order)

@@ -110,7 +110,9 @@ func (a *Access) Refused(err error) {
 	if !pgwire.Unauthorized(err) || time.Since(a.repaired.Look()) < pace.PollSlow { // each repair is a reload
 		return
 	}
-	a.repaired.Set(time.Now())
+	if a.repaired.Set(time.Now()); !a.Server.HasData() { // any file would keep a copy out of that directory
+		return
+	}
 	mapped, mapErr := a.mapUser()
 	allowed, ruleErr := a.Edit("pg_hba.conf", func(text string) string {
 		return AccessRules + strings.ReplaceAll(text, AccessRules, "")

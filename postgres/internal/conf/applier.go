@@ -92,6 +92,7 @@ func (a *Applier) apply(ctx context.Context) (settled bool) {
 	if trouble = errors.Join(trouble, err); changed && trouble == nil || state == nil {
 		return false // the server has to read the files first
 	}
+	c.recheck(ctx, p, len(now.Quorum.Nodes))
 	warnings, err := a.describe(ctx, p.Launch, state)
 	if err != nil {
 		return true // the review reports a server that answers no query

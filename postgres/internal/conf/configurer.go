@@ -40,6 +40,7 @@ type Configurer struct {
 
 	trying  sync.Mutex // held during trials
 	showing sync.Mutex // see showOnce
+	checked role.Shared[startCheck]
 
 	mu      sync.Mutex
 	wanted  Values // nil: the cluster has not said yet
@@ -61,6 +62,11 @@ func (c *Configurer) Want(values Values) {
 
 // try returns why the server would not work with values. nodes is the number of nodes with data.
 func (c *Configurer) try(ctx context.Context, values Values, nodes int) error {
+	return c.tryAs(ctx, Trial{}, values, nodes)
+}
+
+// tryAs is try with a Trial that it completes.
+func (c *Configurer) tryAs(ctx context.Context, t Trial, values Values, nodes int) error {
 	if len(values) > MaxValues {
 		return fmt.Errorf("the cluster has at most %d settings and rules: unset one first", MaxValues)
 	}
@@ -80,7 +86,8 @@ func (c *Configurer) try(ctx context.Context, values Values, nodes int) error {
 	maps.DeleteFunc(least, func(name string, _ int) bool { return values[name] == has[name] })
 	// The node has two sessions, and other nodes ask through a third.
 	least["superuser_reserved_connections"], least["max_connections"] = 3, 10
-	return Trial{Programs: in, Data: c.Home.Data(), Dir: c.Home.Path(trialDir), Least: least}.Run(ctx, values)
+	t.Programs, t.Data, t.Dir, t.Least = in, c.Home.Data(), c.Home.Path(trialDir), least
+	return t.Run(ctx, values)
 }
 
 // LeastFor returns the lowest values of the settings that grow with the number of nodes with data. A copy takes two
@@ -113,13 +120,6 @@ func (c *Configurer) Check(ctx context.Context, all Values, name string, value *
 			"another node with --api. %w", c.Home.Node, own)
 	}
 	return err
-}
-
-// CheckOwn returns why the server would not start with the files that it has now.
-func (c *Configurer) CheckOwn(ctx context.Context, nodes int) error {
-	c.trying.Lock()
-	defer c.trying.Unlock()
-	return c.try(ctx, Read(c.Home.Data()), nodes)
 }
 
 // choose tries the values that the cluster wants, unless that has been done lately.
@@ -218,6 +218,9 @@ func (c *Configurer) NoteExit(l process.Launch, err error) {
 
 // write writes values into the files, and reports whether any has changed. Nobody may move the data meanwhile.
 func (c *Configurer) write(values Values, replica bool) (changed bool, err error) {
+	if !c.Home.HasData() { // any file would keep a copy out of that directory
+		return false, nil
+	}
 	timers := Values{}
 	if replica {
 		timers = replicaTimers

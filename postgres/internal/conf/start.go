@@ -100,6 +100,7 @@ func (c *Configurer) Prepare(ctx context.Context, l *process.Launch) (args []str
 	if _, err := c.Access.mapUser(); err != nil {
 		c.Home.Log.Warn("cannot add the user of this node to pg_ident.conf", "error", err)
 	}
+	c.checked.Set(startCheck{marks: marksOf(c.Home)}) // the start is their trial
 	return Args(c.Home.Data(), parameters(c.Access.Server, *l)...), nil
 }
 

@@ -28,7 +28,11 @@ type Trial struct {
 	Least map[string]int
 	// Control is a data directory of the version of Programs, if Data has another. The rules are then always tried.
 	Control string
+	Rules   bool // try the rules even if the values have none
 }
+
+// errRejected marks PostgreSQL's verdict, unlike a trial that could not run.
+var errRejected = errors.New("PostgreSQL rejects it")
 
 // Run returns why a server would not start or work with values that Validate has accepted.
 func (t Trial) Run(ctx context.Context, v Values) (err error) {
@@ -59,7 +63,7 @@ func (t Trial) Run(ctx context.Context, v Values) (err error) {
 			return fmt.Errorf("%s would be %d, and the nodes need at least %d", name, value, t.Least[name])
 		}
 	}
-	if t.Control == "" && !slices.ContainsFunc(slices.Collect(maps.Keys(v)), IsRule) {
+	if !t.Rules && t.Control == "" && !slices.ContainsFunc(slices.Collect(maps.Keys(v)), IsRule) {
 		return nil
 	}
 	return t.loadRules(ctx)
@@ -156,5 +160,5 @@ func (t Trial) complaint(out []byte) error {
 	if t.Control != "" { // the event log has the errors of an upgrade
 		err = Redact(err, t.Data, nil)
 	}
-	return fmt.Errorf("PostgreSQL rejects it: %.600s", err.Error())
+	return fmt.Errorf("%w: %.600s", errRejected, err.Error())
 }

@@ -90,7 +90,7 @@ func (st *Store) adopt(ctx context.Context, dir string) error {
 		return err
 	}
 	password, err := password(st.Server.Home)
-	if err = cmp.Or(err, st.Server.CheckAddr(ctx), st.checkReplaceable()); err != nil {
+	if err = cmp.Or(err, st.Server.CheckAddr(ctx), st.CheckReplaceable()); err != nil {
 		return err
 	}
 	losses, begun := a.Losses(), Origin{From: a.From, Adopted: a.end, Separate: !a.Replica}

@@ -103,7 +103,7 @@ func Initdb(ctx context.Context, home *process.Home, dir string, options []strin
 func (st *Store) Create(ctx context.Context) error {
 	began, s := time.Now(), st.Server
 	fresh := s.Path(newDataDir)
-	if err := errors.Join(st.checkReplaceable(), st.EndRejoin()); err != nil {
+	if err := errors.Join(st.CheckReplaceable(), st.EndRejoin()); err != nil {
 		return err
 	}
 	if err := Initdb(ctx, s.Home, fresh, st.initOptions); err != nil {

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/aiondb/aiondb-ha/failover"
+	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -68,7 +69,7 @@ func (st *Store) Copy(from *session.Source, cut func() error) error {
 
 // stage removes what an earlier copy has left, and returns the options that keep pg_basebackup off the old data.
 func (st *Store) stage(from *session.Source, own Belongings) (args []string, err error) {
-	if err := st.checkReplaceable(); err != nil {
+	if err := st.CheckReplaceable(); err != nil {
 		return nil, err
 	}
 	theirs := map[string]string{}
@@ -104,9 +105,12 @@ func (st *Store) stage(from *session.Source, own Belongings) (args []string, err
 	return args, os.RemoveAll(st.Server.Path(newDataDir))
 }
 
-// checkReplaceable rejects a data directory with files that this node has not identified as its database.
-func (st *Store) checkReplaceable() error {
+// CheckReplaceable rejects a data directory with files that this node has not identified as its database.
+func (st *Store) CheckReplaceable() error {
 	names, err := files.List(st.Server.Data(), "", "")
+	if st.Look().State == LostData { // the node may have written this one while the others were being deleted
+		names = slices.DeleteFunc(names, func(name string) bool { return filepath.Base(name) == conf.File })
+	}
 	if err == nil && len(names) > 0 && st.Look().State != HasData {
 		return fmt.Errorf("%s has files, but had no database when this node started: move it elsewhere", st.Server.Data())
 	}
@@ -144,7 +148,7 @@ func (st *Store) installation() (exchange, error) {
 		}
 		e.Link, e.Clean = append(e.Link, move{st.Server.DataPath(link), place}), append(e.Clean, staging)
 	}
-	return e, st.checkReplaceable()
+	return e, st.CheckReplaceable()
 }
 
 // copyOutput takes the progress from the output of pg_basebackup, and keeps the end of the rest.

@@ -180,7 +180,7 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 	if len(settings) > 0 {
 		warnings.Add(codes.PostgresSettingsDiffer,
 			"settings differ from those of the primary: "+strings.Join(settings, ", ")+
-				"; a failover would change them, so configure the same on all nodes, or use `aiondb-ha postgres set`")
+				"; a failover would change them, so correct the primary or this server, or use `aiondb-ha postgres set`")
 	}
 	return warnings, nil
 }

@@ -3,7 +3,9 @@ package health
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
+	"os"
 	"path/filepath"
 	"syscall"
 	"time"
@@ -147,6 +149,17 @@ const minFreeBytes = 1 << 20
 // table can grow.
 func (m *Monitor) CheckRoom(context.Context) {
 	m.full.Set(cmp.Or(fullDirectory(m.Server.Dir, syscall.Statfs), fullDirectory(m.Server.Data(), syscall.Statfs)))
+}
+
+// CheckFiles notes whether the control file of a running server is gone, as after somebody has deleted or moved the
+// data. PostgreSQL notices that only at a checkpoint or after a minute, and fails its clients meanwhile.
+func (m *Monitor) CheckFiles(context.Context) {
+	p := m.Server.Current()
+	_, err := os.Stat(m.Server.DataPath("global/pg_control"))
+	if !errors.Is(err, os.ErrNotExist) {
+		p = nil
+	}
+	m.bereft.Store(p)
 }
 
 // Starved reports whether the streams of a replica fail while its disk has no room for one more WAL file. Little room

@@ -72,6 +72,9 @@ type Postmaster struct {
 	Ended    atomic.Bool
 	Missed   atomic.Int32 // connection attempts in a row without an answer
 	expected bool         // under the mutex of the server: Stop was called
+
+	// Misconfigured is why another server would not start with the configuration files as they are now.
+	Misconfigured atomic.Pointer[error]
 }
 
 // Spawn starts the postmaster with more variables in its environment, and does not wait until it accepts connections.

@@ -67,6 +67,9 @@ func FindUpdate(s *Server) Update {
 	if err == nil {
 		in.Guard, err = s.InstalledGuard()
 	}
+	if mistake := p.Misconfigured.Load(); err == nil && mistake != nil {
+		err = fmt.Errorf("correct its configuration in %s. %w", s.Data(), *mistake)
+	}
 	switch now := buildOf(in); {
 	case err != nil:
 		u.Obstacle = fmt.Errorf("PostgreSQL would not start again: %w", err)

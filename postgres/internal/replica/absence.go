@@ -130,7 +130,7 @@ func (f *Follower) orderCopy(dryRun bool) (err error) {
 	if reason := cmp.Or(f.Store.Look().Origin.Foreign, f.Role.Look().Foreign); reason != "" {
 		return errors.New(f.Server.Keeps(reason, f.Role.Look().Target.Named()))
 	}
-	if err := f.Role.Look().Running().Start(ops.Recopy); err != nil {
+	if err := cmp.Or(f.Role.Look().Running().Start(ops.Recopy), f.Store.CheckReplaceable()); err != nil {
 		return err
 	}
 	defer f.Role.Wake.Ring()
