@@ -33,6 +33,7 @@ func TestMistakeInFilesIsReportedBeforeARestart(t *testing.T) {
 	running := db.server.Current()
 	for _, mistake := range []struct{ file, line, want string }{
 		{"postgresql.auto.conf", `shared_preload_libraries = '""'`, "could not access file"},
+		{"postgresql.auto.conf", "shared_buffers = 7TB", "shared memory"},
 		{conf.MainFile, "wrok_mem = 1MB", "wrok_mem"},
 		{conf.MainFile, "wal_level = minimal", "wal_level"},
 		{conf.MainFile, "include = 'missing.conf'", "missing.conf"},

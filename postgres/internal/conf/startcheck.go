@@ -80,7 +80,7 @@ func (c *Configurer) CheckOwn(ctx context.Context, p *process.Postmaster, nodes 
 	case p == nil:
 	case err == nil || !c.Home.HasData(): // a primary that has lost its data must be free to hand over
 		p.Misconfigured.Store(nil)
-	case (errors.Is(err, errRejected) || errors.Is(err, os.ErrNotExist)) && !process.OutOfSpace(err.Error()):
+	case (errors.As(err, new(verdict)) || errors.Is(err, os.ErrNotExist)) && !process.OutOfSpace(err.Error()):
 		p.Misconfigured.Store(new(Redact(err, c.Home.Data(), nil)))
 	}
 	if err != nil {

@@ -31,8 +31,8 @@ type Trial struct {
 	Rules   bool // try the rules even if the values have none
 }
 
-// errRejected marks PostgreSQL's verdict, unlike a trial that could not run.
-var errRejected = errors.New("PostgreSQL rejects it")
+// verdict is the error of a trial that has found a mistake, unlike one that could not run.
+type verdict struct{ error }
 
 // Run returns why a server would not start or work with values that Validate has accepted.
 func (t Trial) Run(ctx context.Context, v Values) (err error) {
@@ -46,7 +46,8 @@ func (t Trial) Run(ctx context.Context, v Values) (err error) {
 		return err
 	}
 	if has := process.MemoryMB(); has > 0 && megabytes > has {
-		return fmt.Errorf("PostgreSQL would need %d MB of shared memory, and this machine has %d MB", megabytes, has)
+		return verdict{fmt.Errorf("PostgreSQL would need %d MB of shared memory, and this machine has %d MB",
+			megabytes, has)}
 	}
 	if names := v["session_preload_libraries"]; names != "" { // without them, no client could connect
 		if _, err := t.show(ctx, "shared_memory_size", "-c", "shared_preload_libraries="+names); err != nil {
@@ -160,5 +161,5 @@ func (t Trial) complaint(out []byte) error {
 	if t.Control != "" { // the event log has the errors of an upgrade
 		err = Redact(err, t.Data, nil)
 	}
-	return fmt.Errorf("%w: %.600s", errRejected, err.Error())
+	return verdict{fmt.Errorf("PostgreSQL rejects it: %.600s", err.Error())}
 }
