@@ -44,6 +44,10 @@ func TestEnvironmentOfTheServer(t *testing.T) {
 	if strings.Contains(fmt.Sprint(env), "secret") || !slices.Contains(env, "AIONDB_LIMITS_MAX_PORTALS=7") {
 		t.Error(env)
 	}
+	env = environment{bootstrapUser: "admin", bootstrapPassword: "secret"}.forServer("d", "a", mirror.Login{})
+	if strings.Contains(fmt.Sprint(env), "BOOTSTRAP") {
+		t.Errorf("a server without a login would create a role: %v", env)
+	}
 }
 
 func TestEncrypted(t *testing.T) {

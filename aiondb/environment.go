@@ -123,7 +123,8 @@ func (e environment) keptIn(home string) environment {
 	return env
 }
 
-// forServer returns the environment of a server that only the node connects to.
+// forServer returns the environment of a server that only the node connects to. The server creates the role of login
+// if that is missing, unless login is zero.
 func (e environment) forServer(dir, addr string, login mirror.Login) []string {
 	env := environment{
 		"NO_COLOR": "1",
@@ -147,6 +148,9 @@ func (e environment) forServer(dir, addr string, login mirror.Login) []string {
 		bootstrapUser:                              login.User,
 		bootstrapPassword:                          login.Password,
 	})
+	if login.User == "" {
+		env = env.without(bootstrapUser, bootstrapPassword)
+	}
 	var environ []string
 	for name, value := range env {
 		environ = append(environ, name+"="+value)

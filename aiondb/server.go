@@ -70,10 +70,10 @@ func (db *DB) startServer(ctx context.Context, epoch protocol.Epoch) error {
 	if s := db.server; s != nil {
 		s.epoch = epoch
 		err := s.attach(ctx)
-		if err == nil || ctx.Err() != nil || s.dir == db.home() || refusesLogin(err) {
+		if err == nil || ctx.Err() != nil || s.dir == db.home() {
 			return err
 		}
-		db.standby.fail(err)
+		db.standby.fail(err) // also if it lacks the node's role, which a cold one creates
 		db.dropServer()
 	}
 	s, err := db.launch(ctx)

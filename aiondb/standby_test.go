@@ -127,3 +127,27 @@ func TestServerIsKeptUntilItsSuccessorHasStarted(t *testing.T) {
 	g.promote(2)
 	g.await("the end of the old server", func() bool { return syscall.Kill(pid, 0) != nil })
 }
+
+// Only a cold server creates the node's role, and the log lacks a new one until then.
+func TestStandbyServerWithoutTheRoleMeansAColdStart(t *testing.T) {
+	g := newGroup(t, 2)
+	c := g.begin(1, 2)
+	former := g.DBs[1].mirror.Summary().Login
+	_, err := g.DBs[1].server.control.query(t.Context(), "ALTER ROLE "+former.User+" PASSWORD 'An0ther-password'")
+	g.Must(err)
+	c.Do(insert(1, 1))
+	g.Stop(1)
+	g.Start(1)
+	g.Promote(1)
+	g.awaitFailure("SQLSTATE 28")
+	g.await("a warm standby with the new login", func() bool {
+		s := g.DBs[2].standby
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return s.current != nil && s.current.feed.Login() != former && s.current.feed.Waiting()
+	})
+	warm := g.awaitWarm(2)
+	if g.promote(2).Want("SELECT n FROM t", "1"); g.serverPID(2) == warm {
+		t.Error("the standby server has created the role")
+	}
+}
