@@ -143,7 +143,7 @@ func (s *standby) start() (w *warm, err error) {
 		return nil, err
 	}
 	if w.feed, err = db.mirror.NewFeed(w.dir); err == nil {
-		// It gets the node's role from the log. Given a login, it would hash the password in the middle of the failover.
+		// The server gets the node's role from the log. Given a login, it would hash the password during the failover.
 		w.process, err = spawn(db.cfg.Bin, db.env.keptIn(db.home()), db.home(), w.dir, mirror.Login{},
 			db.logger.Named("server"))
 	}

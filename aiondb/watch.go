@@ -29,11 +29,15 @@ const (
 	computingTicks = 5
 )
 
-// every calls f at intervals, on the node's tick, until ctx ends.
+// every calls f at intervals, on the node's tick, until ctx ends. A call that outlasts its interval is followed by the
+// next one at once, so that a limit in looks that each wait for an interval is not doubled.
 func every(ctx context.Context, interval time.Duration, f func()) {
+	due := time.NewTimer(pace.Next(protocol.NoNode, interval))
+	defer due.Stop()
 	for ctx.Err() == nil {
 		select {
-		case <-time.After(pace.Next(protocol.NoNode, interval)):
+		case <-due.C:
+			due.Reset(pace.Next(protocol.NoNode, interval))
 			f()
 		case <-ctx.Done():
 		}

@@ -1,13 +1,36 @@
 package aiondb
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/aiondb/aiondb-ha/internal/lab/aiontest"
 )
+
+// A look at a silent server waits for a whole interval, and a little more.
+//
+//test:quick
+func TestSilentServerIsGivenUpAfterTwoSeconds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		began, looks := time.Now(), 0
+		every(ctx, watchInterval, func() {
+			<-time.After(watchInterval + time.Millisecond)
+			if looks++; looks == silentLooks {
+				cancel()
+			}
+		})
+		if took := time.Since(began); took < 2*time.Second || took > 2*time.Second+2*watchInterval {
+			t.Errorf("%d looks took %v", looks, took)
+		}
+	})
+}
 
 func TestBusyServerHasNoFault(t *testing.T) {
 	g := newGroup(t, 1)
