@@ -62,11 +62,11 @@ func (c *Configurer) Want(values Values) {
 
 // try returns why the server would not work with values. nodes is the number of nodes with data.
 func (c *Configurer) try(ctx context.Context, values Values, nodes int) error {
-	return c.tryAs(ctx, Trial{}, values, nodes)
+	return c.runTrial(ctx, Trial{}, values, nodes)
 }
 
-// tryAs is try with a Trial that it completes.
-func (c *Configurer) tryAs(ctx context.Context, t Trial, values Values, nodes int) error {
+// runTrial completes t with what this node knows, and runs it on values.
+func (c *Configurer) runTrial(ctx context.Context, t Trial, values Values, nodes int) error {
 	if len(values) > MaxValues {
 		return fmt.Errorf("the cluster has at most %d settings and rules: unset one first", MaxValues)
 	}

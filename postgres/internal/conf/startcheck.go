@@ -71,7 +71,7 @@ func (c *Configurer) CheckOwn(ctx context.Context, p *process.Postmaster, nodes 
 	c.trying.Lock()
 	defer c.trying.Unlock()
 	checked := startCheck{marks: marksOf(c.Home)}
-	err := c.tryAs(ctx, Trial{Rules: true}, Read(c.Home.Data()), nodes)
+	err := c.runTrial(ctx, Trial{Rules: true}, Read(c.Home.Data()), nodes)
 	if err != nil {
 		checked.again = time.Now().Add(pace.PatienceLong)
 	}

@@ -89,10 +89,10 @@ type Monitor struct {
 	unlocked protocol.LSN
 	locked   bool // the last TryLoginLocks has failed
 
-	pings   int                                // owned by Ping
-	full    role.Shared[string]                // a directory of the server whose disk is full
-	bereft  atomic.Pointer[process.Postmaster] // a server whose files are gone
-	overdue role.Shared[map[int]decide.Hang]   // by the process ID of the WAL receiver
+	pings     int                                // owned by Ping
+	full      role.Shared[string]                // a directory of the server whose disk is full
+	filesGone atomic.Pointer[process.Postmaster] // a server whose files are gone
+	overdue   role.Shared[map[int]decide.Hang]   // by the process ID of the WAL receiver
 }
 
 // Vitals is an observation of a running server.
@@ -156,7 +156,7 @@ func (m *Monitor) Condition() failover.Condition {
 		c.Fault, c.FaultCode = "the disk of "+full+" is full: free space on it", codes.DatabaseDiskFull
 		c.Disconnected, c.CannotCommit = false, now.Primacy != nil
 	}
-	if p := m.bereft.Load(); p != nil && !p.Ended.Load() { // the node itself moves only the data of a stopped server
+	if p := m.filesGone.Load(); p != nil && !p.Ended.Load() { // the node itself moves only the data of a stopped server
 		c.Fault, c.FaultCode = "the files of the running PostgreSQL are gone from "+m.Server.Data(), ""
 		c.Disconnected, c.CannotCommit = false, now.Primacy != nil
 	}

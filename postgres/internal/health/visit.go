@@ -167,8 +167,8 @@ func (db *database) closedBy(err error) finding {
 		locale = fmt.Sprintf(", such as its locale %.100q", db.locale)
 	}
 	return finding{harm: closed, cause: fmt.Sprintf("PostgreSQL cannot open the database %q: %s. Give this machine "+
-		"what is missing%s. If that does not help, restart this node. If its files are lost or damaged, run "+
-		"`aiondb-ha postgres recopy` once it is a replica", db.name, plain(err.Error()), locale)}
+		"what is missing%s. If that does not help, restart this node. If the database's files are lost or damaged, "+
+		"run `aiondb-ha postgres recopy` once this node is a replica", db.name, plain(err.Error()), locale)}
 }
 
 // codeOf returns the code for the cause of a harm.

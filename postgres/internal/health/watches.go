@@ -159,7 +159,7 @@ func (m *Monitor) CheckFiles(context.Context) {
 	if !errors.Is(err, os.ErrNotExist) {
 		p = nil
 	}
-	m.bereft.Store(p)
+	m.filesGone.Store(p)
 }
 
 // Starved reports whether the streams of a replica fail while its disk has no room for one more WAL file. Little room
