@@ -208,7 +208,7 @@ func (p *player) table(v View) succession.Table {
 			Alive: !has("silent", id) && !link("cut", 1, id), CatchesUp: has("behind", id), Still: has("still", id),
 			Obstacle: text(has("unready", id) || has("cooling", id), "it is busy"),
 			Fault:    text(has("silent", id), fmt.Sprintf("node %d does not answer", id))}
-		n.Trails = has("trails", id)
+		n.Trails, n.Loses = has("trails", id), has("loses", id)
 		if minutes, has := p.values("resigned")[id]; has {
 			n.Resigned = v.Now.Add(-time.Duration(minutes) * time.Minute)
 		}

@@ -33,20 +33,22 @@ type Planner struct {
 
 // Best returns the first of some nodes in the order of succession, NoNode if there are none. Nodes that have not taken
 // an offer take turns, because what the table says of them may be wrong. The target of a switchover gets no turn: one
-// that receives no WAL fails before its offer, and would be chosen again and again.
+// that receives no WAL fails before its offer, and would be chosen again and again. Only that target
+// may be behind others, because it gets all writes first. So only there does a node that would lose a slot come later.
 func (p *Planner) Best(t Table, among []protocol.NodeID) protocol.NodeID {
 	if len(among) == 0 {
 		return protocol.NoNode
 	}
-	rivals := only(only(among, t.ready), t.keepsUp)
+	rivals, switchover := only(only(among, t.ready), t.keepsUp), t.Surveyed && t.Primary == t.Local
 	return slices.MinFunc(among, func(a, b protocol.NodeID) int {
 		prefer := func(is func(protocol.NodeID) bool) int { return count(is, b) - count(is, a) }
 		turn := p.Last(t.Now, a, Offer).Compare(p.Last(t.Now, b, Offer))
-		if t.Surveyed && t.Primary == t.Local {
+		if switchover {
 			turn = 0
 		}
 		return cmp.Or(prefer(t.reachable), turn, prefer(t.ready), prefer(t.able),
 			prefer(func(id protocol.NodeID) bool { return !p.backsOff(t.Now, id, Handover) }),
+			prefer(func(id protocol.NodeID) bool { return !switchover || !t.Nodes[id].Loses }),
 			prefer(func(id protocol.NodeID) bool { return !t.outdone(id, rivals) }),
 			t.Nodes[b].Position.Compare(t.Nodes[a].Position),
 			prefer(func(id protocol.NodeID) bool { return id == t.Freshest }), cmp.Compare(a, b))

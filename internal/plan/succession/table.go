@@ -65,6 +65,7 @@ type Node struct {
 	Still     bool      // the log of its database stands still behind that of the local node
 	Trails    bool      // that log advances, but is further behind than a round trip explains
 	BacksUp   bool      // its database serves a base backup, which a promotion would abort
+	Loses     bool      // its promotion would lose something besides commits, such as a replication slot
 	Resigned  time.Time // the last resignation in its own memory
 
 	Answered bool              // it has told its position
