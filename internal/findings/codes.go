@@ -284,3 +284,7 @@ var kinds = []kind{
 	{code: codes.AionDBObjectsVolatile, severity: warning,
 		next: "create those objects again after each failover or restart"},
 }
+
+// LosesInPromotion reports whether a replica's warning names something that the primary's consumers would lose if that
+// replica took over.
+func LosesInPromotion(f protocol.Finding) bool { return f.Code == codes.PostgresSlotCopyBehind }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/aiondb/aiondb-ha/internal/findings/codes"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/plan"
 	"github.com/aiondb/aiondb-ha/internal/plan/succession"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -168,7 +168,7 @@ func (s Snapshot) Describe(t *succession.Table, history protocol.History) {
 				other.At.Sub(other.stillSince) >= r.distance.Extend(maxLogStill)
 			n.Trails = other.trails
 			n.BacksUp = other.BacksUp
-			n.Loses = other.Database != nil && slices.ContainsFunc(other.Database.Findings, codes.LosesInPromotion)
+			n.Loses = other.Database != nil && slices.ContainsFunc(other.Database.Findings, findings.LosesInPromotion)
 		}
 		t.Nodes[id] = n
 	}

@@ -30,7 +30,3 @@ func Texts(all []protocol.Finding) (texts []string) {
 	}
 	return texts
 }
-
-// LosesInPromotion reports whether a replica's warning names something that the consumers of the primary would lose if
-// that replica took over.
-func LosesInPromotion(f protocol.Finding) bool { return f.Code == PostgresSlotCopyBehind }
