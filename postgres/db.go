@@ -124,6 +124,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.running.Go(db.gate.Run)
 	db.running.Go(db.databases.Run)
 	db.every(pace.Poll, db.monitor.Sample)
+	db.every(pace.Poll, db.monitor.BreakDeadlock)
 	db.every(pace.Poll, db.mover.Tend)
 	db.every(health.PingEvery, db.monitor.Ping)
 	db.every(pace.PollSlow, db.reviewer.Review)

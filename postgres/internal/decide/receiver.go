@@ -34,6 +34,7 @@ type Progress struct {
 
 	// Of a direct stream, the primary's node says how far it is, five times a second. Replayed is 0.
 	Direct  bool
+	Offered protocol.LSN  // how far the primary has flushed
 	Behind  time.Duration // for so long, that node has seen WAL that does not arrive
 	Repeats bool          // it has begun at the start of a file, and still brings WAL that the replica has
 	Path    pace.Distance // Distance without queues

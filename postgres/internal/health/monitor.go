@@ -83,6 +83,7 @@ type Monitor struct {
 	lockedOut int // see lockoutAfter
 	flush     flushWatch
 	advance   advanceWatch
+	arrival   arrivalWatch
 	backlog   backlog
 	replay    ReplayWatch
 	// unlocked is where the replay stood when logins last needed no wait, or 0. On a replica, only WAL brings such locks.
@@ -108,6 +109,7 @@ type Vitals struct {
 	distance    pace.Distance // of the nodes that those depend on
 	unconfirmed time.Duration // for so long, the oldest WAL of a primary has waited for a quorum
 	unfed       bool          // the replica has had no working stream since it became ready
+	awaitsWAL   bool          // the replica lacks WAL, or has a direct stream, so each sample should find progress
 	walHangs    bool          // see flushWatch
 	starved     bool          // see Starved
 	refusal     *pgwire.Error // of the primary
@@ -130,7 +132,7 @@ func (m *Monitor) Condition() failover.Condition {
 		if now.Primacy != nil && now.Phase == role.Promoting { // a promotion waits for the replay
 			v.replayLag = sampled.replayLag
 		}
-	} else if now.Primacy != nil { // a sample may be late, or this node may have been suspended
+	} else if now.Primacy != nil || v.awaitsWAL { // a sample may be late, or this node may have been suspended
 		v.still += min(time.Since(v.at), 2*pace.Poll)
 	}
 	v.ready = v.ready && m.Server.Running()
@@ -281,7 +283,7 @@ func (m *Monitor) Sample(ctx context.Context) {
 	if now.Primacy == nil || !v.ready {
 		m.backlog = nil
 	}
-	if !rests && !errors.Is(err, context.DeadlineExceeded) && pgwire.Code(err) != LockNotAvailable || m.answered.IsZero() {
+	if !rests && isAnswer(err) || m.answered.IsZero() {
 		m.answered = at
 	}
 	if !v.ready {
@@ -346,10 +348,12 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ ti
 	} else {
 		var rows [][]string
 		rows, err = m.Quick.Poll(ctx, pace.Poll,
-			"SELECT pg_last_wal_replay_lsn(), current_setting('"+decide.WaySetting+"', true)")
+			"SELECT pg_last_wal_replay_lsn(), current_setting('"+decide.WaySetting+"', true), pg_last_wal_receive_lsn()")
+		var received protocol.LSN
 		if p = m.Relay.Progress(); err == nil {
-			p.Replayed, m.way, m.wayRead = wal.LSNOrZero(rows[0][0]), rows[0][1], true
+			p.Replayed, m.way, m.wayRead, received = wal.LSNOrZero(rows[0][0]), rows[0][1], true, wal.LSNOrZero(rows[0][2])
 		}
+		m.arrival.note(time.Now(), received)
 	}
 	if v.refusal, v.Way, v.WayRead = p.Refusal, m.way, m.wayRead; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
@@ -365,10 +369,17 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ ti
 			return err != nil && (v.ready || m.Delayed.Load()) || len(rows) > 0
 		})
 	v.ReplayStill, v.Replayed = m.replay.Still, p.Replayed
-	if heard := time.Now().Add(-p.Silent); heard.Before(p.Fed) {
-		return heard, err
-	}
-	return p.Fed, err
+	fed := m.arrival.fed(time.Now(), p)
+	v.awaitsWAL = p.Direct || m.arrival.lacks()
+	return fed, err
+}
+
+// isAnswer reports whether the result of a login or a query shows that new sessions do not hang. A refusal does, but
+// the end of a session that has waited does not.
+func isAnswer(err error) bool {
+	const canceled, terminated = "57014", "57P01"
+	code := pgwire.Code(err)
+	return !errors.Is(err, context.DeadlineExceeded) && code != LockNotAvailable && code != canceled && code != terminated
 }
 
 // Ping ends the primacy if the postmaster hangs. The follower restarts a replica.

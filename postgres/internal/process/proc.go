@@ -40,6 +40,18 @@ func OfConnection(conninfo string) []int {
 // OfSlotSync returns the worker that copies logical slots to the data in dir.
 func OfSlotSync(dir string) []int { return titled(dir, slotSyncTitle) }
 
+// OfLockWaiters returns the sessions and workers of a replica on the data in dir that wait for a lock. With
+// update_process_title = off, it finds none.
+func OfLockWaiters(dir string) []int {
+	return slices.DeleteFunc(titled(dir, waitTitle), isReplay)
+}
+
+// ReplayWaits reports whether the replay on the data in dir has waited for sessions for half a second.
+func ReplayWaits(dir string) bool { return slices.ContainsFunc(titled(dir, waitTitle), isReplay) }
+
+// isReplay tells the startup process from all others, also from the sessions of a role with that name.
+func isReplay(pid int) bool { return hasTitle(pid, replayTitle) && !hasTitle(pid, clientTitle) }
+
 // OfReceivers returns the WAL receivers on the data in dir. It knows those of a postmaster by their parent too, because
 // root in a container cannot see the working directory of another user's process.
 func OfReceivers(dir string, postmaster int) []int {
@@ -89,6 +101,7 @@ var (
 	replayTitle   = regexp.MustCompile(`^postgres: (\w+: )?startup[ \x00]`)
 	writerTitle   = regexp.MustCompile(`^postgres: (\w+: )?(checkpointer|background writer)[ \x00]`)
 	slotSyncTitle = regexp.MustCompile(`^postgres: (\w+: )?slotsync worker[ \x00]`)
+	waitTitle     = regexp.MustCompile(`^postgres: .* waiting[ \x00]*$`)
 	receiverTitle = regexp.MustCompile(`^postgres: ([^:]*: )?walreceiver([ \x00]|$)`)
 )
 

@@ -239,6 +239,6 @@ func (u *Unblocker) Unblock(ctx context.Context, quick *session.Session) {
 	case time.Since(u.blind) > pace.PatienceShort:
 		u.blind = time.Time{}
 		s.Log.Warn("ending all sessions on this replica, which may hold up the replay of WAL", "reason", err)
-		process.SignalAll(process.OfClients(s.Data()), syscall.SIGTERM)
+		process.SignalAll(append(process.OfClients(s.Data()), process.OfSlotSync(s.Data())...), syscall.SIGTERM)
 	}
 }

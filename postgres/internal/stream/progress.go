@@ -111,6 +111,7 @@ func (r *Relay) Progress() Progress {
 		}
 		if d := s.direct; d != nil {
 			p.Direct, p.Repeats, p.Path = true, d.last.repeats(), r.upstream.Distances.Path(r.primary.Node)
+			p.Offered = d.last.Primary
 			if !d.behind.IsZero() {
 				p.Behind = d.beaten.Sub(d.behind)
 			}
