@@ -33,8 +33,9 @@ type Planner struct {
 
 // Best returns the first of some nodes in the order of succession, NoNode if there are none. Nodes that have not taken
 // an offer take turns, because what the table says of them may be wrong. The target of a switchover gets no turn: one
-// that receives no WAL fails before its offer, and would be chosen again and again. Only that target
-// may be behind others, because it gets all writes first. So only there does a node that would lose a slot come later.
+// that receives no WAL fails before its offer, and would be chosen again and again.
+//
+// A switchover prefers a node that has the replication slots. A failover cannot, because it needs the newest WAL.
 func (p *Planner) Best(t Table, among []protocol.NodeID) protocol.NodeID {
 	if len(among) == 0 {
 		return protocol.NoNode

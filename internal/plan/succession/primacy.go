@@ -123,6 +123,9 @@ func (p *Planner) handover(t Table) Step {
 	case t.Nodes[t.Local].Maintenance && len(rested) == len(t.Candidates()):
 		return Step{Do: Vacate}
 	case t.Nodes[t.Local].Maintenance && len(ready) > 0:
+		if withSlots := only(ready, func(id protocol.NodeID) bool { return !t.Nodes[id].Loses }); len(withSlots) > 0 {
+			ready = withSlots
+		}
 		return Step{Do: Vacate, To: p.Best(t, ready)}
 	case due && slices.Contains(rested, preferred) && !p.backsOff(t.Now, preferred, Lapse):
 		p.proposed, p.preferred = p.preferred, streak{}
