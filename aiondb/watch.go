@@ -29,8 +29,8 @@ const (
 	computingTicks = 5
 )
 
-// every calls f at intervals, on the node's tick, until ctx ends. A call that outlasts its interval is followed by the
-// next one at once, so that a limit in looks that each wait for an interval is not doubled.
+// every calls f at intervals, on the node's tick, until ctx ends. The interval counts from the start of a call, so slow
+// calls do not stretch a timeout that is counted in calls.
 func every(ctx context.Context, interval time.Duration, f func()) {
 	due := time.NewTimer(pace.Next(protocol.NoNode, interval))
 	defer due.Stop()
