@@ -16,7 +16,7 @@ func TestGoAPIOnlyGrows(t *testing.T) {
 		"golang.org/x/exp/cmd/apidiff@v0.0.0-20261211212107-2c960c75c82f")
 	apidiff := filepath.Join(scratch, "apidiff")
 	export := func(version string) string {
-		return cached(version+".api", func(file string) { in(t, source(t, version)).run(apidiff, "-m", "-w", file, module) })
+		return cached(version+".api", func(file string) { inSource(t, version).run(apidiff, "-m", "-w", file, module) })
 	}
 	each(t, releases, func(t *testing.T, release string) {
 		report := in(t, "").run(apidiff, "-m", "-incompatible", export(release), export(checkout))

@@ -78,7 +78,7 @@ func TestRustExamplesFailOver(t *testing.T) {
 	each(t, distinct(t, releases[1:], "examples/rust-db"), func(t *testing.T, release string) {
 		sh := crate(t, release)
 		sh.run("cargo", "build")
-		in(t, source(t, release)).run("go", "build", "-o", sh.dir, "./examples/rust-db/tour")
+		inSource(t, release).run("go", "build", "-o", sh.dir, "./examples/rust-db/tour")
 		sh.env = append(sh.env, "TMPDIR=/dev/shm") // a busy disk would cause more failovers
 		sh.run("./tour", "-database", scratch+"/cargo/debug/program", "-tool", binary(t, checkout),
 			"-kills=1", "-stops=0", "-cuts=0")

@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 	}
 	defer os.RemoveAll(scratch)
 	// With -trimpath, builds in different directories share the build cache. -w shortens each link.
-	os.Setenv("GOFLAGS", "-trimpath -buildvcs=false -modcacherw -ldflags=-w")
+	os.Setenv("GOFLAGS", "-trimpath -buildvcs=false -modcacherw -ldflags=-w -gcflags=all=-dwarf=false")
 	os.Setenv("CARGO_TARGET_DIR", filepath.Join(scratch, "cargo"))
 	m.Run()
 }
@@ -133,9 +133,19 @@ func source(t *testing.T, version string) string {
 	})
 }
 
+// inSource returns a shell that compiles a version. Releases before the last one only have to show their API and write
+// their data, so their own packages are not optimized. That halves the compiler's work.
+func inSource(t *testing.T, version string) shell {
+	sh := in(t, source(t, version))
+	if slices.Contains(releases[:len(releases)-1], version) {
+		sh.env = []string{"GOFLAGS=" + os.Getenv("GOFLAGS") + " '-gcflags=" + module + "/...=-N -l -dwarf=false'"}
+	}
+	return sh
+}
+
 func binary(t *testing.T, version string) string {
 	return cached("aiondb-ha-"+version, func(path string) {
-		in(t, source(t, version)).run("go", "build", "-o", path, "./cmd/aiondb-ha")
+		inSource(t, version).run("go", "build", "-o", path, "./cmd/aiondb-ha")
 	})
 }
 
