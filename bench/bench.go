@@ -21,7 +21,9 @@ type scale struct {
 	opens   int // rounds of opening
 	cuts    int // rounds of deleting a prefix, each on a new copy
 	batches int // appends per round of the mixed load
-	bulk    []string
+	// leastReads prolongs such a round until its readers have made so many calls. They get less time in a fast store.
+	leastReads int
+	bulk       []string
 }
 
 var scales = map[string]scale{

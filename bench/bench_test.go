@@ -20,7 +20,7 @@ import (
 func TestEverything(t *testing.T) {
 	b := &bench{
 		scale: scale{name: "test", rounds: 2, appends: 2, reads: 20, preload: 200, small: 300, large: 2000,
-			opens: 1, cuts: 1, batches: 40, bulk: []string{"opaque", "KvWrite"}},
+			opens: 1, cuts: 1, batches: 50, leastReads: 500, bulk: []string{"opaque", "KvWrite"}},
 		dir: t.TempDir(), progress: io.Discard,
 	}
 	if err := b.run(); err != nil {

@@ -48,6 +48,13 @@ func (l *latencies) note(op string, took ...float64) {
 	l.rounds[op][last] = append(l.rounds[op][last], took...)
 }
 
+// calls counts the calls of an operation in the present round.
+func (l *latencies) calls(op string) int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.rounds[op][len(l.rounds[op])-1])
+}
+
 // mixedLoad measures the mixed load on all stores in turn.
 func mixedLoad(b *bench) error {
 	for _, p := range payloadKinds {
@@ -68,7 +75,7 @@ func mixedLoad(b *bench) error {
 				all[k.name] = lat
 				cs = append(cs, contender{k.name, func(r int) (float64, error) {
 					lat.begin()
-					return 0, mixedRound(l, r, b.scale.batches, lat)
+					return 0, mixedRound(l, r, b.scale, lat)
 				}})
 			}
 			b.addMixed(fmt.Sprintf("A load like Raft's, %s, %s", sizeText(mixedSize), p.name),
@@ -82,12 +89,15 @@ func mixedLoad(b *bench) error {
 	return nil
 }
 
-// mixedRound runs the mixed load until a fixed number of batches was appended.
-func mixedRound(l *lane, r, batches int, lat *latencies) error {
+// mixedRound runs the mixed load until it has the appends and reads of a scale.
+func mixedRound(l *lane, r int, s scale, lat *latencies) error {
 	cut := make(chan struct{}, 1)
 	snapshotter := make(chan error, 1)
 	go func() { snapshotter <- l.cutFronts(cut, lat) }()
-	err := beside(mixedReaders, l.followEnd(lat), func() error { return l.appendMixed(r, batches, cut, lat) })
+	err := beside(mixedReaders, l.followEnd(lat), func() error { return l.appendMixed(r, s.batches, cut, lat) })
+	for err == nil && lat.calls("GetLog") < s.leastReads {
+		err = beside(mixedReaders, l.followEnd(lat), func() error { return l.appendMixed(r, 1, cut, lat) })
+	}
 	close(cut)
 	if cutErr := <-snapshotter; err == nil {
 		err = cutErr
