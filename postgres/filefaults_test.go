@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/postgres/internal/conf"
 	"github.com/aiondb/aiondb-ha/postgres/internal/files"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 )
 
 // untilRestartFault waits until a node says that its server would not start for a reason, or that it would if that
@@ -102,10 +103,30 @@ func TestPrimaryWithoutItsFilesGivesWay(t *testing.T) {
 	c := workingCluster(t, "")
 	db := c.nodes[0]
 	data := db.server.Data()
+	c.until("the checkpoint that follows the first quorum", func() error {
+		log, err := os.ReadFile(db.server.Path(process.LogFile))
+		_, since, _ := strings.Cut(string(log), "is now a candidate")
+		if !strings.Contains(since, "checkpoint complete") {
+			return errors.Join(err, errors.New("it is not in the log"))
+		}
+		return nil
+	})
 	check(t, os.Rename(data, data+".away"))
 	if c.untilFault(1, "are gone from"); !db.Condition().CannotCommit {
 		t.Errorf("nothing makes the primary resign: %+v", db.Condition())
 	}
 	check(t, os.Rename(data+".away", data))
 	c.untilFault(1, "")
+
+	// A checkpoint can notice the loss before the node does. The server then crashes.
+	conn := c.hold(1, "SELECT 1")
+	check(t, os.Rename(data, data+".away"))
+	if _, err := conn.Query(c.within(), "CHECKPOINT"); err == nil {
+		t.Error("a checkpoint has succeeded without the files")
+	}
+	select {
+	case <-c.failed:
+	case <-c.within().Done():
+		t.Error("the crash does not end the primacy")
+	}
 }
