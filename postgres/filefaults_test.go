@@ -5,7 +5,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/failover"
@@ -129,4 +132,34 @@ func TestPrimaryWithoutItsFilesGivesWay(t *testing.T) {
 	case <-c.within().Done():
 		t.Error("the crash does not end the primacy")
 	}
+}
+
+// The server of a killed node can take 5 s to end, and keeps its port until then. An operator may delete its data and
+// start the node in that time.
+func TestServerOnDeletedDataIsEnded(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("only Linux shows the directory of a process")
+	}
+	c := workingCluster(t, "")
+	s := c.nodes[1].server
+	check(t, c.nodes[1].Close())
+	_, err := s.Programs().Run(c.within(), "pg_ctl", "start", "-D", s.Data(), "-l", s.Path("left.log"),
+		"-o", fmt.Sprint("-h ", s.Host, " -p ", s.Port, " -k ", s.Dir))
+	check(t, err)
+	left := process.OfServer(s.Data())
+	t.Cleanup(func() {
+		if t.Failed() {
+			process.SignalAll(left, syscall.SIGKILL)
+		}
+	})
+	process.SignalAll(left, syscall.SIGSTOP)
+	check(t, os.RemoveAll(s.Data()))
+	if others := process.OfServer(c.nodes[2].server.Data()); slices.Contains(others, left[0]) {
+		t.Fatal("another node takes that server for its own")
+	}
+
+	check(t, os.RemoveAll(s.Dir))
+	c.nodes[1] = c.open(2, nil)
+	c.demote(2, 2, 1)
+	c.untilRows(2, "1")
 }

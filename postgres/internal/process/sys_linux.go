@@ -45,15 +45,32 @@ func (in Programs) SyncData(_ context.Context, dir string) error {
 }
 
 // Serves reports whether a process belongs to a PostgreSQL server on the data in dir, which is then its
-// working directory. A zombie does not. An ID from a lock file may belong to another server by now.
+// working directory, even if that has been deleted. A zombie does not. An ID from a lock file may belong to another
+// server by now.
 func Serves(pid int, dir string) bool {
 	proc := "/proc/" + strconv.Itoa(pid)
-	if exe, _ := os.Readlink(proc + "/exe"); filepath.Base(strings.TrimSuffix(exe, " (deleted)")) != "postgres" {
+	if exe, _ := os.Readlink(proc + "/exe"); filepath.Base(strings.TrimSuffix(exe, deleted)) != "postgres" {
 		return false
 	}
 	working, _ := os.Stat(proc + "/cwd") // after an error it is nil, which is the same as no file
 	data, _ := os.Stat(dir)
-	return os.SameFile(working, data)
+	return os.SameFile(working, data) || workedIn(proc, dir)
+}
+
+// deleted ends a link in /proc whose target has been removed.
+const deleted = " (deleted)"
+
+// workedIn reports whether the working directory of a process was dir until it was deleted. The same path in another
+// container is another directory.
+func workedIn(proc, dir string) bool {
+	link, _ := os.Readlink(proc + "/cwd") // the process may have ended
+	former, gone := strings.CutSuffix(link, deleted)
+	if !gone || filepath.Base(former) != filepath.Base(dir) {
+		return false
+	}
+	theirs, _ := os.Stat(proc + "/root" + filepath.Dir(former)) // nil is the same as no file
+	ours, _ := os.Stat(filepath.Dir(dir))
+	return os.SameFile(theirs, ours)
 }
 
 // OfServer returns the processes of PostgreSQL on the data in dir.
