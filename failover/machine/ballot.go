@@ -182,7 +182,8 @@ func (o *Orchestrator) noQuorum(outcome election.Outcome, needed protocol.NodeID
 		Detail: fmt.Sprintf("not promoted: %s; %v", granted, outcome.Result)})
 	switch {
 	case needed == protocol.NoNode:
-		o.rest(o.backoff(o.failedBallots), "no quorum: "+granted+"; asking again", plan{do: resumePrepare})
+		o.rest(o.backoff(1+(o.failedBallots-1)/ballotsPerBackoff), "no quorum: "+granted+"; asking again",
+			plan{do: resumePrepare})
 	case slices.Contains(o.rules.barred(), needed):
 		o.emit(Event{Name: EventNoEligiblePrimary, Epoch: o.epoch,
 			Detail: fmt.Sprintf("no node can be promoted: node %d is ahead, and is in maintenance", needed)})

@@ -23,6 +23,9 @@ const (
 	maxBriefBackoffs = 15
 	// offersPerPassOver is how often a node whose database is starting repeats an offer within Timing.PassOver.
 	offersPerPassOver = 4
+	// ballotsPerBackoff is how many ballots without a quorum share one length of the wait. After a blackout, voters
+	// abstain until their databases have recovered, and a wait that doubled each time could double that outage.
+	ballotsPerBackoff = 4
 )
 
 // failed handles the failure of the current action.

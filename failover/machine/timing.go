@@ -26,7 +26,7 @@ type Timing struct {
 	Grace         time.Duration // wait for reachable voters beyond the first quorum of grants
 	// wait for leadership to end after it was offered or overtaken; at least twice Raft's election timeout
 	StepDownTimeout time.Duration
-	BackoffMin      time.Duration // before the first retry; doubled each time
+	BackoffMin      time.Duration // before the first retry; later waits double up to BackoffMax
 	BackoffMax      time.Duration
 	CoolDown        time.Duration // not eligible after a failed promotion
 	PassOver        time.Duration // how long a node that did not take an offer is passed over; at most 10 minutes
