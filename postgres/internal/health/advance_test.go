@@ -43,13 +43,23 @@ func TestStandstillIsAFaultAfterItsRoundTrips(t *testing.T) {
 	held := data.Holding{State: data.HasData}
 	for fault, now := range map[string]role.Standing{faultNoQuorum: {Primacy: &role.Primacy{}}, FaultNoWAL: {}} {
 		for v, want := range map[*Vitals]string{
-			{ready: true, still: 2 * time.Second}:                fault,
-			{ready: true, still: 5 * time.Second, distance: far}: "",
-			{ready: true, still: 7 * time.Second, distance: far}: fault,
+			{ready: true, still: 2 * time.Second}:                           fault,
+			{ready: true, still: 2 * time.Second, distance: far}:            fault, // a near node, after lost packets
+			{ready: true, still: 5 * time.Second, distance: far, path: far}: "",
+			{ready: true, still: 7 * time.Second, distance: far, path: far}: fault,
 		} {
 			if got := diagnose(now, held, *v); got != want {
-				t.Errorf("after %v at %v: %q, want %q", v.still, time.Duration(v.distance), got, want)
+				t.Errorf("after %v at %v: %q, want %q", v.still, time.Duration(v.path), got, want)
 			}
+		}
+	}
+}
+
+func TestPrimaryBehindAQueueStaysForItsRoundTrips(t *testing.T) {
+	for still, want := range map[time.Duration]bool{5 * time.Second: false, 7 * time.Second: true} {
+		v := Vitals{still: still, distance: pace.Distance(300 * time.Millisecond)}
+		if got := cannotCommit(faultNoQuorum, v); got != want {
+			t.Errorf("after %v: %t, want %t", still, got, want)
 		}
 	}
 }

@@ -106,7 +106,8 @@ type Vitals struct {
 	deaf        bool          // the postmaster has not answered the last connection attempt
 	mute        time.Duration // since a new session would last have got an answer, be it a refusal
 	still       time.Duration // since commits or WAL last got through
-	distance    pace.Distance // of the nodes that those depend on
+	distance    pace.Distance // of the nodes that those depend on, with queues and repeated packets
+	path        pace.Distance // the same without them
 	unconfirmed time.Duration // for so long, the oldest WAL of a primary has waited for a quorum
 	unfed       bool          // the replica has had no working stream since it became ready
 	awaitsWAL   bool          // the replica lacks WAL, or has a direct stream, so each sample should find progress
@@ -142,7 +143,7 @@ func (m *Monitor) Condition() failover.Condition {
 		c.Fault = faultWithheld
 	}
 	c.Disconnected = strings.HasPrefix(c.Fault, FaultNoWAL) || c.Fault == faultWithheld
-	c.CannotCommit = c.Fault == faultNoQuorum || c.Fault == faultWALHangs
+	c.CannotCommit = cannotCommit(c.Fault, v)
 	if !v.ready && held.State == data.HasData && held.Copy == nil && m.Server.Failures.Load() > 1 { // one is a crash
 		c.FaultCode = codes.PostgresStartFailed
 	}
@@ -210,7 +211,7 @@ func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 	case now.Crash != nil:
 		because = ": " + now.Crash.Error()
 	}
-	stands := v.still > decide.Flow(faultAfter, v.distance)
+	stands := v.still > decide.Flow(faultAfter, v.path) // a few lost packets must not keep the probes green for seconds
 	switch {
 	case held.State != data.HasData:
 		return "PostgreSQL has no data yet" + because
@@ -235,6 +236,12 @@ func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 	return ""
 }
 
+// cannotCommit reports whether a fault is a reason to replace the primary. Unlike the fault, that allows for queues,
+// because a stream behind one may still be logging in.
+func cannotCommit(fault string, v Vitals) bool {
+	return fault == faultWALHangs || fault == faultNoQuorum && v.still > decide.Flow(faultAfter, v.distance)
+}
+
 // Sample takes the vitals.
 func (m *Monitor) Sample(ctx context.Context) {
 	now, p := m.Role.Look(), m.Server.Current()
@@ -251,17 +258,19 @@ func (m *Monitor) Sample(ctx context.Context) {
 	var err error
 	// After an answer, the next sample asks less. The fault is timed from that answer, so it comes no later.
 	rests := time.Since(m.answered) < pace.Poll*3/2
+	peers := []protocol.NodeID{now.Target.Primary}
 	if now.Primacy != nil {
 		flows, err = m.sampleCommits(ctx, now.Primacy.Quorum, &v)
-		v.walHangs, v.distance = m.flush.hangs(), m.Server.Distances.To(now.Primacy.Quorum.Nodes...)
+		v.walHangs, peers = m.flush.hangs(), now.Primacy.Quorum.Nodes
 		if len(v.Senders) > 0 {
 			fed = m.advance.observe(time.Now(), now.Primacy.Quorum, v.Senders)
 		}
 	} else {
-		m.flush, m.advance, v.distance = flushWatch{}, advanceWatch{}, m.Server.Distances.To(now.Target.Primary)
+		m.flush, m.advance = flushWatch{}, advanceWatch{}
 		flows = !now.Target.Named() && !elected
 		fed, err = m.sampleReplay(ctx, &v, rests)
 	}
+	v.distance, v.path = m.Server.Distances.To(peers...), m.Server.Distances.Path(peers...)
 	if err != nil || elected || v.replayLag > 0 || v.Replayed != m.unlocked {
 		m.unlocked = 0
 	}
