@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -28,7 +29,8 @@ type wire struct {
 	dials    atomic.Int32 // that have begun
 	requests atomic.Int32 // after which the node waits for a round trip
 	bytes    atomic.Int64
-	thin     atomic.Bool // it carries about a megabyte a second
+	thin     atomic.Bool  // it carries about a megabyte a second
+	stalled  sync.RWMutex // while it is locked, nothing arrives
 }
 
 type wiredConn struct {
@@ -54,6 +56,8 @@ func (c *wiredConn) Read(p []byte) (int, error) {
 		_ = role.Sleep(context.Background(), 20*time.Millisecond)
 	}
 	n, err := c.Conn.Read(p)
+	c.stalled.RLock()
+	defer c.stalled.RUnlock()
 	if c.asked.Store(false); c.replicates.Load() {
 		c.bytes.Add(int64(n))
 	}
@@ -208,6 +212,28 @@ func TestPrimaryCanCommitWhileAReplicaCatchesUp(t *testing.T) {
 	c.untilCommitsWait()
 	wires[2].thin.Store(false)
 	c.must(1, "INSERT INTO t VALUES (2)")
+}
+
+// Lost packets can delay the reports of the primary's node for seconds, while the WAL of a direct stream arrives.
+func TestReplicaServesWhileItsWALArrives(t *testing.T) {
+	c, wires := farCluster(t, "")
+	db := c.nodes[1]
+	db.server.Distances.UsePaths(tripsOf(0))
+	c.untilWay(2, decide.DirectWay, "")
+	c.untilFault(2, "")
+	wires[2].stalled.Lock()
+	defer wires[2].stalled.Unlock()
+	began := time.Now()
+	c.until("a time that would make a fault", func() error {
+		c.must(1, "SELECT txid_current()")
+		if fault := db.Condition().Fault; fault != "" {
+			t.Fatalf("after %v: %s", time.Since(began), fault)
+		}
+		if time.Since(began) < 2500*time.Millisecond {
+			return errors.New("it has not passed")
+		}
+		return nil
+	})
 }
 
 func (c *cluster) untilCommitsWait() {

@@ -17,11 +17,14 @@ type arrivalWatch struct {
 	grown    time.Time // when received last changed
 }
 
-// note takes how far the server has received WAL, or 0 if it has not answered.
-func (w *arrivalWatch) note(now time.Time, received protocol.LSN) {
+// note takes how far the server has received WAL, or 0 if it has not answered. It reports whether WAL has arrived
+// since the last call.
+func (w *arrivalWatch) note(now time.Time, received protocol.LSN) (arrived bool) {
+	arrived = w.received != 0 && received > w.received
 	if received != w.received {
 		w.received, w.grown = received, now
 	}
+	return arrived
 }
 
 // fed returns when a working stream last got through in both directions, or the zero time.

@@ -37,3 +37,23 @@ func TestReplicaThatLacksWALCountsOnlyItsArrival(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyMoreWALCountsAsArrival(t *testing.T) {
+	var w arrivalWatch
+	for _, c := range []struct {
+		event    string
+		received protocol.LSN
+		want     bool
+	}{
+		{"the first answer", 100, false},
+		{"more WAL", 200, true},
+		{"the same", 200, false},
+		{"no answer", 0, false},
+		{"the same again", 200, false},
+		{"a restarted server begins at the start of a file", 50, false},
+	} {
+		if got := w.note(time.Now(), c.received); got != c.want {
+			t.Errorf("%s: %t, want %t", c.event, got, c.want)
+		}
+	}
+}

@@ -267,8 +267,8 @@ func (m *Monitor) Sample(ctx context.Context) {
 		}
 	} else {
 		m.flush, m.advance = flushWatch{}, advanceWatch{}
-		flows = !now.Target.Named() && !elected
-		fed, err = m.sampleReplay(ctx, &v, rests)
+		fed, flows, err = m.sampleReplay(ctx, &v, rests)
+		flows = flows || !now.Target.Named() && !elected
 	}
 	v.distance, v.path = m.Server.Distances.To(peers...), m.Server.Distances.Path(peers...)
 	if err != nil || elected || v.replayLag > 0 || v.Replayed != m.unlocked {
@@ -344,9 +344,10 @@ func (m *Monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum, v *
 	return m.confirmed > before || m.confirmed >= all.Own(), nil
 }
 
-// sampleReplay returns when a working stream last got through in both directions, or the zero time. With rests, it
-// does not ask a server that has replayed all of a direct stream.
-func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ time.Time, err error) {
+// sampleReplay returns when a working stream last got through in both directions, or the zero time. It also reports
+// whether a stream has brought WAL since the last sample, which a lossy link can keep the primary from confirming. With
+// rests, it does not ask a server that has replayed all of a direct stream.
+func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (fed time.Time, arrived bool, err error) {
 	before, end := m.received, m.Store.WAL.Known()
 	if m.received = end; end != before {
 		m.Relay.NoteArrival()
@@ -362,7 +363,7 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ ti
 		if p = m.Relay.Progress(); err == nil {
 			p.Replayed, m.way, m.wayRead, received = wal.LSNOrZero(rows[0][0]), rows[0][1], true, wal.LSNOrZero(rows[0][2])
 		}
-		m.arrival.note(time.Now(), received)
+		arrived = m.arrival.note(time.Now(), received) && p.Open
 	}
 	if v.refusal, v.Way, v.WayRead = p.Refusal, m.way, m.wayRead; p.Replayed != 0 {
 		v.replayLag, v.KeepsUp = uint64(end-min(end, p.Replayed)), p.Replayed >= before
@@ -378,9 +379,9 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (_ ti
 			return err != nil && (v.ready || m.Delayed.Load()) || len(rows) > 0
 		})
 	v.ReplayStill, v.Replayed = m.replay.Still, p.Replayed
-	fed := m.arrival.fed(time.Now(), p)
+	fed = m.arrival.fed(time.Now(), p)
 	v.awaitsWAL = p.Direct || m.arrival.lacks()
-	return fed, err
+	return fed, arrived, err
 }
 
 // isAnswer reports whether the result of a login or a query shows that new sessions do not hang. A refusal does, but
