@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -60,7 +61,7 @@ func TestSupervisedNode(t *testing.T) {
 	}
 	s := startNode(t, filepath.Join(dir, "data"), "AIONDB_HA_CONFIG="+config, "AIONDB_HA_ROLE_COMMAND="+slow,
 		"NOTIFY_SOCKET="+filepath.Join(dir, "notify"), "WATCHDOG_USEC=20000", fmt.Sprintf("WATCHDOG_PID=%d", os.Getpid()))
-	s.ready()
+	url := s.ready()
 	expect("READY=1")
 	expect("WATCHDOG=1")
 	expect("WATCHDOG=1")
@@ -85,7 +86,12 @@ func TestSupervisedNode(t *testing.T) {
 	hangUp(`{"log_format": "json", "log_level": "loud"}`, `there is no level \"loud\"`)
 	hangUp(`{"log_format": "text", "log_level": "debug", "lease_file": "/run/lease"}`,
 		`"settings":"AIONDB_HA_LEASE_FILE, AIONDB_HA_LOG_FORMAT"`)
-	logged(`"@level":"debug"`)
+	rejected, err := http.Get(url + "/v1/nothing") // an idle node has nothing to say even at this level
+	if err != nil {
+		t.Fatal(err)
+	}
+	rejected.Body.Close()
+	logged(`"@level":"debug","@message":"a request was rejected"`)
 	s.cancel()
 	expect("STOPPING=1")
 	expect("EXTEND_TIMEOUT_USEC=22000000")
