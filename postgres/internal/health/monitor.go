@@ -236,8 +236,8 @@ func diagnose(now role.Standing, held data.Holding, v Vitals) string {
 	return ""
 }
 
-// cannotCommit reports whether a fault is a reason to replace the primary. Unlike the fault, that allows for queues,
-// because a stream behind one may still be logging in.
+// cannotCommit reports whether a fault is a reason to replace the primary. The fault goes by the round trip of an empty
+// link. This goes by the longer one of a congested link, over which a replica may still be logging in.
 func cannotCommit(fault string, v Vitals) bool {
 	return fault == faultWALHangs || fault == faultNoQuorum && v.still > decide.Flow(faultAfter, v.distance)
 }
@@ -344,8 +344,8 @@ func (m *Monitor) sampleCommits(ctx context.Context, q protocol.WriteQuorum, v *
 	return m.confirmed > before || m.confirmed >= all.Own(), nil
 }
 
-// sampleReplay returns when a working stream last got through in both directions, or the zero time. It also reports
-// whether a stream has brought WAL since the last sample, which a lossy link can keep the primary from confirming. With
+// sampleReplay takes the vitals of a replica. fed is when its stream last got through in both directions, or zero.
+// arrived reports that WAL has come since the last sample, which a lossy link allows while fed stands still. With
 // rests, it does not ask a server that has replayed all of a direct stream.
 func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (fed time.Time, arrived bool, err error) {
 	before, end := m.received, m.Store.WAL.Known()
