@@ -24,6 +24,8 @@ const (
 	// The pause after a failed attempt to reach the primary doubles from firstRetry to lastRetry.
 	firstRetry = 5 * time.Millisecond
 	lastRetry  = 250 * time.Millisecond
+	// enginePatience is how long the first logins wait for a node to name the engine.
+	enginePatience = 5 * time.Second
 )
 
 // serverKeys are the settings that Config.Server may have.
@@ -61,7 +63,7 @@ func (s *session) connect(ctx context.Context) (*link, error) {
 	last := errors.New("no node has reported one")
 	for pause := firstRetry; ; pause = min(2*pause, lastRetry) {
 		v := s.proxy.feed.view.Load()
-		if v.takesLogins() {
+		if v.takesLogins() && !s.proxy.awaitsEngine(v) {
 			l, err := s.login(ctx, v)
 			if err == nil {
 				return l, nil
@@ -77,6 +79,12 @@ func (s *session) connect(ctx context.Context) (*link, error) {
 				s.proxy.cfg.Wait, last)
 		}
 	}
+}
+
+// awaitsEngine reports whether a login that has a server must wait all the same. A session can move only if its login
+// has known the engine, which neither a witness nor the news of a replica's reads name.
+func (p *Proxy) awaitsEngine(v *view) bool {
+	return !v.knowsEngine && time.Since(p.firstLogin()) < min(enginePatience, p.cfg.Wait/2)
 }
 
 // await waits until a view is replaced, or for a time. It reports false if ctx has ended, or the client has left.

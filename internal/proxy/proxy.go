@@ -73,7 +73,8 @@ type Proxy struct {
 	metrics *metrics
 	exposed bool // other machines can connect
 
-	remembers bool // it has begun with members of its last run
+	remembers  bool             // it has begun with members of its last run
+	firstLogin func() time.Time // returns the time of its first call; see awaitsEngine
 
 	sessions    registry
 	chores      budget
@@ -127,7 +128,7 @@ func New(cfg Config) (*Proxy, error) {
 // newProxy returns what each address has of its own.
 func newProxy(cfg Config, liveness liveness) *Proxy {
 	return &Proxy{cfg: cfg, log: cfg.Logger, perUser: logonce.Logger(cfg.Logger, time.Now), feed: newFeed(cfg.Logger),
-		liveness: liveness, sessions: registry{byKey: map[string]*session{}}}
+		liveness: liveness, sessions: registry{byKey: map[string]*session{}}, firstLogin: sync.OnceValue(time.Now)}
 }
 
 // Serve accepts clients until ctx ends. Then it closes l, lets open transactions end, and returns when all sessions

@@ -88,7 +88,7 @@ func newReadRig(t *testing.T, reads ReadConfig) *readRig {
 	return startReadRig(t, realServers(t).guarded, Config{Server: "sslmode=disable", Reads: &reads})
 }
 
-func startReadRig(t *testing.T, server string, cfg Config) *readRig {
+func startReadRig(t *testing.T, server string, cfg Config, first ...func(*api.PrimaryState)) *readRig {
 	r := &readRig{nodes: map[protocol.NodeID]*readsNode{}}
 	for id := protocol.NodeID(1); id <= 3; id++ {
 		n := &readsNode{machine: newMachine(t, server), streams: map[chan struct{}]bool{}}
@@ -99,7 +99,7 @@ func startReadRig(t *testing.T, server string, cfg Config) *readRig {
 	var err error
 	cfg.Reads.Listener, err = Listen("127.0.0.1:0")
 	check(t, err)
-	r.primary = startRig(t, server, "127.0.0.1:0", cfg)
+	r.primary = startRig(t, server, "127.0.0.1:0", cfg, first...)
 	r.rig = &rig{Proxy: r.primary.reads.front, t: t, server: server, address: cfg.Reads.Listener.Addr().String()}
 	r.untilStanding(2, "")
 	r.untilStanding(3, "")

@@ -61,12 +61,12 @@ func (s *session) connectReader(ctx context.Context) (*link, error) {
 	var since time.Time // when the first has
 	needs := demand{acks: r.writes.acks.Load()}
 	for pause := firstRetry; ctx.Err() == nil; {
-		v := s.proxy.feed.view.Load()
+		v, cluster := s.proxy.feed.view.Load(), r.main.feed.view.Load()
 		if err := r.impossible(); err != nil {
 			return nil, err
 		}
 		src := s.nextSource(tried)
-		if src == nil {
+		if src == nil || r.main.awaitsEngine(cluster) {
 			if isFull(last) {
 				return nil, refusal(last, "")
 			}

@@ -148,10 +148,13 @@ func newRig(t *testing.T) *rig {
 	return startRig(t, realServers(t).guarded, "127.0.0.1:0", Config{Server: "sslmode=disable"})
 }
 
-func startRig(t *testing.T, server, listen string, cfg Config) *rig {
+func startRig(t *testing.T, server, listen string, cfg Config, first ...func(*api.PrimaryState)) *rig {
 	r := &rig{t: t, server: server, machine: newMachine(t, server)}
 	r.node = &node{streams: map[chan api.PrimaryState]chan struct{}{}, state: api.PrimaryState{Node: 1, Primary: 1,
 		Epoch: 1, Address: r.machine.Addr().String(), Engine: enginePostgres, Phase: api.PhaseServing}}
+	for _, change := range first {
+		change(&r.node.state)
+	}
 	cfg.Nodes = append(cfg.Nodes, r.node)
 	cfg.Logger = hclog.New(&hclog.LoggerOptions{Output: &r.logged, Level: hclog.Trace})
 	var err error

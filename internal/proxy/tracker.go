@@ -18,6 +18,7 @@ type belief struct {
 	address, engine string
 	phase           api.Phase
 	deadline        time.Time // of a drain
+	knowsEngine     bool      // a node has named the engine, or that of the primary has none to name
 }
 
 // tracker combines the states of the nodes. It has no clock and no I/O.
@@ -34,7 +35,14 @@ func newTracker() *tracker {
 func (t *tracker) hear(stream *peer, state api.PrimaryState, now time.Time) {
 	t.open[stream] = state
 	if state.Epoch > t.current.epoch {
-		t.current = belief{epoch: state.Epoch, engine: t.current.engine, phase: api.PhaseNone}
+		t.current = belief{epoch: state.Epoch, engine: t.current.engine, knowsEngine: t.current.knowsEngine,
+			phase: api.PhaseNone}
+	}
+	if state.Engine != "" && (state.Epoch == t.current.epoch || t.current.engine == "") {
+		t.current.engine = state.Engine
+	}
+	if state.Engine != "" || state.Node == state.Primary && state.Epoch > 0 {
+		t.current.knowsEngine = true
 	}
 	if state.Epoch != t.current.epoch {
 		return
@@ -44,9 +52,6 @@ func (t *tracker) hear(stream *peer, state api.PrimaryState, now time.Time) {
 	}
 	if state.Address != "" {
 		t.current.address = state.Address
-	}
-	if state.Engine != "" {
-		t.current.engine = state.Engine
 	}
 	if state.Phase == api.PhaseDraining {
 		t.current.deadline = now.Add(time.Duration(state.LeftMS) * time.Millisecond)
