@@ -341,3 +341,24 @@ func TestIdleServersNoticeALockOnLogins(t *testing.T) {
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.untilFault(2, "")
 }
+
+// After a restart, pg_last_wal_receive_lsn stays at the start of a file until the primary writes.
+func TestRestartedReplicaOfAnIdlePrimaryServes(t *testing.T) {
+	c := directCluster(t, "")
+	db := c.nodes[1]
+	c.allowStalls(2)
+	db.server.Distances.UsePaths(tripsOf(0))
+	c.until("a restart without new WAL", func() error {
+		c.must(1, "SELECT txid_current()")
+		c.untilAnswer(2, "SELECT pg_last_wal_replay_lsn() >= '"+c.must(1, "SELECT pg_current_wal_lsn()")[0][0]+"'", "t")
+		check(t, db.restartServer(c.within()))
+		c.untilAnswer(2, "SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'", "1")
+		c.untilWay(2, decide.DirectWay, "")
+		if c.must(2, "SELECT pg_last_wal_receive_lsn() < pg_last_wal_replay_lsn()")[0][0] != "t" {
+			return errors.New("the primary has written")
+		}
+		return nil
+	})
+	c.untilFault(2, "")
+	c.staysWithoutFault(2, func() {})
+}

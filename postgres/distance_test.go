@@ -223,11 +223,17 @@ func TestReplicaServesWhileItsWALArrives(t *testing.T) {
 	c.untilFault(2, "")
 	wires[2].stalled.Lock()
 	defer wires[2].stalled.Unlock()
+	c.staysWithoutFault(2, func() { c.must(1, "SELECT txid_current()") })
+}
+
+// staysWithoutFault watches a node for longer than its stream may stand still.
+func (c *cluster) staysWithoutFault(id protocol.NodeID, meanwhile func()) {
+	c.t.Helper()
 	began := time.Now()
 	c.until("a time that would make a fault", func() error {
-		c.must(1, "SELECT txid_current()")
-		if fault := db.Condition().Fault; fault != "" {
-			t.Fatalf("after %v: %s", time.Since(began), fault)
+		meanwhile()
+		if fault := c.nodes[id-1].Condition().Fault; fault != "" {
+			c.t.Fatalf("after %v: %s", time.Since(began), fault)
 		}
 		if time.Since(began) < 2500*time.Millisecond {
 			return errors.New("it has not passed")

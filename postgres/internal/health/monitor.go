@@ -363,6 +363,9 @@ func (m *Monitor) sampleReplay(ctx context.Context, v *Vitals, rests bool) (fed 
 		if p = m.Relay.Progress(); err == nil {
 			p.Replayed, m.way, m.wayRead, received = wal.LSNOrZero(rows[0][0]), rows[0][1], true, wal.LSNOrZero(rows[0][2])
 		}
+		if received != 0 { // after a restart it stays at the start of a file, until the primary writes
+			received = max(received, p.Replayed)
+		}
 		arrived = m.arrival.note(time.Now(), received) && p.Open
 	}
 	if v.refusal, v.Way, v.WayRead = p.Refusal, m.way, m.wayRead; p.Replayed != 0 {
