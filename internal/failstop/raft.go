@@ -24,6 +24,8 @@ type Raft struct {
 	stopping chan struct{} // closed by Shutdown
 	shutdown func() raft.Future
 	waiting  atomic.Pointer[error] // see Waiting
+	// truncated means that Raft has deleted the end of its log, and is about to append a leader's entries instead.
+	truncated atomic.Bool
 }
 
 // NewRaft is raft.NewRaft. It returns an error where that would panic.
@@ -65,7 +67,7 @@ func (r *Raft) Waiting() error {
 	return nil
 }
 
-// insist is called with the error at which Raft would panic. It returns only when again has succeeded. It repeats
+// insist is called with an error that Raft cannot handle. It returns only when again has succeeded. It repeats
 // that call during a shortage. Otherwise the node fails, and Raft's goroutine ends here. Raft's deferred calls still
 // run: they answer the current message with a refusal, and give up the leadership.
 func (r *Raft) insist(what string, err error, again func() error) {
@@ -158,14 +160,31 @@ func usable(log *raft.Log, err error) error {
 // StoreLog implements raft.LogStore.
 func (s logStore) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
 
-// StoreLogs implements raft.LogStore.
+// StoreLogs implements raft.LogStore. Entries that replace deleted ones must be stored. After an error there, Raft
+// would still claim to have the deleted ones, and would refuse their replacements until it restarts.
 func (s logStore) StoreLogs(logs []*raft.Log) error {
-	return s.r.latch.Check("append to Raft's log", s.LogStore.StoreLogs(logs))
+	const what = "append to Raft's log"
+	err := s.LogStore.StoreLogs(logs)
+	if replaces := s.r.truncated.Swap(false); err == nil || !replaces {
+		return s.r.latch.Check(what, err)
+	}
+	s.r.insist(what, err, func() error { return s.LogStore.StoreLogs(logs) })
+	return nil
 }
 
-// DeleteRange implements raft.LogStore.
+// DeleteRange implements raft.LogStore. The log before a received snapshot must be deleted. Raft tries that only once,
+// and a monotonic store would refuse the entries that follow the snapshot.
 func (s logStore) DeleteRange(from, to uint64) error {
-	return s.r.latch.Check("delete from Raft's log", s.LogStore.DeleteRange(from, to))
+	const what = "delete from Raft's log"
+	err := s.LogStore.DeleteRange(from, to)
+	if err != nil && calledFrom("removeOldLogs") {
+		s.r.insist(what, err, func() error { return s.LogStore.DeleteRange(from, to) })
+		return nil
+	}
+	if err == nil && calledFrom("appendEntries") {
+		s.r.truncated.Store(true)
+	}
+	return s.r.latch.Check(what, err)
 }
 
 // stableStore holds the term and the vote for Raft.

@@ -24,6 +24,7 @@ import (
 type store struct {
 	*logstore.Memory
 	reads, writes atomic.Pointer[error]
+	appends       atomic.Pointer[error] // writes of entries alone
 }
 
 func fault(p *atomic.Pointer[error], call func() error) error {
@@ -38,6 +39,9 @@ func (s *store) GetLog(index uint64, log *raft.Log) error {
 }
 
 func (s *store) StoreLogs(logs []*raft.Log) error {
+	if err := s.appends.Load(); err != nil {
+		return *err
+	}
 	return fault(&s.writes, func() error { return s.Memory.StoreLogs(logs) })
 }
 
@@ -189,6 +193,57 @@ func TestBrokenDiskIsAFailure(t *testing.T) {
 			failedWith(t, f.latch.Err(), syscall.EROFS, "read-only")
 		})
 	}
+}
+
+// Raft would go on as if it still had the entries that it has deleted. It would confirm them, and refuse all others.
+func TestDeletedEntriesAreReplaced(t *testing.T) {
+	old, successor := &raft.Log{Index: 2, Term: 1}, &raft.Log{Index: 2, Term: 2}
+	replace := func(f *follower, cause error) <-chan bool {
+		<-f.send(appending(1, 0, &raft.Log{Index: 1, Term: 1}, old, &raft.Log{Index: 3, Term: 1}))
+		f.store.appends.Store(&cause)
+		agreed := f.send(appending(2, 0, successor))
+		time.Sleep(time.Minute)
+		return agreed
+	}
+	withFollower(t, "a full disk", func(t *testing.T, f *follower) {
+		agreed := replace(f, syscall.ENOSPC)
+		if len(agreed) > 0 || !errors.Is(f.Waiting(), syscall.ENOSPC) {
+			t.Errorf("Raft goes on, and takes entry %d for its last", f.LastIndex())
+		}
+		f.store.appends.Store(nil)
+		if <-agreed; !<-f.send(appending(2, 0, successor)) || f.LastIndex() != 2 || f.latch.Err() != nil {
+			t.Fatalf("with room again: Raft refuses, or its last entry is %d; failure: %v", f.LastIndex(), f.latch.Err())
+		}
+		f.store.appends.Store(new(error(syscall.ENOSPC)))
+		if <-f.send(appending(2, 0, &raft.Log{Index: 3, Term: 2})) {
+			t.Error("an append that deletes nothing has succeeded on a full disk")
+		}
+	})
+	withFollower(t, "another error", func(t *testing.T, f *follower) {
+		if <-replace(f, syscall.EACCES) {
+			t.Error("Raft has agreed")
+		}
+		failedWith(t, f.latch.Err(), syscall.EACCES, "permission")
+	})
+}
+
+// The store takes no entry after a gap, and Raft would not try to delete the old ones again.
+func TestLogBeforeASnapshotIsDeleted(t *testing.T) {
+	withFollower(t, "a full disk", func(t *testing.T, f *follower) {
+		<-f.send(appending(1, 0, &raft.Log{Index: 1, Term: 1}))
+		f.store.writes.Store(new(error(syscall.ENOSPC)))
+		const empty = "\x90" // the state of a MockFSM
+		answer := make(chan raft.RPCResponse, 1)
+		f.rpcs <- raft.RPC{RespChan: answer, Reader: strings.NewReader(empty), Command: &raft.InstallSnapshotRequest{
+			RPCHeader: header, SnapshotVersion: 1, Term: 1, LastLogIndex: 9, LastLogTerm: 1, Size: int64(len(empty)),
+			Configuration: raft.EncodeConfiguration(raft.Configuration{})}}
+		time.Sleep(time.Minute)
+		f.store.writes.Store(nil)
+		must(t, (<-answer).Error)
+		if !<-f.send(appending(1, 0, &raft.Log{Index: 10, Term: 1})) || f.latch.Err() != nil {
+			t.Errorf("Raft refuses the entry after the snapshot; failure: %v", f.latch.Err())
+		}
+	})
 }
 
 func TestCommittedEntryCannotBeRead(t *testing.T) {
