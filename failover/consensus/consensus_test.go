@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -159,6 +160,7 @@ func TestRaiseTerm(t *testing.T) {
 type termKeeper struct {
 	raft.LogStore
 	takes *atomic.Int64 // how long a write takes, ns
+	full  *atomic.Bool  // writes fail
 }
 
 // IsMonotonic implements raft.MonotonicLogStore, as the stores of this project do: after a received
@@ -170,6 +172,9 @@ func (k termKeeper) StoreLog(l *raft.Log) error { return k.StoreLogs([]*raft.Log
 func (k termKeeper) StoreLogs(logs []*raft.Log) error {
 	if err := KeepTerms(logs...); err != nil {
 		return err
+	}
+	if k.full.Load() {
+		return syscall.ENOSPC
 	}
 	time.Sleep(time.Duration(k.takes.Load()))
 	return k.LogStore.StoreLogs(logs)
@@ -190,6 +195,7 @@ type member struct {
 	slowest   atomic.Int64 // see Options.WriteTime, ns
 	storing   atomic.Int64 // how long the store takes for a write, ns
 	restoring atomic.Int64 // how long the FSM takes to read a snapshot, ns
+	full      atomic.Bool  // the store has no room for entries
 }
 
 // slowFSM is the FSM of a member.
@@ -250,7 +256,7 @@ func inClusterOf(t *testing.T, n int, unpiped bool, f func(t *testing.T, all []*
 			if err != nil {
 				t.Fatal(err)
 			}
-			stores := Stores{Log: termKeeper{store, &m.storing}, Stable: store, Snapshots: snapshots}
+			stores := Stores{Log: termKeeper{store, &m.storing, &m.full}, Stable: store, Snapshots: snapshots}
 			if err := m.cons.Start(config, conf, slowFSM{m.fsm, m}, stores); err != nil {
 				t.Fatal(err)
 			}

@@ -18,6 +18,7 @@ type replication struct {
 	endurance endurance
 	lease     *lease
 	absences  absences
+	retries   retries
 	catchUps  catchUps
 	replay    replay // only the inbox uses it
 	fresh     *freshness

@@ -94,7 +94,7 @@ func NewTransport(inner Inner, opts Options) *Transport {
 	}
 	t.elections = &elections{host: h, knownCommit: opts.Committed, writeTime: opts.WriteTime, prospect: opts.Prospect}
 	t.replication = &replication{host: h, lease: t.lease, fresh: newFreshness(), applied: opts.Applied,
-		absences: absences{nodes: map[raft.ServerID]contact{}}}
+		absences: absences{nodes: map[raft.ServerID]contact{}}, retries: retries{nodes: map[raft.ServerID]failures{}}}
 	t.snapshots = &snapshots{host: h, lease: t.lease, received: make(chan *reception)}
 	t.inbox = &inbox{host: h, lease: t.lease, elections: t.elections, replication: t.replication,
 		snapshots: t.snapshots, removed: opts.Removed, suspect: opts.Suspect, holds: make(chan chan struct{}),
@@ -110,17 +110,13 @@ func (t *Transport) serve(r *raft.Raft) {
 }
 
 // AppendEntries sends one request, which may be a heartbeat, and records the time. If a
-// replication fails, it returns when the node answers again; see absences.
+// replication fails, it returns when the node answers again; see absences and retries.
 func (t *Transport) AppendEntries(id raft.ServerID, target raft.ServerAddress,
 	args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
 	if isHeartbeat(args) {
 		return t.replication.sendHeartbeat(id, target, args, resp)
 	}
-	err := t.replication.appendEntries(id, target, args, resp)
-	if err != nil {
-		t.replication.awaitReturn(id, args.Term)
-	}
-	return err
+	return t.replication.replicate(id, target, args, resp)
 }
 
 // AppendEntriesPipeline opens a pipeline that records its successes as AppendEntries does.
@@ -134,13 +130,7 @@ func (t *Transport) InstallSnapshot(id raft.ServerID, target raft.ServerAddress,
 	if err := t.mayLead(args.Term); err != nil {
 		return err
 	}
-	end := t.replication.catchUps.begin(id, args)
-	err := t.replication.sendSnapshot(id, target, args, resp, data)
-	end(err == nil && resp.Success)
-	if err != nil {
-		t.replication.awaitReturn(id, args.Term)
-	}
-	return err
+	return t.replication.replicateSnapshot(id, target, *args, resp, data, t.snapshots.SnapshotStore)
 }
 
 // RequestVote asks for a vote, unless this node is unfit to lead.

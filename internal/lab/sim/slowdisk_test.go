@@ -91,3 +91,22 @@ func TestSlowDisksDeposeNobody(t *testing.T) {
 		}
 	})
 }
+
+// The disk of the only node that may become primary is full for 15 s, and the witness leads. The cluster must serve
+// soon after the repair.
+func TestRepairedDiskCountsSoon(t *testing.T) {
+	withoutRaceDetector(t)
+	for name, script := range map[string]string{
+		"it keeps entries that it could not store": "nodes=3 seed=1799052172952 witness joining; 2.227s crash f 5.2s; " +
+			"4.1915s full 2 2 forever; 5.609s rough 53 11 111ms 1.471s; 8.754s pause p 10.4s",
+		"it has restarted": livenessScript(1799052172948).String(),
+	} {
+		s, err := ParseScript(script)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r := Run(t, s, Options{}); len(r.Violations) > 0 {
+			t.Errorf("%s: %v", name, r)
+		}
+	}
+}
