@@ -348,8 +348,8 @@ func TestRestartedReplicaOfAnIdlePrimaryServes(t *testing.T) {
 	db := c.nodes[1]
 	c.allowStalls(2)
 	db.server.Distances.UsePaths(tripsOf(0))
+	c.must(1, "INSERT INTO t VALUES (2)") // the WAL must not end at the start of a file
 	c.until("a restart without new WAL", func() error {
-		c.must(1, "SELECT txid_current()")
 		c.untilAnswer(2, "SELECT pg_last_wal_replay_lsn() >= '"+c.must(1, "SELECT pg_current_wal_lsn()")[0][0]+"'", "t")
 		check(t, db.restartServer(c.within()))
 		c.untilAnswer(2, "SELECT count(*) FROM pg_stat_wal_receiver WHERE status = 'streaming'", "1")
