@@ -28,6 +28,7 @@ type absences struct {
 type contact struct {
 	missed, asked time.Time     // when the last one has failed, and when the last answered one was sent
 	back          chan struct{} // closed by the next answer
+	unsettled     bool          // the last answer has asked for the commit index; see markSettled
 }
 
 func (a *absences) of(id raft.ServerID) contact {
@@ -42,14 +43,14 @@ func (a *absences) of(id raft.ServerID) contact {
 }
 
 // noteEnd records the end of a request that was sent at asked.
-func (a *absences) noteEnd(id raft.ServerID, asked time.Time, err error) {
+func (a *absences) noteEnd(id raft.ServerID, asked time.Time, resp *raft.AppendEntriesResponse, err error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	c := a.nodes[id]
 	if err != nil {
 		c.missed = time.Now()
 		a.lastMiss.Store(new(c.missed))
-	} else if c.asked = asked; c.back != nil {
+	} else if c.asked, c.unsettled = asked, !resp.NoRetryBackoff; c.back != nil {
 		close(c.back)
 		c.back = nil
 	}

@@ -126,7 +126,8 @@ func (in *inbox) handAndWait(message, origin raft.RPC, epoch protocol.Epoch) boo
 		}
 		select {
 		case reply := <-answer:
-			return in.reply(origin, in.lease.release(epoch, in.replication.stamped(markSettled(origin, message, reply))))
+			reply = markSettled(origin, message, reply, in.current().CommitIndex())
+			return in.reply(origin, in.lease.release(epoch, in.replication.stamped(reply)))
 		case rpc := <-incoming:
 			heartbeat, is := rpc.Command.(*raft.AppendEntriesRequest)
 			if !is || !in.replication.steady(heartbeat, epoch) {
@@ -135,7 +136,8 @@ func (in *inbox) handAndWait(message, origin raft.RPC, epoch protocol.Epoch) boo
 			}
 			in.replication.hear(heartbeat)
 			success := &raft.AppendEntriesResponse{RPCHeader: header, Term: heartbeat.Term, Success: true}
-			if !in.reply(rpc, in.lease.release(epoch, in.replication.stamped(raft.RPCResponse{Response: success}))) {
+			reply := markSettled(rpc, rpc, raft.RPCResponse{Response: success}, in.current().CommitIndex())
+			if !in.reply(rpc, in.lease.release(epoch, in.replication.stamped(reply))) {
 				return false
 			}
 		case <-in.done:

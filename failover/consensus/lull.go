@@ -21,14 +21,15 @@ type lull struct {
 	settled atomic.Uint64 // the follower has said that it has applied the log up to this index
 }
 
-// markSettled makes the success of a request say that the follower has taken its whole commit index; see replay. Raft
-// reads that field only after a refusal.
-func markSettled(sent, passed raft.RPC, reply raft.RPCResponse) raft.RPCResponse {
+// markSettled makes the success of a request say that the follower has taken its whole commit index; see replay. That
+// of a heartbeat says that it has one at all, which a Raft lacks after its start. Raft reads that field only after a
+// refusal.
+func markSettled(sent, passed raft.RPC, reply raft.RPCResponse, commit uint64) raft.RPCResponse {
 	whole, _ := sent.Command.(*raft.AppendEntriesRequest)
 	limited, _ := passed.Command.(*raft.AppendEntriesRequest)
 	if answer, is := reply.Response.(*raft.AppendEntriesResponse); is && answer.Success && whole != nil && limited != nil {
 		marked := *answer
-		marked.NoRetryBackoff = limited.LeaderCommitIndex == whole.LeaderCommitIndex
+		marked.NoRetryBackoff = commit > 0 && limited.LeaderCommitIndex == whole.LeaderCommitIndex
 		reply.Response = &marked
 	}
 	return reply
@@ -41,7 +42,8 @@ func (l *lull) note(args *raft.AppendEntriesRequest, resp *raft.AppendEntriesRes
 	}
 }
 
-// await delays a request that tells a node nothing new, until the log grows or a heartbeat is late.
+// await delays a request that tells a node nothing new, until the log grows, a heartbeat is late, or the node
+// answers one without being settled.
 func (l *lull) await(r *replication, id raft.ServerID, args *raft.AppendEntriesRequest) {
 	settled := l.settled.Load()
 	if settled == 0 || len(args.Entries) > 0 || args.PrevLogEntry != settled || args.LeaderCommitIndex != settled {
@@ -53,7 +55,8 @@ func (l *lull) await(r *replication, id raft.ServerID, args *raft.AppendEntriesR
 	}
 	beat := time.Duration(r.heartbeat.Load()) / beatsPerTimeout
 	for range lullBeats {
-		if time.Since(r.absences.of(id).asked) > beat+beat/4 { // from the sending, as the lease counts
+		last := r.absences.of(id)
+		if last.unsettled || time.Since(last.asked) > beat+beat/4 { // from the sending, as the lease counts
 			return
 		}
 		select {

@@ -62,7 +62,7 @@ func TestLimitedRequestIsNotSettled(t *testing.T) {
 	for passed, want := range map[uint64]uint64{16: 0, 100: 100} {
 		var l lull
 		reply := markSettled(request(100), request(passed),
-			raft.RPCResponse{Response: &raft.AppendEntriesResponse{Success: true}})
+			raft.RPCResponse{Response: &raft.AppendEntriesResponse{Success: true}}, passed)
 		l.note(&raft.AppendEntriesRequest{LeaderCommitIndex: 100}, reply.Response.(*raft.AppendEntriesResponse))
 		if got := l.settled.Load(); got != want {
 			t.Errorf("after a commit index of %d, the follower counts as settled at %d", passed, got)
@@ -99,6 +99,25 @@ func TestLullEndsBeforeTheLeaseOnASlowLink(t *testing.T) {
 			}
 			leader.valve.held.Store(nil)
 			close(lost)
+		}
+	})
+}
+
+// A Raft that starts has no commit index. If it misses no heartbeat, it still need not wait for the end of a lull.
+func TestLullEndsForAFollowerThatHasRestarted(t *testing.T) {
+	inCluster(t, 3, func(t *testing.T, all []*member) {
+		leader, follower := all[0], all[1]
+		lead(t, leader)
+		beat := time.Duration(leader.trans.heartbeat.Load()) / beatsPerTimeout
+		for phase := range time.Duration(lullBeats) {
+			<-time.After((lullBeats + phase) * beat)
+			if err := follower.cons.Restart(patient(follower), MinStallLimit); err != nil {
+				t.Fatal(err)
+			}
+			<-time.After(3 * beat)
+			if got, want := follower.cons.Raft().CommitIndex(), leader.raft.CommitIndex(); got != want {
+				t.Fatalf("three heartbeats after its restart, a follower has the commit index %d, want %d", got, want)
+			}
 		}
 	})
 }

@@ -46,7 +46,7 @@ func (r *replication) appendEntries(id raft.ServerID, target raft.ServerAddress,
 	if heartbeat {
 		r.delays.note(id, args.Term, asked, r.beatInterval(), err == nil && resp.Success)
 	}
-	if r.absences.noteEnd(id, asked, err); err != nil {
+	if r.absences.noteEnd(id, asked, resp, err); err != nil {
 		return err
 	}
 	if heartbeat {
