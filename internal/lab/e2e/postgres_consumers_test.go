@@ -148,7 +148,13 @@ func (n *postgresNodes) ask(id protocol.NodeID, query string) (column []string, 
 func (n *postgresNodes) sql(id protocol.NodeID, query string) []string {
 	n.t.Helper()
 	n.until("PostgreSQL on node "+id.String(), func() bool { _, err := n.ask(id, "SELECT 1"); return err == nil })
-	column, err := n.ask(id, query)
+	// The guard lets that query pass on a new copy whose status still says that it refuses reads.
+	var column []string
+	var err error
+	n.until("reads on node "+id.String(), func() bool {
+		column, err = n.ask(id, query)
+		return err == nil || !strings.Contains(err.Error(), "may have unconfirmed commits")
+	})
 	n.must(err)
 	return column
 }
