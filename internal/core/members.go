@@ -33,6 +33,9 @@ const MaxVoters = plan.MaxVoters
 // targetTrips is for how many round trips a newcomer may try to reach one position of the primary.
 const targetTrips = 4
 
+// orderAttempts is how often an order is planned. The primary rewrites a record once for each order.
+const orderAttempts = 4
+
 // limitTimeout is how long the local database may take to tell its limits. The order needs the rest of its time.
 const limitTimeout = time.Second
 
@@ -98,16 +101,14 @@ func (m *Members) Add(ctx context.Context, id protocol.NodeID, o MemberOptions) 
 		return route.RefuseSilent(ctx, "node %s does not answer: %s", id, err)
 	}
 	order := o.order(id, newcomer, false)
-	if m.dir.Own().Fellow(newcomer.Identity) {
-		if _, err := m.leader.Latest(ctx); err != nil {
-			return err
+	return m.decide(ctx, func(p plan.Members) error {
+		if m.dir.Own().Fellow(newcomer.Identity) {
+			if voters, moves := p.Revote(order.Change); moves {
+				return m.orderMove(ctx, p, voters, o)
+			}
 		}
-		p := m.planner()
-		if voters, moves := p.Revote(order.Change); moves {
-			return m.orderMove(ctx, p, voters, o)
-		}
-	}
-	return m.order(ctx, order)
+		return m.order(ctx, p, order)
+	})
 }
 
 // Replace makes node id, which runs with an empty state directory, take the place of the
@@ -121,7 +122,7 @@ func (m *Members) Replace(ctx context.Context, id protocol.NodeID, o MemberOptio
 		return route.RefuseSilent(ctx, "node %s does not answer: start it with an empty state directory first, and repeat "+
 			"this command when it runs (%s)", id, err)
 	}
-	return m.order(ctx, o.order(id, newcomer, true))
+	return m.decide(ctx, func(p plan.Members) error { return m.order(ctx, p, o.order(id, newcomer, true)) })
 }
 
 func (o MemberOptions) order(id protocol.NodeID, newcomer peers.Introduction, replaces bool) plan.Order {
@@ -136,7 +137,7 @@ func (m *Members) Remove(ctx context.Context, id protocol.NodeID, o MemberOption
 	ctx, cancel := m.calls.Bounded(ctx)
 	defer cancel()
 	order := plan.Order{Change: fsm.MemberChange{NodeID: id, Mark: o.Mark}, Removes: true, AcceptRisk: o.AcceptRisk}
-	if err := m.order(ctx, order); err != nil || dry.Run(ctx) {
+	if err := m.decide(ctx, func(p plan.Members) error { return m.order(ctx, p, order) }); err != nil || dry.Run(ctx) {
 		return err
 	}
 	for m.dir.Waits() == "" { // this node may be the one
@@ -154,12 +155,22 @@ func (m *Members) Remove(ctx context.Context, id protocol.NodeID, o MemberOption
 	return nil
 }
 
-// order stores the change for an order, if the planner accepts it.
-func (m *Members) order(ctx context.Context, o plan.Order) error {
-	if _, err := m.leader.Latest(ctx); err != nil {
-		return err
+// decide runs an order on the latest state. If the record that the order replaces has changed meanwhile, as it does by
+// the primary's steps for an earlier order, all checks run again.
+func (m *Members) decide(ctx context.Context, order func(plan.Members) error) error {
+	for range orderAttempts {
+		if _, err := m.leader.Latest(ctx); err != nil {
+			return err
+		}
+		if err := order(m.planner()); !errors.As(err, new(*fsm.RevisionError)) {
+			return err
+		}
 	}
-	p := m.planner()
+	return route.Refuse("somebody else changes the members at the same time: try again")
+}
+
+// order stores the change for an order, if the planner accepts it.
+func (m *Members) order(ctx context.Context, p plan.Members, o plan.Order) error {
 	c, due, err := p.Accept(o)
 	if due {
 		if err := m.operations.mayStart(ops.Members); err != nil {
@@ -180,12 +191,9 @@ func (m *Members) order(ctx context.Context, o plan.Order) error {
 		return route.Refuse("%s", err)
 	}
 	if due {
-		err = m.commitChange(ctx, c)
+		return m.commitChange(ctx, c)
 	}
-	if errors.As(err, new(*fsm.RevisionError)) {
-		return route.Refuse("somebody else changes node %s at the same time: try again", c.NodeID)
-	}
-	return err
+	return nil
 }
 
 // limit returns why the settings of the database leave no room for a new node, or "". Nodes that are down do not count,

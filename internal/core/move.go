@@ -3,7 +3,6 @@ package core
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -20,10 +19,7 @@ import (
 func (m *Members) Move(ctx context.Context, voters []protocol.NodeID, o MemberOptions) error {
 	ctx, cancel := m.calls.Bounded(ctx)
 	defer cancel()
-	if _, err := m.leader.Latest(ctx); err != nil {
-		return err
-	}
-	return m.orderMove(ctx, m.planner(), voters, o)
+	return m.decide(ctx, func(p plan.Members) error { return m.orderMove(ctx, p, voters, o) })
 }
 
 func (m *Members) orderMove(ctx context.Context, p plan.Members, voters []protocol.NodeID, o MemberOptions) error {
@@ -52,9 +48,7 @@ func (m *Members) orderMove(ctx context.Context, p plan.Members, voters []protoc
 	}
 	move.Mark = o.Mark
 	index, err := m.commitMove(ctx, move)
-	if errors.As(err, new(*fsm.RevisionError)) {
-		return route.Refuse("somebody else moves the cluster at the same time, or a move has just ended: try again")
-	} else if err != nil {
+	if err != nil {
 		return err
 	}
 	_ = m.fsm.Wait(ctx, index) // the order is committed, even if this node lags

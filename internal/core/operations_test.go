@@ -53,8 +53,8 @@ func TestNothingPlannedAbortsAnUpgrade(t *testing.T) {
 		r.refused(table.Running.Step(ops.Handover), holder)
 
 		r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Phase: upgrade.WentBack}))
-		r.must(p.Members.order(ctx, plan.Order{Change: fsm.MemberChange{NodeID: r.third.id}, Removes: true,
-			AcceptRisk: true}))
+		r.must(p.Members.order(ctx, p.Members.planner(), plan.Order{Change: fsm.MemberChange{NodeID: r.third.id},
+			Removes: true, AcceptRisk: true}))
 	})
 }
 

@@ -99,7 +99,8 @@ func TestLogIsKeptForALostNode(t *testing.T) {
 		lost := fsm.MemberChange{NodeID: 9, Removed: true, Replica: true, Lost: 1004}
 		r.commit(fsm.MemberChangeCommand(lost))
 		keptFor(map[protocol.NodeID]protocol.LSN{9: 0})
-		r.must(r.primary.Members.order(r.Context(), plan.Order{Change: fsm.MemberChange{NodeID: 9}, Removes: true}))
+		m := r.primary.Members
+		r.must(m.order(r.Context(), m.planner(), plan.Order{Change: fsm.MemberChange{NodeID: 9}, Removes: true}))
 		time.Sleep(time.Second)
 		keptFor(nil)
 	})
