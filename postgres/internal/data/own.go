@@ -35,3 +35,8 @@ func (o OwnWAL) Head(epoch, timeline protocol.Epoch, from protocol.LSN) (io.Read
 	}
 	return file, until
 }
+
+// Gap implements stream.OwnWAL. Data that rejoins confirms nothing.
+func (o OwnWAL) Gap(timeline protocol.Epoch, from protocol.LSN) bool {
+	return o.Store.Look().Rejoin == nil && o.Store.WAL.Gap(timeline, from)
+}

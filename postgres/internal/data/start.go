@@ -56,6 +56,8 @@ func (s *Starter) Start(ctx context.Context, l process.Launch) (err error) {
 			return errors.New(s.Server.Keeps(reason, false))
 		} else if err := s.Store.WAL.Tidy(l.Unwanted); err != nil {
 			return err
+		} else if err := s.Store.WAL.BeginTimelines(l.Programs.Account); err != nil {
+			return err
 		}
 	}
 	if err := holdSlots(s.Server.Home, l.HoldUpTo); err != nil {

@@ -30,6 +30,7 @@ type Progress struct {
 	Replayed  protocol.LSN
 	Fruitless int           // connections in a row that the primary accepted, and that never worked
 	Refusal   *pgwire.Error // the last error of the primary since one worked
+	Gap       bool          // the receiver has asked for WAL behind some that it lacks, and got none
 	Distance  pace.Distance // of the primary
 
 	// Of a direct stream, the primary's node says how far it is, five times a second. Replayed is 0.

@@ -137,7 +137,7 @@ func Replica(o ReplicaState) Step {
 		return Rest
 	case o.Diverged || o.Orphaned:
 		return decideCut(o)
-	case o.Misled:
+	case o.Misled, o.Gap && !o.Working && o.Tried.Restarts < maxStuck:
 		return Restart
 	case !o.Connected && o.Skips && o.Starting && !o.Asking: // it would take a reserved timeline for its target
 		return Await

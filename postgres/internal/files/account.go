@@ -93,11 +93,11 @@ func (a Account) Credential() *syscall.Credential {
 
 // WriteFile replaces a file of the account, which alone can read it.
 func (a Account) WriteFile(path string, data []byte) error {
-	return a.writeFrom(path, bytes.NewReader(data))
+	return a.WriteFrom(path, bytes.NewReader(data))
 }
 
-// writeFrom is WriteFile for contents of any size.
-func (a Account) writeFrom(path string, data io.Reader) error {
+// WriteFrom is WriteFile for contents of any size.
+func (a Account) WriteFrom(path string, data io.Reader) error {
 	return a.beside(path, func(dir *os.Root, name string) error {
 		if err := a.write(dir, name+durable.TempSuffix, data, true); err != nil {
 			return err
@@ -225,7 +225,7 @@ func (a Account) CopyFile(from, to string) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.writeFrom(to, f), f.Close())
+	return errors.Join(a.WriteFrom(to, f), f.Close())
 }
 
 // ReadFile reads a file of the account. It refuses that of another user, to which the account may have made a link.

@@ -57,7 +57,7 @@ func (f *Follower) act(next decide.Step, r Round) error {
 	case decide.Restart:
 		f.Server.Log.Info("restarting PostgreSQL", "in_advance", next == decide.Renew, "limits_too_low", r.Limited,
 			"hangs", r.Hangs, "timelines_without_records", r.unwanted, "fruitless_connections", r.Fruitless,
-			"replay_stuck", r.Stuck, "no_receiver_after_update", r.Superseded)
+			"replay_stuck", r.Stuck, "no_receiver_after_update", r.Superseded, "torn_record", r.Gap)
 		if f.tried.Restarts++; r.Stuck {
 			f.stuckBefore++
 		}
@@ -66,7 +66,7 @@ func (f *Follower) act(next decide.Step, r Round) error {
 			how = process.ImmediateShutdown
 		}
 		f.Server.Stop(how, process.ShutdownLimit)
-		return f.start(r, r.Delayed && next == decide.Restart && !r.Superseded)
+		return f.start(r, r.Delayed && next == decide.Restart && !r.Superseded && !r.Gap)
 	case decide.Rewind, decide.CopyAgain:
 		return f.replace(next, r)
 	}

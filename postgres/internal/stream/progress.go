@@ -93,7 +93,7 @@ func (r *Relay) tally(s *stream) {
 func (r *Relay) Progress() Progress {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now, p := time.Now(), Progress{Fruitless: r.fruitless, Refusal: r.refusal}
+	now, p := time.Now(), Progress{Fruitless: r.fruitless, Refusal: r.refusal, Gap: r.gap}
 	p.Distance = r.upstream.Distances.To(r.primary.Node)
 	for _, c := range r.conns {
 		p.Asking = p.Asking || c.receives

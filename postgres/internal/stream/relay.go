@@ -59,6 +59,7 @@ type Relay struct {
 	lastDirect Ended
 	fruitless  int // see progress
 	refusal    *pgwire.Error
+	gap        bool // see Progress
 	slotRetry  time.Duration
 	password   bool // it has asked for one
 }
@@ -242,6 +243,18 @@ func (r *Relay) editCommand(s *stream, command []byte) []byte {
 	return slotClause.ReplaceAll(command, nil)
 }
 
+// leavesGap reports whether a command asks for WAL behind some that the replica lacks. The receiver would confirm both.
+func (r *Relay) leavesGap(s *stream, command []byte) bool {
+	asked, is := parseStart(command)
+	if !is || r.upstream.Own == nil || !r.upstream.Own.Gap(asked.timeline, asked.from) {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.gap = r.gap || !s.short.cut.Load() // a cut stream may be that of an earlier server
+	return true
+}
+
 // register adds a stream, unless another primary has been named since the connection was
 // started, or a move has begun.
 func (r *Relay) register(epoch protocol.Epoch, primary Peer, counted bool, up net.Conn) (*stream, bool) {
@@ -296,6 +309,10 @@ func (r *Relay) copy(s *stream, down *net.UnixConn, opening []byte) {
 			_, _ = io.MultiWriter(r.tap(s.fromPrimary), down).Write(answer) // after an error, the receiver has gone
 			return nil
 		}
+		if r.leavesGap(s, command) {
+			_ = s.up.Close()
+			return nil
+		}
 		return s.short.shorten(s.epoch, r.editCommand(s, command))
 	}
 	if _, err := s.up.Write(opening); err == nil {
@@ -315,7 +332,7 @@ func (r *Relay) copy(s *stream, down *net.UnixConn, opening []byte) {
 
 // point names the primary, or none. The caller holds mu.
 func (r *Relay) point(epoch protocol.Epoch, primary Peer) {
-	r.epoch, r.primary = epoch, primary
+	r.epoch, r.primary, r.gap = epoch, primary, false
 	r.fruitless, r.refusal, r.slotRetry, r.lastDirect, r.password = 0, nil, 0, Ended{}, false
 	r.changed()
 	r.change, r.changed = context.WithCancel(context.Background())

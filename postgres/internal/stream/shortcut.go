@@ -25,6 +25,8 @@ type OwnWAL interface {
 	// Head opens the WAL file that begins at from. Up to until, it has whole records that the primary has on a timeline.
 	// Head returns nil if there are none, or if anything is in doubt.
 	Head(epoch, timeline protocol.Epoch, from protocol.LSN) (file io.ReadCloser, until protocol.LSN)
+	// Gap reports whether WAL is missing before from, so that a stream must not begin there.
+	Gap(timeline protocol.Epoch, from protocol.LSN) bool
 }
 
 const (

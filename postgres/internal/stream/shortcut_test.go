@@ -28,6 +28,7 @@ type someWAL struct {
 }
 
 func (someWAL) Lacks(protocol.Epoch) []protocol.Epoch { return []protocol.Epoch{3} }
+func (someWAL) Gap(protocol.Epoch, protocol.LSN) bool { return false }
 
 func (w someWAL) Head(_, _ protocol.Epoch, from protocol.LSN) (io.ReadCloser, protocol.LSN) {
 	return io.NopCloser(bytes.NewReader(w.bytes)), from + w.length
@@ -219,6 +220,30 @@ var (
 	askWho, askHistory = message('Q', identify), message('Q', "TIMELINE_HISTORY 3\x00")
 	askWAL             = message('Q', "START_REPLICATION 0/1000000 TIMELINE 3\x00")
 )
+
+type tornWAL struct{ someWAL }
+
+func (tornWAL) Gap(timeline protocol.Epoch, from protocol.LSN) bool {
+	return timeline == 3 && from == 0x1000000
+}
+
+func TestNoStreamBeginsBehindAGap(t *testing.T) {
+	r, primary := newRelay(t, func() ([]int, error) { return nil, nil }), sender(t)
+	r.upstream = Upstream{Dial: plainly, Distances: farDistances(), Own: tornWAL{}}
+	r.Follow(3, at(primary), true)
+	down, up := logIn(t, r, primary, "")
+	transfer(t, up, down, greeting)
+	_, err := io.WriteString(down, askWAL)
+	if n, _ := up.Read(make([]byte, 1)); err != nil || n > 0 {
+		t.Fatalf("the primary has got %d bytes of the command: %v", n, err)
+	}
+	if hangUp(r, down); !r.Progress().Gap {
+		t.Error("the follower does not learn of the gap")
+	}
+	if r.Reset(); r.Progress().Gap {
+		t.Error("the gap has outlived its server")
+	}
+}
 
 func TestFarPrimaryIsAskedWithTheLogin(t *testing.T) {
 	r, primary := farRelay(t)

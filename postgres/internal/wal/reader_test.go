@@ -175,3 +175,34 @@ func check(t testing.TB, err error) {
 		t.Fatal(err)
 	}
 }
+
+func TestGapBehindATornRecord(t *testing.T) {
+	for seed := range uint64(20) {
+		const next = 3 * testSegment
+		wal, ends := writeWAL(rand.New(rand.NewPCG(seed, 0))) //nolint:gosec // seeded
+		i, whole := slices.BinarySearch(ends, next)
+		if whole {
+			continue
+		}
+		data, end := t.TempDir(), protocol.LSN(ends[i-1]) //nolint:gosec // small
+		w, tracker := storeWAL(t, data, 1, wal[:next], testSegment), NewTracker(data)
+		first := w.segmentStart(end)
+		if tracker.Gap(1, next) || tracker.Gap(2, first) || !tracker.Gap(2, next) {
+			t.Fatalf("seed %d: only timeline 2 at %d has a gap", seed, next)
+		}
+		check(t, os.WriteFile(w.HistoryFile(2), FormatHistory(protocol.Lineage{{Epoch: 1, End: end}}, false), 0o600))
+		check(t, os.WriteFile(w.HistoryFile(3), FormatHistory(protocol.Lineage{{Epoch: 1, End: end + 8}}, false), 0o600))
+		owner, err := files.OwnerOf(data)
+		check(t, errors.Join(err, tracker.BeginTimelines(owner)))
+		begun, err := os.ReadFile(w.File(2, end))
+		check(t, err)
+		old, err := os.ReadFile(w.File(1, end))
+		check(t, err)
+		if clear(old[end-first:]); !slices.Equal(begun, old) || files.Exists(w.File(3, end)) {
+			t.Errorf("seed %d: timeline 2 lacks whole records or has the torn one, or timeline 3 has begun", seed)
+		}
+		if now, err := NewTracker(data).End(); err != nil || now.Position != (protocol.Position{Timeline: 1, LSN: end}) {
+			t.Errorf("seed %d: the WAL ends at %v, and did at %d: %v", seed, now.Position, end, err)
+		}
+	}
+}
