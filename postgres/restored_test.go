@@ -1,6 +1,7 @@
 package postgres
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -113,7 +114,7 @@ func TestBackupFromAnotherHistoryIsKept(t *testing.T) {
 }
 
 func TestReplicaFromPgBackRest(t *testing.T) {
-	program, err := exec.LookPath("pgbackrest")
+	program, err := exec.LookPath(cmp.Or(os.Getenv("PGBACKREST"), "pgbackrest"))
 	if err != nil {
 		t.Skip("pgBackRest is not installed")
 	}
@@ -134,7 +135,7 @@ func TestReplicaFromPgBackRest(t *testing.T) {
 	if out, _ := exec.Command(program, "version").Output(); s.Programs().Major > 15 && string(out) < "pgBackRest 2.55" {
 		t.Skip("pgBackRest is too old for this PostgreSQL")
 	}
-	c.work(forgetful + "archive_mode = on\narchive_command = 'pgbackrest " + strings.Join(common, " ") +
+	c.work(forgetful + "archive_mode = on\narchive_command = '" + program + " " + strings.Join(common, " ") +
 		" archive-push %p'")
 	check(t, run("stanza-create"))
 	check(t, run("backup"))

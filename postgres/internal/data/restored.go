@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -66,6 +67,10 @@ func (st *Store) PrepareCatchUp(peers *session.Peers, t role.Target) (_ *process
 	}
 	w, checkpoint := st.Server.WAL(), wal.LSNOrZero(control["Latest checkpoint location"])
 	timeline, _ := strconv.ParseUint(control["Latest checkpoint's TimeLineID"], 10, 32)
+	label, _ := os.ReadFile(st.Server.DataPath(process.LabelFile)) // a server that has started has put it into pg_control
+	if at, on := labeledCheckpoint(string(label)); at > checkpoint {
+		checkpoint, timeline = at, on
+	}
 	w.SegmentSize, _ = strconv.ParseUint(control["Bytes per WAL segment"], 10, 32)
 	if timeline == 0 || w.SegmentSize == 0 {
 		return nil, "", st.Server.Damaged(fmt.Errorf("%s is not valid", wal.ControlPath(st.Server.Data())), true)
@@ -84,6 +89,19 @@ func (st *Store) PrepareCatchUp(peers *session.Peers, t role.Target) (_ *process
 	command, err := conf.Show(t.Current, st.Server.Home, "restore_command")
 	return &process.CatchUp{Epoch: t.Epoch(), Until: source.Flushed, Command: limitRestore(command, w, lineage)}, "", err
 }
+
+// labeledCheckpoint returns the checkpoint in a backup_label with its timeline, or zeros. Later versions of pgBackRest
+// overwrite the one in pg_control with 0/DEAD, so that no server starts without the label.
+func labeledCheckpoint(label string) (protocol.LSN, uint64) {
+	m := checkpointLines.FindStringSubmatch(label)
+	if m == nil {
+		return 0, 0
+	}
+	timeline, _ := strconv.ParseUint(m[2], 10, 32) // the caller rejects 0
+	return wal.LSNOrZero(m[1]), timeline
+}
+
+var checkpointLines = regexp.MustCompile(`(?s)\nCHECKPOINT LOCATION: (\S+)\n.*\nSTART TIMELINE: (\d+)\n`)
 
 // limitRestore returns a restore_command that runs command only for the WAL files of a lineage. The archive may also
 // have files that a former primary has written after the cluster had left its timeline, and the histories of forks.
