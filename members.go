@@ -50,7 +50,8 @@ func (n *Node) AddMember(ctx context.Context, address string, o MemberOptions) (
 	case errors.Is(ctx.Err(), context.Canceled):
 		return id, fmt.Errorf("add the node at %s: %w", address, ctx.Err())
 	case found.Errors[address] != nil:
-		return id, &fsm.RefusedError{Reason: "start the new node first: " + found.Errors[address].Error()}
+		return id, &fsm.RefusedError{Reason: "start the new node first, or use `aiondb-ha move` for a member that is " +
+			"down: " + found.Errors[address].Error()}
 	case len(found.Self) > 0:
 		return id, &fsm.RefusedError{Reason: address + " is the address of this node: run the command on another node"}
 	case id == protocol.NoNode:

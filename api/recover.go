@@ -29,7 +29,8 @@ type Recovery struct {
 	RaftIndex uint64 `json:"missing_after_raft_index"`
 	// Seen is the highest position at which a lost node was seen. It may have written more since.
 	Seen protocol.Position `json:"lost_nodes_seen_at,omitzero"`
-	// LastContact is when a remaining node last heard a leader. It is zero if all have started since.
+	// LastContact is when a remaining node last heard a leader. It is zero if all have started since. It does not bound
+	// the loss: a database can lag, and a message can arrive long after it was sent.
 	LastContact time.Time         `json:"last_contact,omitzero"`
 	Remaining   []RemainingNode   `json:"remaining"`
 	Lost        []protocol.NodeID `json:"lost"`

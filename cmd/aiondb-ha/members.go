@@ -177,7 +177,7 @@ func setupNodeRemove(fs *pflag.FlagSet) runner {
 
 func setupNodeReplace(fs *pflag.FlagSet) runner {
 	yes := riskFlag(fs)
-	return nodeOrder("replaced", "accept the new state directory of", "gets its vote back when it has caught up",
+	return nodeOrder("replaced", "accept the new state directory of", "takes its place when it has caught up",
 		func(a *app, c *api.Client, id protocol.NodeID) error {
 			a.askAndNoteSessions(c, "the replacement of a voter")
 			return c.ReplaceMember(a.ctx, api.Replace{Node: id, AcceptRisk: *yes, Reason: "`aiondb-ha node replace`"})

@@ -165,7 +165,7 @@ func showRecovery(a *app, r api.Recovery, shown notation) error {
 		row("lost", "nodes %s", lost)
 	}
 	if !r.LastContact.IsZero() {
-		row("last contact", "%s", r.LastContact.Format(time.RFC3339))
+		row("last contact", "%s; earlier writes can be missing too", r.LastContact.Format(time.RFC3339))
 	}
 	missing := "all writes after " + shown.position(&r.Position)
 	if r.Seen.Compare(r.Position) > 0 {
