@@ -54,7 +54,10 @@ func TestOrderThatIsPlannedAgainIsCheckedAgain(t *testing.T) {
 	inRig(t, func(r *rig) {
 		m, other := r.primary.Members, fsm.MemberChange{NodeID: r.blank.id, Identity: "other", Address: "n9:1"}
 		r.refused(r.overtake(func() error { return m.Add(r.Context(), r.blank.id, MemberOptions{}) },
-			func() { r.commit(fsm.MemberChangeCommand(other)) }), "never used again")
+			func() {
+				time.Sleep(15 * time.Millisecond) // virtual time: Add asks the new node before it plans
+				r.commit(fsm.MemberChangeCommand(other))
+			}), "never used again")
 		if c, _ := m.planner().Last(r.blank.id); c.Identity != other.Identity {
 			t.Errorf("the order has replaced the faster one: %+v", c)
 		}
