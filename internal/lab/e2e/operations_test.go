@@ -226,13 +226,20 @@ func TestAddAndRemoveNodes(t *testing.T) {
 	}
 	n.putKey(4, "after", "value")
 
-	running := fmt.Sprintf("nodes 2 (%s), 4 (%s)", moved.Replace(n.Node(2).Addr), moved.Replace(n.Node(4).Addr))
-	await(t, "a recovery finds the nodes at their new addresses", func() bool {
-		n.must(n.Kill(3))
-		r := run(t, os.Environ(), "recover", n.Node(3).StateDir())
-		n.must(n.Start(3))
-		return strings.Contains(r.stdout, running)
+	// Nodes register their new addresses only when there is a leader, and recover reads them from node 3's log.
+	await(t, "node 3 has the new addresses of all nodes", func() bool {
+		all, err := n.API(3).Nodes(t.Context())
+		return err == nil && len(slices.DeleteFunc(all, func(node api.NodeInfo) bool {
+			return node.DatabaseAddress != moved.Replace(n.Node(node.NodeID).WALAddr)
+		})) == 3
 	})
+	n.must(n.Kill(3))
+	r := run(t, os.Environ(), "recover", n.Node(3).StateDir())
+	n.must(n.Start(3))
+	running := fmt.Sprintf("nodes 2 (%s), 4 (%s)", moved.Replace(n.Node(2).Addr), moved.Replace(n.Node(4).Addr))
+	if !strings.Contains(r.stdout, running) {
+		t.Errorf("a recovery does not find the %s:\n%s%s", running, r.stdout, r.stderr)
+	}
 }
 
 // The commands of the guide save the replicated state, and restore it into the same cluster and into a new one.
