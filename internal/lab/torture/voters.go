@@ -88,7 +88,8 @@ func (j *injector) change(ctx context.Context, s Step, id protocol.NodeID,
 	defer cancel()
 	var changed error
 	var under sync.WaitGroup
-	under.Go(func() { changed = order(limited, id) })
+	under.Go(func() { defer cancel(); changed = order(limited, id) })
+	under.Go(func() { j.readOnWhenAdvised(limited) })
 	var err error
 	if s.During != "" {
 		hold(ctx, s.For)
