@@ -47,6 +47,39 @@ func TestRewindAfterTwoFailovers(t *testing.T) {
 	}
 }
 
+// The primary has WAL in memory that nothing makes it flush, as when all commits wait for the rewound node.
+func TestRewindFromAPrimaryWithUnflushedWAL(t *testing.T) {
+	t.Parallel()
+	c := workingCluster(t, "autovacuum = off")
+	c.must(1, "VACUUM FREEZE") // otherwise, queries write WAL for hint bits, and each full page of it is flushed
+	c.must(1, "INSERT INTO t VALUES (2)")
+	for _, id := range others(1) {
+		c.untilRows(id, "2")
+		check(t, c.nodes[id-1].Fence(c.within(), 3))
+	}
+	c.must(1, "SET synchronous_commit = local; INSERT INTO t VALUES (100)")
+	check(t, c.nodes[0].Close())
+	before, err := os.Stat(c.nodes[0].server.Data())
+	check(t, err)
+
+	next := c.elect(3, 2, 3)
+	c.suspend(next, "backend_type = 'background writer'") // it has WAL flushed every 15 s
+	c.must(next, "CHECKPOINT")
+	c.suspend(next, "backend_type = 'checkpointer'") // a new primary orders another one
+	open, err := c.connect(c.within(), next)
+	check(t, err)
+	defer open.Close()
+	_, err = open.Query(c.within(), "BEGIN; INSERT INTO t VALUES (200)")
+	check(t, err)
+
+	c.reopen(1)
+	c.demote(1, 3, next)
+	c.untilAnswer(1, "SELECT sum(id) FROM t", "3")
+	if now, err := os.Stat(c.nodes[0].server.Data()); err != nil || !os.SameFile(before, now) {
+		t.Errorf("node 1 has copied the data: %v", err)
+	}
+}
+
 // A recovery goes on with node 1, after the others have begun a timeline of their own. They have no checkpoint of that
 // yet. Each keeps a copy on which a server shows its rows, and is rewound.
 func TestRewindAfterARecovery(t *testing.T) {

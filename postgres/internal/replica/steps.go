@@ -172,6 +172,9 @@ func (f *Follower) replace(how decide.Step, r Round) error {
 		}
 		f.Server.Log.Info("rewound the data to match the primary", "primary", t.Primary, "epoch", t.Epoch(), "took",
 			time.Since(began))
+		if err := source.Flush(); err != nil {
+			f.Server.Log.Warn("the rewound data may have to wait for the primary's next WAL", "error", err)
+		}
 		return nil
 	}
 	if r.Usable && !r.Ordered {

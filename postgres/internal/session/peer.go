@@ -160,6 +160,14 @@ func (s *Source) Checkpoint() error {
 	return err
 }
 
+// Flush makes the primary flush all WAL that it has, and a record more. pg_rewind takes the end of the WAL in the
+// primary's memory for the place at which the data is consistent. If all commits wait for this node, nothing else
+// flushes that for up to 15 s. The record of a rollback needs no quorum, and no consumer sees it.
+func (s *Source) Flush() error {
+	_, err := s.Query("", "BEGIN; SELECT pg_current_xact_id(); ROLLBACK")
+	return err
+}
+
 // Conninfo returns a connection string of keywords and values.
 func Conninfo(pairs ...string) (text string) {
 	for pair := range slices.Chunk(pairs, 2) {
