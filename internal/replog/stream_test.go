@@ -155,9 +155,13 @@ func TestCommittedIsNeverCutAfterARestart(t *testing.T) {
 		}
 		return ""
 	})
-	if e, _, err := g.dbs[2].GetStale("k1"); err != nil || e.LSN != 2 {
-		t.Errorf("the committed record is not applied: %+v, %v", e, err)
-	}
+	// Open returns before the log is applied.
+	eventually(t, func() string {
+		if e, _, err := g.dbs[2].GetStale("k1"); err != nil || e.LSN != 2 {
+			return fmt.Sprintf("the committed record applied: %+v, %v", e, err)
+		}
+		return ""
+	})
 }
 
 // Every batch is checked, not only the hello.
