@@ -289,6 +289,32 @@ func TestArchiveThatLagsIsAFinding(t *testing.T) {
 	}
 }
 
+// The replicas learn of the backup, but do not get its WAL.
+func TestAbandonedBackupNeedsAnother(t *testing.T) {
+	t.Parallel()
+	c := archivingCluster(t, strictArchive)
+	for _, id := range others(1) {
+		check(t, c.nodes[id-1].Fence(c.within(), 3))
+	}
+	c.must(1, baseBackup)
+	for _, id := range others(1) {
+		c.until("the record of a replica", func() error {
+			if note, err := archiving.ParseNote(c.nodes[id-1].archive.Note()); note.Backup.Stop == 0 {
+				return errors.Join(fmt.Errorf("node %d knows no backup", id), err)
+			}
+			return nil
+		})
+	}
+	c.kill(1)
+	next := c.elect(3, 2, 3)
+	c.untilWarning(next, "WAL that a failover has abandoned")
+	if s := c.nodes[next-1].archive.State(); !s.NeedsBackup || !s.LastBackup.IsZero() {
+		t.Errorf("the state is %+v", s)
+	}
+	c.must(next, baseBackup)
+	c.untilAboutArchive(next)
+}
+
 func TestDiscardedWALNeedsABackup(t *testing.T) {
 	t.Parallel()
 	c := archivingCluster(t, strictArchive)

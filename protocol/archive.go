@@ -9,6 +9,7 @@ type ArchiveState struct {
 	LagSeconds float64 `json:"lag_seconds"` // how long the first of them has waited
 	// LastBackup is when the last base backup of a primary ended. It is zero if none is known.
 	LastBackup time.Time `json:"last_backup,omitzero"`
-	// NeedsBackup means that a hole, a recovery or a major upgrade lies between that backup and the present.
+	// NeedsBackup means that a hole, a recovery or a major upgrade lies between that backup and the present, or that a
+	// failover has abandoned the WAL of the last backup.
 	NeedsBackup bool `json:"needs_backup,omitempty"`
 }

@@ -103,20 +103,25 @@ func FuzzTexts(f *testing.F) {
 
 func TestWhichBackupIsDue(t *testing.T) {
 	b := Backup{Type: "full", Annotation: map[string]string{settingsNote: "a"}}
-	b.Archive.Stop, b.Database.ID = "000000020000000000000003", 1
+	b.Archive.Stop, b.LSN.Stop, b.Database.ID = "000000020000000000000003", "0/3000100", 1
 	s := Stanza{DB: []Database{{1, "15"}}, Backup: []Backup{b}}
 	for _, c := range []struct {
 		p         Primary
 		hours     time.Duration
 		due, kind string
 	}{
-		{Primary{"", "15", 9, "a", false}, 24, "", "diff"},
-		{Primary{"", "15", 2, "a", false}, 27, "a day old", "diff"},
-		{Primary{"", "15", 2, "a", false}, 7*24 - 3, "a day old", "full"},
-		{Primary{"", "15", 2, "b", false}, 1, "settings", "diff"},
-		{Primary{"", "15", 3, "a", true}, 1, "does not lead", "diff"},
-		{Primary{"", "15", 1003, "a", false}, 1, "recovery", "full"},
-		{Primary{"", "18", 3, "a", false}, 1, "upgrade", "full"},
+		{Primary{"", "15", 9, "a", false, false, ""}, 24, "", "diff"},
+		{Primary{"", "15", 2, "a", false, false, ""}, 27, "a day old", "diff"},
+		{Primary{"", "15", 2, "a", false, false, ""}, 7*24 - 3, "a day old", "full"},
+		{Primary{"", "15", 2, "b", false, false, ""}, 1, "settings", "diff"},
+		{Primary{"", "15", 3, "a", true, false, ""}, 1, "does not lead", "diff"},
+		{Primary{"", "15", 1003, "a", false, false, ""}, 1, "recovery", "full"},
+		{Primary{"", "18", 3, "a", false, false, ""}, 1, "upgrade", "full"},
+		{Primary{"", "15", 3, "a", false, false, "1\t0/9\tx\n2\t0/3000100\ty"}, 1, "", "diff"},
+		{Primary{"", "15", 3, "a", false, false, "1\t0/9\tx\n2\t0/3000028\ty"}, 1, "abandoned", "full"},
+		{Primary{"", "15", 3, "a", false, false, "1\t0/9\tx"}, 1, "abandoned", "full"},
+		{Primary{"", "15", 2, "a", false, true, "1\t0/9\tx"}, 1, "", "diff"},
+		{Primary{"", "15", 3, "a", false, true, "2\t0/4000000\ty"}, 1, "know of no backup", "diff"},
 	} {
 		now := b.ended().Add(c.hours * time.Hour)
 		if due := s.due(c.p, now); (due == "") != (c.due == "") || !strings.Contains(due, c.due) ||

@@ -32,13 +32,18 @@ type Primary struct {
 	Settings string // a digest of the cluster's settings in its files
 	// NeedsBackup is that of protocol.ArchiveState.
 	NeedsBackup bool
+	// KnowsNoBackup means that the LastBackup of protocol.ArchiveState is zero.
+	KnowsNoBackup bool
+	// History is the text of the history file of the timeline Epoch, or "" if there is none.
+	History string
 }
 
-// usable returns the backups since the last major upgrade and recovery.
+// usable returns the backups since the last major upgrade and recovery, without those that a failover has abandoned.
 func (s Stanza) usable(p Primary) []Backup {
-	db := s.current()
+	db, lineage := s.current(), append(ancestors(p.History), protocol.Segment{Epoch: p.Epoch, End: protocol.MaxLSN})
 	return slices.DeleteFunc(slices.Clone(s.Backup), func(b Backup) bool {
-		return db.Version != p.Version || b.Database.ID != db.ID || b.timeline()+archiving.MaxFilled < p.Epoch
+		return db.Version != p.Version || b.Database.ID != db.ID || b.timeline()+archiving.MaxFilled < p.Epoch ||
+			p.History != "" && !b.liesOn(lineage)
 	})
 }
 
@@ -46,9 +51,12 @@ func (s Stanza) usable(p Primary) []Backup {
 func (s Stanza) due(p Primary, now time.Time) string {
 	switch all := s.usable(p); {
 	case len(all) == 0:
-		return "the repository has no backup since the set-up, the last recovery or the last major upgrade"
+		return "the repository has no backup since the set-up, the last recovery or the last major upgrade, or only " +
+			"ones on WAL that a failover has abandoned"
 	case p.NeedsBackup:
 		return "the archive does not lead from the last backup to the present"
+	case p.KnowsNoBackup && all[len(all)-1].timeline() < p.Epoch: // a primary soon notices a backup of its own
+		return "the nodes know of no backup, so they cannot tell whether the archive leads from one to the present"
 	case now.Sub(all[len(all)-1].ended()) > missedAfter:
 		return "the last backup is more than a day old"
 	case all[len(all)-1].Annotation[settingsNote] != p.Settings: // the WAL does not have them

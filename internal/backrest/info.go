@@ -48,6 +48,11 @@ func (b Backup) ended() time.Time { return time.Unix(b.Timestamp.Stop+1, 0).UTC(
 
 func (b Backup) timeline() protocol.Epoch { return timelineOf(b.Archive.Stop) }
 
+// liesOn reports whether a lineage has all the WAL of the backup.
+func (b Backup) liesOn(l protocol.Lineage) bool {
+	return l.EpochAt(parseLSN(b.LSN.Stop)) == b.timeline()
+}
+
 // current returns the database that the stanza accepts WAL of.
 func (s Stanza) current() (last Database) {
 	for _, db := range s.DB {

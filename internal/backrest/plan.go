@@ -77,7 +77,7 @@ func (t Tool) Plan(ctx context.Context, target Target) (p Plan, _ error) {
 			return p, err
 		}
 		for _, b := range slices.Backward(backups) {
-			if p.lineage.EpochAt(parseLSN(b.LSN.Stop)) == b.timeline() {
+			if b.liesOn(p.lineage) {
 				p.spares = append(p.spares, b)
 			}
 		}

@@ -98,9 +98,14 @@ func (b *Backups) primary() (p backrest.Primary, _ error) {
 	}
 	data := filepath.Join(serverOf(b.settings).Dir, "data")
 	version, err := versionIn(data)
-	return backrest.Primary{Dir: filepath.Dir(data), Version: version, Epoch: b.status.Epoch,
-		Settings:    api.SettingsDigest(postgres.StoredSettings(data)),
-		NeedsBackup: b.status.Archive != nil && b.status.Archive.NeedsBackup}, err
+	// A server that is still being promoted has no such file yet.
+	history, _ := os.ReadFile(filepath.Join(data, "pg_wal", fmt.Sprintf("%08X.history", uint64(b.status.Epoch))))
+	p = backrest.Primary{Dir: filepath.Dir(data), Version: version, Epoch: b.status.Epoch, History: string(history),
+		Settings: api.SettingsDigest(postgres.StoredSettings(data))}
+	if a := b.status.Archive; a != nil {
+		p.NeedsBackup, p.KnowsNoBackup = a.NeedsBackup, a.LastBackup.IsZero()
+	}
+	return p, err
 }
 
 // versionIn returns the major version of a data directory of PostgreSQL.

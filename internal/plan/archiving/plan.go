@@ -50,6 +50,8 @@ type Plan struct {
 	Lost, Rejected Set
 	// Backup is the last backup, if it leads to the primary's timeline.
 	Backup Backup
+	// Abandoned means that the last backup lies on WAL that the primary's timeline has left behind.
+	Abandoned bool
 	// Unreachable means that a recovery or a major upgrade lies between all backups and the primary's timeline.
 	Unreachable bool
 	Horizon     protocol.Epoch // for the Record
@@ -85,6 +87,7 @@ func Decide(v View) (p Plan) {
 	if v.Log.Lineage.EpochAt(r.Backup.Stop) == r.Backup.Start.Timeline {
 		p.Backup = r.Backup
 	}
+	p.Abandoned = p.Backup.Stop != r.Backup.Stop
 	superseded := Log{v.Log.Lineage, p.Backup.Start.LSN, v.Log.SegmentSize}.Files(0).Segments().
 		With(Span{To: uint64(min(p.Backup.Start.Timeline+1, v.Log.Epoch()))}) // history files, but never the last
 	lost := lacking.Without(has).Without(offered).Segments()

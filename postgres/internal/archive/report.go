@@ -72,7 +72,7 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 	} else if s.OldPrimary && s.Settled && o.peers.Trusted { // that primary knows of no hole
 		r.warnings = holes(s, archiving.Plan{Lost: plan.Lost.Without(s.Log.Of(s.Log.Epoch()))})
 	}
-	needsBackup := len(r.warnings) > 0 || plan.Unreachable
+	needsBackup := len(r.warnings) > 0 || plan.Unreachable || plan.Abandoned
 	if r.warnings = append(r.warnings, k.failures(s, plan)...); len(r.warnings) > 0 {
 		r.trouble = r.warnings[0].Text
 	}
@@ -97,6 +97,9 @@ func (k *Keeper) describe(s sight, plan archiving.Plan, untidy error) report {
 	if plan.Unreachable {
 		r.warnings.Add(codes.PostgresBackupNeeded, "no base backup was taken since the last recovery or major upgrade, "+
 			"and a restore of an older one from the archive ends before that: take a base backup")
+	} else if plan.Abandoned {
+		r.warnings.Add(codes.PostgresBackupNeeded, "the last base backup lies on WAL that a failover has abandoned, so it "+
+			"does not lead to the present: take a base backup")
 	} else if why := o.whyCutOff(plan.Backup); why != "" {
 		r.warnings.Add(codes.PostgresBackupNeeded, why)
 		needsBackup = needsBackup || !s.diversion.any() // or the timer would take one after the other
