@@ -53,7 +53,7 @@ func (c *Custodian) judge() {
 	leader, term := c.raft.Leader()
 	_, applied := c.cluster.State().Applied()
 	f, own, unread := c.ledger.Facts(metadata.AllEpochs)
-	f.Others = c.inspector.otherCopies()
+	f.Others, f.Primary = c.inspector.otherCopies(), c.primary()
 	found := func(code string, err error) findings.Finding {
 		if err == nil {
 			return findings.Finding{}
@@ -76,8 +76,11 @@ func (c *Custodian) judge() {
 	case unread != nil:
 		now = found(findings.ForeignData, f.Kept(c.local, own))
 	default:
-		now = cmp.Or(found(findings.ForeignData, f.Kept(c.local, own)),
-			found(findings.DataMissing, f.Lacks(c.local, own)))
+		lack := found(findings.DataMissing, f.Lacks(c.local, own))
+		if lack.Text != "" && f.Primary != protocol.NoNode {
+			lack.Next = "wait until it has caught up; if it makes no progress, read its log"
+		}
+		now = cmp.Or(found(findings.ForeignData, f.Kept(c.local, own)), lack)
 	}
 	now = cmp.Or(now, found(findings.CannotBePrimary, c.inspector.refusal(protocol.Epoch(term))))
 	c.lacksLog.Store(lacksLog)
@@ -86,6 +89,17 @@ func (c *Custodian) judge() {
 	if now.Text != "" && (before.Text == "" || worse) {
 		c.log.Warn(now.Text)
 	}
+}
+
+// primary returns the primary, or NoNode. A node that has just started gets its report before it hears from Raft.
+func (c *Custodian) primary() protocol.NodeID {
+	others := c.peers.Snapshot()
+	for _, id := range c.cluster.Listed() {
+		if r, reported := others.Report(id); reported && r.Heartbeat.Role == protocol.RolePrimary {
+			return id
+		}
+	}
+	return c.driver.Status().Primary
 }
 
 // awaitLeader is the advice while the lack of a leader is ordinary.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"sync/atomic"
+	"strings"
 	"testing"
 	"time"
 
@@ -64,8 +65,26 @@ func TestUnfitNodeAdvisesAPermitForAnother(t *testing.T) {
 		h.holds(failover.Contents{}, at)
 		_, err := h.inspector.Candidate(r.Context(), at.Timeline+1, at)
 		r.refused(err, "that one has the most data")
+		r.primary.stop()
+		time.Sleep(time.Minute)
+		r.must(h.Reports.Refresh(r.Context(), r.replica.id))
 		h.Custodian.judge()
 		r.refused(errors.New(h.Custodian.Trouble(h.id)), "that one has the most data")
+	})
+}
+
+func TestNoPermitIsAdvisedBesideAPrimary(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h, at := r.third, *r.end.Load()
+		at.LSN--
+		h.holds(failover.Contents{}, at)
+		_, err := h.ledger.ReadPosition(r.Context())
+		r.must(err)
+		h.Custodian.judge()
+		f := h.Custodian.finding(h.id)
+		if !strings.HasSuffix(f.Text, "from the primary, node "+r.primary.id.String()) || !strings.HasPrefix(f.Next, "wait") {
+			t.Errorf("the finding is %+v", f)
+		}
 	})
 }
 

@@ -98,9 +98,12 @@ func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
 	if c.Rewind > confirmed.Timeline || c.Position.Compare(owed) >= 0 {
 		return nil
 	}
+	source := "a primary. If there is none, " + f.wayOut(id, c)
+	if f.Primary != protocol.NoNode {
+		source = "the primary, node " + f.Primary.String()
+	}
 	return fmt.Errorf("node %s lacks writes that it has confirmed: its database is at %v, and counts again at %v. "+
-		"It catches up from a primary. If there is none, %s", id, position.Text(c.Position), position.Text(owed),
-		f.wayOut(id, c))
+		"It catches up from %s", id, position.Text(c.Position), position.Text(owed), source)
 }
 
 // wayOut advises a permit for the node that loses least.

@@ -73,6 +73,8 @@ type Facts struct {
 	Confirmed map[protocol.NodeID]protocol.Position
 	// Others has the copies of the other nodes that answer. Only advice depends on it.
 	Others map[protocol.NodeID]Copy
+	// Primary is the node that is primary now, NoNode if none is known. Only advice depends on it.
+	Primary protocol.NodeID
 }
 
 // LastEpoch returns the epoch of the last promotion, 0 if there was none.
