@@ -168,8 +168,8 @@ func (s *surveyor) target(ctx context.Context, to protocol.NodeID) (best protoco
 // questions of a survey get surveyTrips round trips besides.
 const surveysPerBallot, surveyTrips = 4, 3
 
-// weigh adds to in what the planner says of the other voters. A ready node sends no message for that, and neither
-// does one that knows of no ready node.
+// weigh adds to in what the planner says of the other voters. It sends no message for that, unless this node is not
+// ready or lacks a replication slot, and knows of a better one.
 func (s *surveyor) weigh(ctx context.Context, in *machine.Prepared) {
 	t := s.table()
 	in.Voters, in.Reachable = t.Voters, t.Alive()
@@ -181,13 +181,19 @@ func (s *surveyor) weigh(ctx context.Context, in *machine.Prepared) {
 	if in.Previous == protocol.NoNode || in.Previous == t.Local {
 		return // a new cluster has no ready node, and a primary that only begins a new epoch stays
 	}
-	if in.Obstacle = s.cfg.Readiness.Obstacle(t.Local); in.Obstacle == "" {
-		in.Unready = t.Unready(in.Previous)
-	} else if rivals := t.Rivals(in.Previous); len(rivals) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, t.BallotTimeout/surveysPerBallot+surveyTrips*s.times.far().trip)
-		defer cancel()
-		t = s.survey(ctx, rivals)
-		s.plan(func(p *succession.Planner) { in.Sooner = p.Sooner(t) })
+	ctx, cancel := context.WithTimeout(ctx, t.BallotTimeout/surveysPerBallot+surveyTrips*s.times.far().trip)
+	defer cancel()
+	if in.Obstacle = s.cfg.Readiness.Obstacle(t.Local); in.Obstacle != "" {
+		if rivals := t.Rivals(in.Previous); len(rivals) > 0 {
+			t = s.survey(ctx, rivals)
+			s.plan(func(p *succession.Planner) { in.Sooner = p.Sooner(t) })
+		}
+		return
+	}
+	in.Unready = t.Unready(in.Previous)
+	if rivals := t.KeeperRivals(in.Previous); len(rivals) > 0 {
+		t, in.Obstacle = s.survey(ctx, rivals), "it lacks a replication slot"
+		s.plan(func(p *succession.Planner) { in.Sooner = p.Keeper(t, in.Previous) })
 	}
 }
 

@@ -200,3 +200,24 @@ func TestShutdownDoesNotWaitForAVoterThatHangs(t *testing.T) {
 		}
 	})
 }
+
+// slotKeeper is the Readiness of a node that lacks the replication slot that node 2 has.
+type slotKeeper struct{ allReport }
+
+func (k slotKeeper) Describe(t *succession.Table) {
+	k.allReport.Describe(t)
+	n := t.Nodes[2]
+	n.Slots = 1
+	t.Nodes[2] = n
+}
+
+func TestElectedNodeWithoutASlotMakesWay(t *testing.T) {
+	withBench(t, func(b *bench) {
+		b.driver.cfg.Health, b.driver.cfg.Readiness = allReachable{}, slotKeeper{}
+		b.call = (&drainBench{bench: b}).answerAsReplica
+		in := machine.Prepared{Previous: 3}
+		if b.driver.surveyor.weigh(b.t.Context(), &in); in.Sooner != 2 {
+			t.Errorf("it makes way for node %d, want node 2", in.Sooner)
+		}
+	})
+}

@@ -129,6 +129,7 @@ func Open(ctx context.Context, cfg Config) (*DB, error) {
 	db.every(health.PingEvery, db.monitor.Ping)
 	db.every(pace.PollSlow, db.reviewer.Review)
 	db.every(pace.PollSlow, db.owner.Slots.Announce)
+	db.every(pace.Poll, db.owner.Slots.Count)
 	db.every(pace.PollSlow, db.monitor.CheckRoom)
 	db.every(pace.PollSlow, db.monitor.CheckFiles)
 	db.every(pace.PollSlow, db.monitor.WatchReceiver)

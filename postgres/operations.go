@@ -33,6 +33,7 @@ var (
 	_ engine.Restartable  = operations{}
 	_ engine.BackupSource = operations{}
 	_ engine.Consumed     = operations{}
+	_ engine.SlotKeeper   = operations{}
 	_ engine.Progressing  = operations{}
 	_ engine.Observable   = operations{}
 )
@@ -68,6 +69,9 @@ func (o operations) BacksUp() bool { return o.backups.Seen.Load() }
 
 // LogicalSlots returns the names of the logical slots of this node and of its last primary.
 func (o operations) LogicalSlots() []string { return data.LogicalSlots(o.sessions.Server.Home) }
+
+// FailoverSlots returns how many logical failover slots this node could serve as primary.
+func (o operations) FailoverSlots() int { return o.sessions.Slots.Usable() }
 
 // UseForcedAfter tells the engine which failover an operator has forced.
 func (o operations) UseForcedAfter(epoch func() protocol.Epoch) {

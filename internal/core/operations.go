@@ -42,6 +42,14 @@ func (e *operations) backsUp() bool {
 	return can && db.BacksUp()
 }
 
+// slots returns how many replication slots would survive a promotion of this node.
+func (e *operations) slots() int {
+	if db, can := engine.As[engine.SlotKeeper](e.database); can {
+		return db.FailoverSlots()
+	}
+	return 0
+}
+
 // running returns the operations that run, as far as this node knows.
 func (e *operations) running() ops.Running { return e.runningIn(e.cluster.State()) }
 

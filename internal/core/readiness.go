@@ -107,7 +107,7 @@ func (r *Reports) own() peers.Readiness {
 		own.Archive = r.archiveNote()
 	}
 	own.Storage, own.Restarting = cmp.Or(r.disk.Full(), own.Storage), r.operations.restarting()
-	own.BacksUp = r.operations.backsUp()
+	own.BacksUp, own.Slots = r.operations.backsUp(), r.operations.slots()
 	if own.Database != nil {
 		own.Restart = cmp.Or(own.Restart, own.Database.RestartFault)
 	}
@@ -189,7 +189,9 @@ func (r *Reports) Describe(t *succession.Table) {
 		t.Backlog = r.backlog(r.Condition())
 	}
 	for id, n := range t.Nodes {
-		n.Priority = r.roster.Priority(id)
+		if n.Priority = r.roster.Priority(id); id == r.local {
+			n.Slots = r.operations.slots()
+		}
 		t.Nodes[id] = n
 	}
 	r.peers.Snapshot().Describe(t, r.cluster.State().History())

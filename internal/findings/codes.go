@@ -232,6 +232,7 @@ var kinds = []kind{
 	{code: codes.PostgresSlotLeftOver, severity: warning, next: "drop the slot on that replica"},
 	{code: codes.PostgresSlotHeld, severity: warning, next: "drop the slot and set its consumer up again, or release it"},
 	{code: codes.PostgresSlotInvalid, severity: warning, next: "drop the slot, and set its consumer up again"},
+	{code: codes.PostgresSlotLost, severity: warning, next: "create the slot, and set its consumer up again"},
 	{code: codes.PostgresSlotUnprotected, severity: warning,
 		next: "change what the text names, or set the consumer up again after each failover"},
 	{code: codes.PostgresSlotCopyBehind, severity: warning, next: "let the consumer of the slot catch up"},

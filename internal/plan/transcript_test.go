@@ -208,7 +208,7 @@ func (p *player) table(v View) succession.Table {
 			Alive: !has("silent", id) && !link("cut", 1, id), CatchesUp: has("behind", id), Still: has("still", id),
 			Obstacle: text(has("unready", id) || has("cooling", id), "it is busy"),
 			Fault:    text(has("silent", id), fmt.Sprintf("node %d does not answer", id))}
-		n.Trails, n.Loses = has("trails", id), has("loses", id)
+		n.Trails, n.Loses, n.Slots = has("trails", id), has("loses", id), p.values("slots")[id]
 		if minutes, has := p.values("resigned")[id]; has {
 			n.Resigned = v.Now.Add(-time.Duration(minutes) * time.Minute)
 		}
@@ -275,6 +275,9 @@ func (p *player) succeed(verb string, t succession.Table) {
 		previous := protocol.NodeID(p.number("previous"))
 		if !slices.Contains(p.nodes("unready"), 1) {
 			p.say("pass over %v", t.Unready(previous))
+			if rivals := t.KeeperRivals(previous); len(rivals) > 0 {
+				p.say("node %d", p.planner.Keeper(p.survey(t, rivals), previous))
+			}
 		} else if rivals := t.Rivals(previous); len(rivals) > 0 {
 			p.say("node %d", p.planner.Sooner(p.survey(t, rivals)))
 		}

@@ -62,7 +62,7 @@ CONSUMER_FAULTS ?= 20
 .PHONY: postgres-consumers
 postgres-consumers: $(call pgbin,18)postgres ## run pg_recvlogical and pg_receivewal on PostgreSQL 18 through CONSUMER_FAULTS=20 switchovers and kills
 	AIONDB_E2E_CONSUMERS=$(CONSUMER_FAULTS) AIONDB_TEST_PG_BIN=$(<D) \
-		$(GO) test -count=1 -timeout 1h -v -run '^TestPostgresConsumers$$' ./internal/lab/e2e
+		$(GO) test -count=1 -timeout 1h -v -run '^TestPostgresConsumers' ./internal/lab/e2e
 
 .PHONY: postgres-regress
 postgres-regress: ## run the regression suite in PGSOURCE plain, with the guard, and by proxy; PGBIN=dir of programs

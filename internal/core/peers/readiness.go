@@ -70,6 +70,8 @@ type Readiness struct {
 	Restarting bool `json:"restarting,omitempty"`
 	// BacksUp means that its database is a replica, and serves a base backup.
 	BacksUp bool `json:"backs_up,omitempty"`
+	// Slots is the count of an engine.SlotKeeper.
+	Slots int `json:"slots,omitempty"`
 	// MoveStep is what a move waits for, if this node is primary.
 	MoveStep string `json:"move_step,omitempty"`
 	// CheckTimeout is the health check timeout that it uses, and Strain what its disk and its load mean for that.

@@ -167,7 +167,7 @@ func (s Snapshot) Describe(t *succession.Table, history protocol.History) {
 			n.Still = other.Database != nil && !other.stillSince.IsZero() &&
 				other.At.Sub(other.stillSince) >= r.distance.Extend(maxLogStill)
 			n.Trails = other.trails
-			n.BacksUp = other.BacksUp
+			n.BacksUp, n.Slots = other.BacksUp, other.Slots
 			n.Loses = other.Database != nil && slices.ContainsFunc(other.Database.Findings, findings.LosesInPromotion)
 		}
 		t.Nodes[id] = n

@@ -18,13 +18,13 @@ func TestTableSaysWhoWouldLoseASlot(t *testing.T) {
 	}
 	s := Snapshot{records: map[protocol.NodeID]*Record{}, now: time.Now(), local: 1}
 	for id, db := range databases {
-		s.records[id] = &Record{report: &report{Readiness: Readiness{Database: db, At: s.now}}}
+		s.records[id] = &Record{report: &report{Readiness: Readiness{Database: db, At: s.now, Slots: int(id)}}}
 	}
 	table := succession.Table{Local: 1, Nodes: map[protocol.NodeID]succession.Node{}}
 	s.Describe(&table, nil)
 	for id := range databases {
-		if got := table.Nodes[id].Loses; got != (id == 2) {
-			t.Errorf("node %d loses a slot: %v", id, got)
+		if n := table.Nodes[id]; n.Loses != (id == 2) || n.Slots != int(id) {
+			t.Errorf("node %d has %d slots, and loses one: %v", id, n.Slots, n.Loses)
 		}
 	}
 }

@@ -34,6 +34,7 @@ const (
 	PostgresSlotLeftOver          = "postgres_slot_left_over"
 	PostgresSlotHeld              = "postgres_slot_held"
 	PostgresSlotInvalid           = "postgres_slot_invalid"
+	PostgresSlotLost              = "postgres_slot_lost"
 	PostgresSlotUnprotected       = "postgres_slot_unprotected"
 	PostgresSlotCopyBehind        = "postgres_slot_copy_behind"
 	PostgresSlotReadOnReplica     = "postgres_slot_read_on_replica"

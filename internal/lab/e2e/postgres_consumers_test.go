@@ -43,7 +43,7 @@ func TestPostgresConsumers(t *testing.T) {
 	c := startConsumed(t, os.Getenv("AIONDB_TEST_PG_BIN"))
 	primary := c.whole()
 	c.sql(primary, "CREATE TABLE t (id int PRIMARY KEY); SELECT pg_create_physical_replication_slot('wal', true)")
-	c.sql(primary, "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)")
+	c.sql(primary, createChanges)
 	c.must(c.tool(t.Context(), "pg_basebackup", "-d", c.conninfo(), "-D", "backup", "-cfast", "-Xnone", "-N").Run())
 	c.keepRunning("pg_recvlogical", "-S", "changes", "--start", "-f", "changes")
 	c.keepRunning("pg_receivewal", "-S", "wal", "-D", ".")

@@ -5,6 +5,7 @@
 //	Planner.Target     who takes over in a switchover
 //	Planner.Offer      who is offered leadership, through which node, and for how long
 //	Planner.Sooner     whether an elected node that is not ready makes way
+//	Planner.Keeper     whether an elected node that lacks replication slots makes way
 //	Planner.Standby    for which node a leader makes way while its database starts
 //	Planner.Founder    for which nearer node the first leader of a cluster makes way
 //	Table.RestartRisk  whether a node can be restarted
@@ -35,7 +36,8 @@ type Planner struct {
 // an offer take turns, because what the table says of them may be wrong. The target of a switchover gets no turn: one
 // that receives no WAL fails before its offer, and would be chosen again and again.
 //
-// A switchover prefers a node that has the replication slots. A failover cannot, because it needs the newest WAL.
+// A switchover prefers a node that has the replication slots. A failover leaves that to Keeper, which knows whose WAL
+// is new enough.
 func (p *Planner) Best(t Table, among []protocol.NodeID) protocol.NodeID {
 	if len(among) == 0 {
 		return protocol.NoNode
@@ -171,6 +173,28 @@ func (p *Planner) Sooner(t Table) protocol.NodeID {
 	return p.Best(t, only(t.Candidates(), func(id protocol.NodeID) bool {
 		return t.answered(id) && t.ready(id) && t.wins(id)
 	}))
+}
+
+// keepers returns the ready candidates that have more replication slots than this node. An operator's choice stands:
+// that switchover has waited for the slots, so another node can only have the copy of a dropped one besides.
+func (t Table) keepers(previous protocol.NodeID) []protocol.NodeID {
+	return only(without(t.Candidates(), previous), func(id protocol.NodeID) bool {
+		return !t.Chosen && t.ready(id) && t.Nodes[id].Slots > t.Nodes[t.Local].Slots
+	})
+}
+
+// KeeperRivals returns the nodes that Keeper needs answers of, none unless this node lacks a slot. The previous primary
+// is among them, because its report tells of an operator's choice.
+func (t Table) KeeperRivals(previous protocol.NodeID) []protocol.NodeID {
+	if len(t.keepers(previous)) == 0 {
+		return nil
+	}
+	return without(t.Alive(), t.Local)
+}
+
+// Keeper returns a surveyed node that has more replication slots than this one and would win its ballot, or NoNode.
+func (p *Planner) Keeper(t Table, previous protocol.NodeID) protocol.NodeID {
+	return p.Best(t, only(only(t.keepers(previous), t.answered), t.wins))
 }
 
 // RestartRisk returns why no node should be restarted now, and the only node to which that applies, if there is one.

@@ -66,6 +66,7 @@ type Node struct {
 	Trails    bool      // that log advances, but is further behind than a round trip explains
 	BacksUp   bool      // its database serves a base backup, which a promotion would abort
 	Loses     bool      // its promotion would lose something besides commits, such as a replication slot
+	Slots     int       // how many replication slots it has that only a primary can pass on
 	Resigned  time.Time // the last resignation in its own memory
 
 	Answered bool              // it has told its position

@@ -25,12 +25,13 @@ const (
 	PrimarySlotsFile = "primary-slots"
 )
 
-// The layout of ReplicationSlotOnDisk on 64-bit machines. Before version 17, slotSyncedAt is zeroed padding.
+// The layout of ReplicationSlotOnDisk on 64-bit machines. Before version 17, the last two are zeroed padding.
 const (
 	slotMagic, slotSize                                = 0x1051CA1, 200
 	slotChecksumAt, slotCheckedFrom                    = 4, 8
 	slotDatabaseAt, slotPersistencyAt, slotConfirmedAt = 80, 84, 112
-	slotPluginAt, slotSyncedAt                         = 129, 193
+	slotInvalidatedAt, slotPluginAt                    = 104, 129
+	slotSyncedAt, slotFailoverAt                       = 193, 194
 )
 
 // Slot is a user's replication slot as its file has it.
@@ -47,6 +48,11 @@ type Slot struct {
 
 // Held reports whether the consumer gets an error until an operator decides.
 func (s Slot) Held() bool { return strings.HasPrefix(s.Plugin, HeldPrefix) }
+
+// Survives reports whether this is a failover slot that its consumer could use after a promotion.
+func (s Slot) Survives() bool {
+	return s.Logical && s.state[slotFailoverAt] != 0 && binary.NativeEndian.Uint32(s.state[slotInvalidatedAt:]) == 0
+}
 
 func slotChecksum(state []byte) uint32 {
 	return crc32.Checksum(state[slotCheckedFrom:], crc32.MakeTable(crc32.Castagnoli))

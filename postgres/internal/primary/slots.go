@@ -17,7 +17,6 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/postgres/internal/data"
-	"github.com/aiondb/aiondb-ha/postgres/internal/files"
 	"github.com/aiondb/aiondb-ha/postgres/internal/process"
 	"github.com/aiondb/aiondb-ha/postgres/internal/role"
 	"github.com/aiondb/aiondb-ha/postgres/internal/session"
@@ -50,10 +49,12 @@ type Slots struct {
 
 	hasOriginals atomic.Bool // this primary had a slot to announce at the last look
 	announceAt   time.Time   // owned by Announce
+	usable       atomic.Int32
 
 	tending  sync.Mutex // guards the rest, and the files with the names of slots
 	compared comparison
 	anchor   anchor
+	losses   losses
 }
 
 // slot is a row of pg_replication_slots. PostgreSQL allows only letters, digits and underscores in a name.
@@ -225,10 +226,9 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 		if originals, logical, named, err = sl.askOriginals(t, l); err != nil { // a silent primary is another fault
 			sl.compared = comparison{target: t.Current, server: s.Current(), due: time.Now().Add(retryAfter(err)),
 				warnings: sl.compared.warnings}
-		} else if len(named) > 0 {
-			_ = s.Save(data.PrimarySlotsFile, named) // only the preview of a recovery reads it
 		} else {
-			_ = files.Remove(s.Path(data.PrimarySlotsFile))
+			sl.losses.observe(s.Home, t.Epoch(), named, time.Now())
+			_ = saveUnlessEmpty(s.Home, data.PrimarySlotsFile, named, len(named)) // only the preview of a recovery reads it
 		}
 	}
 	if err := askSlots(ctx, chores, &v); err != nil {
@@ -245,6 +245,7 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 			return nil, err
 		}
 		reached = all.Flushed
+		sl.losses.observe(s.Home, now.Primacy.Epoch, v.logicalNames(), time.Now())
 	} else if follows {
 		unsaved = sl.loadNames(&v)
 		copies = planCopies(v, originals, sl.hasWAL)
@@ -272,7 +273,7 @@ func (sl *Slots) tend(ctx context.Context, now role.Standing, l process.Launch) 
 		warnings.Add(codes.PostgresFilesUnwritable,
 			"this replica copies no slots, because it cannot record their names: "+unsaved.Error())
 	}
-	return append(warnings, sl.compared.warnings...), err
+	return slices.Concat(sl.losses.warnings(time.Now()), warnings, sl.compared.warnings), err
 }
 
 // carryOut runs statements and places slots, until the role of the server changes. It goes on after a statement that

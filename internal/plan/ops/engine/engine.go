@@ -40,6 +40,12 @@ type Consumed interface {
 	UseForcedAfter(epoch func() protocol.Epoch)
 }
 
+// SlotKeeper is a database whose replicas copy replication slots from the primary, and from no other node.
+type SlotKeeper interface {
+	// FailoverSlots returns how many of those this node has in a usable state. It does not block.
+	FailoverSlots() int
+}
+
 // Progressing is a database that tells how far it has got with its orders.
 type Progressing interface {
 	// Progress describes those that run or wait. It does not block.

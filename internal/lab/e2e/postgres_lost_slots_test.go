@@ -1,0 +1,85 @@
+package e2e
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"testing"
+
+	"github.com/aiondb/aiondb-ha/internal/findings/codes"
+	"github.com/aiondb/aiondb-ha/protocol"
+)
+
+const createChanges = "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)"
+
+// A rewind removes a node's slots, and an idle consumer keeps PostgreSQL from copying them again. The next failover
+// keeps the slot all the same, unless the rewound node alone has a commit. The status then tells of the loss.
+func TestPostgresConsumersAfterARewind(t *testing.T) {
+	if os.Getenv(consumersEnv) == "" {
+		t.Skip("takes minutes: make postgres-consumers")
+	}
+	c := startConsumed(t, os.Getenv("AIONDB_TEST_PG_BIN"))
+	c.sql(c.whole(), "CREATE TABLE t (id int PRIMARY KEY)")
+	c.sql(c.whole(), createChanges)
+	for round := range 4 { // Raft may elect either survivor
+		primary, rewound, keeper := c.rewindOne(round)
+		if next := c.replace(primary, nil); next != keeper || !c.hasChanges(next) {
+			t.Fatalf("node %d has taken over; node %d had the slot, and node %d was rewound", next, keeper, rewound)
+		}
+		c.must(c.Start(primary))
+		if c.warnsOfLoss(c.whole()) {
+			t.Fatal("the status calls a slot lost that the primary has")
+		}
+	}
+
+	primary, rewound, keeper := c.rewindOne(4)
+	c.crash(keeper)
+	c.sql(primary, "INSERT INTO t VALUES (100)")
+	if next := c.replace(primary, func() error { return c.Start(keeper) }); next != rewound {
+		t.Fatalf("node %d has taken over, but only node %d had the last commit", next, rewound)
+	}
+	c.until("a warning about the lost slot", func() bool { return c.warnsOfLoss(rewound) })
+	c.sql(rewound, createChanges)
+	c.until("the end of that warning", func() bool { return !c.warnsOfLoss(rewound) })
+}
+
+// rewindOne waits until all nodes have the slot, and then has the primary replaced and rewound.
+func (c *consumed) rewindOne(row int) (primary, rewound, keeper protocol.NodeID) {
+	rewound = c.whole()
+	c.until("copies of the slot", func() bool {
+		c.sql(rewound, "SELECT pg_log_standby_snapshot(), pg_logical_emit_message(true, '', '')")
+		c.sql(rewound, "SELECT count(*) FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
+		return c.hasChanges(1) && c.hasChanges(2) && c.hasChanges(3)
+	})
+	c.sql(rewound, "SELECT txid_current()") // a new copy now needs a consumer that advances
+	c.dieAhead(rewound, row)
+	primary = c.whole()
+	if c.hasChanges(rewound) {
+		c.t.Fatalf("node %d has a copy of the slot after its rewind, so the test shows nothing", rewound)
+	}
+	return primary, rewound, 1 + 2 + 3 - primary - rewound
+}
+
+// replace kills the primary, does what else is given, and returns the next primary.
+func (c *consumed) replace(primary protocol.NodeID, meanwhile func() error) protocol.NodeID {
+	before, err := c.WaitPrimary(within(c.t, postgresPatience), 0)
+	c.crash(primary)
+	if meanwhile != nil {
+		err = errors.Join(err, meanwhile())
+	}
+	c.must(err)
+	next, err := c.WaitPrimary(within(c.t, postgresPatience), before.Epoch)
+	c.must(err)
+	return next.NodeID
+}
+
+func (c *consumed) hasChanges(id protocol.NodeID) bool {
+	return len(c.sql(id, "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'changes' AND NOT temporary "+
+		"AND invalidation_reason IS NULL AND (synced OR NOT pg_is_in_recovery())")) == 1
+}
+
+func (c *consumed) warnsOfLoss(id protocol.NodeID) bool {
+	status, err := c.Status(c.t.Context(), id)
+	c.must(err)
+	return slices.ContainsFunc(status.Findings, func(f protocol.Finding) bool { return f.Code == codes.PostgresSlotLost })
+}
