@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
+	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
@@ -63,6 +64,12 @@ func TestBackupsRestoreACluster(t *testing.T) {
 	s.want(2, "postgres set work_mem=7MB", 0, "")
 	s.until(2, "postgres show work_mem", "in effect")
 	s.want(2, "setup backup "+repo, 0, "restarted")
+	for n := 1; n <= 2; n++ {
+		s.want(n, "postgres restart "+s.machine(n)+"/data", 0, "restarted")
+		if _, out := s.run(n, "status"); strings.Contains(out, "does not serve") {
+			t.Errorf("after the restart, machine %d says:\n%s", n, out)
+		}
+	}
 	s.want(3, join, 1, "the invitation lacks their repository")
 
 	primary := 1

@@ -17,6 +17,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/engines"
 	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
+	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/internal/term"
 	"github.com/aiondb/aiondb-ha/postgres"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -114,6 +115,9 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 			fmt.Fprintf(a.stdout, "node %s: %s\n", n.NodeID, done)
 		}
 	}
+	if interrupts && !a.dryRun() {
+		awaitStatus(a.ctx, nodes, c.Verdict)
+	}
 	if len(absent) > 0 && a.dryRun() {
 		return fmt.Errorf("node %s does not answer, and would be left out", strings.Join(absent, " and "))
 	} else if a.dryRun() {
@@ -127,6 +131,32 @@ func (a *app) orderServers(in *input, done string, send func(context.Context, st
 		return a.object(map[string]any{done: finished})
 	}
 	return nil
+}
+
+// awaitStatus waits until no node calls one of the restarted servers down. The nodes hear of each other with a delay,
+// and the replicas reconnect after the primary's restart. A fault that outlasts restartPatience is left to the status.
+func awaitStatus(ctx context.Context, restarted []api.NodeInfo,
+	verdict func(context.Context) (api.Verdict, api.Status, error)) {
+	ctx, cancel := context.WithTimeout(ctx, restartPatience)
+	defer cancel()
+	isDown := func(f protocol.Finding) bool {
+		return f.Code == findings.DatabaseDown &&
+			slices.ContainsFunc(restarted, func(n api.NodeInfo) bool { return n.NodeID == f.Node && !delayed(n) })
+	}
+	// A verdict has the findings of all nodes. Another node may reuse older ones until the second look.
+	for wasUp := false; ; {
+		v, _, err := verdict(ctx)
+		up := !slices.ContainsFunc(v.Findings, isDown)
+		if err != nil || up && wasUp { // an earlier release has no verdict
+			return
+		}
+		select {
+		case <-time.After(overview.FreshFor):
+			wasUp = up
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 // followPrimary moves a node that has become primary to the end of those that are left, and reports whether it was the

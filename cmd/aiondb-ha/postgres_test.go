@@ -1,14 +1,19 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"net/http/httptest"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/internal/findings"
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
+	"github.com/aiondb/aiondb-ha/internal/overview"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -53,6 +58,31 @@ func TestDelayedVoterRestartsLastAndHoldsUpNobody(t *testing.T) {
 		{NodeID: 2, Voter: true, Alive: true, Condition: late}, {NodeID: 3, Voter: true, Alive: true}}
 	if sortForOrders(nodes); nodes[0].NodeID != 3 || nodes[1].NodeID != 2 || holdsUpRestart(nodes, 1) >= 0 {
 		t.Errorf("the order is %+v, and the primary waits for index %d", nodes, holdsUpRestart(nodes, 1))
+	}
+}
+
+func TestRestartWaitsForTheStatus(t *testing.T) {
+	late := &api.Condition{Findings: []protocol.Finding{{Code: codes.PostgresReplayDelayed}}}
+	restarted := []api.NodeInfo{{NodeID: 1}, {NodeID: 2, Alive: true, Condition: late}}
+	for _, c := range []struct {
+		node       protocol.NodeID
+		down, want time.Duration
+	}{
+		{1, 4 * overview.FreshFor, 5 * overview.FreshFor}, {1, time.Hour, restartPatience},
+		{2, time.Hour, overview.FreshFor}, {3, time.Hour, overview.FreshFor},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			began := time.Now()
+			awaitStatus(t.Context(), restarted, func(context.Context) (v api.Verdict, _ api.Status, _ error) {
+				if time.Since(began) < c.down {
+					v.Findings = findings.Each(findings.DatabaseDown, c.node, "it does not serve")
+				}
+				return v, api.Status{}, nil
+			})
+			if took := time.Since(began); took != c.want {
+				t.Errorf("%+v: it has waited for %v", c, took)
+			}
+		})
 	}
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
-// freshFor is how long the peers' answers are reused, however many people watch.
-const freshFor = 2 * pace.Poll
+// FreshFor is how long the peers' answers are reused, however many people watch.
+const FreshFor = 2 * pace.Poll
 
 // request asks for a record. It is the request for failovers with a time limit that no deadline
 // gives. Versions without records answer with their failovers; a new kind of request would be
@@ -41,7 +41,7 @@ func (r *Recorder) Answer(m protocol.Message) (protocol.Message, bool) {
 // exchange merges the records of all peers that are alive. Concurrent callers share one exchange.
 func (r *Recorder) exchange(ctx context.Context) {
 	r.mu.Lock()
-	running, lead := r.running, r.running == nil && time.Since(r.exchanged) >= freshFor
+	running, lead := r.running, r.running == nil && time.Since(r.exchanged) >= FreshFor
 	if lead {
 		r.running = make(chan struct{})
 	}
