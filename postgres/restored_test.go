@@ -113,7 +113,14 @@ func TestBackupFromAnotherHistoryIsKept(t *testing.T) {
 	c.lacksPosition(1)
 }
 
+// With the type standby, pgBackRest writes a restore_command. With none, as in the manual, the cluster's applies.
 func TestReplicaFromPgBackRest(t *testing.T) {
+	for _, kind := range []string{"standby", "none"} {
+		t.Run(kind, func(t *testing.T) { restoreWithPgBackRest(t, kind) })
+	}
+}
+
+func restoreWithPgBackRest(t *testing.T, kind string) {
 	program, err := exec.LookPath(cmp.Or(os.Getenv("PGBACKREST"), "pgbackrest"))
 	if err != nil {
 		t.Skip("pgBackRest is not installed")
@@ -135,17 +142,22 @@ func TestReplicaFromPgBackRest(t *testing.T) {
 	if out, _ := exec.Command(program, "version").Output(); s.Programs().Major > 15 && string(out) < "pgBackRest 2.55" {
 		t.Skip("pgBackRest is too old for this PostgreSQL")
 	}
-	c.work(forgetful + "archive_mode = on\narchive_command = '" + program + " " + strings.Join(common, " ") +
-		" archive-push %p'")
+	command := program + " " + strings.Join(common, " ")
+	settings := forgetful + "archive_mode = on\narchive_command = '" + command + " archive-push %p'"
+	if kind == "none" {
+		settings += "\nrestore_command = '" + command + " --pg1-path=$PWD archive-get %f %p'"
+	}
+	c.work(settings)
 	check(t, run("stanza-create"))
 	check(t, run("backup"))
 	c.must(1, "INSERT INTO t VALUES (2)")
 	c.forgetWAL(1)
-	c.restore(3, func(data string) error { return run("restore", "--pg1-path="+data, "--type=standby") })
+	c.restore(3, func(data string) error { return run("restore", "--pg1-path="+data, "--type="+kind) })
 	c.lacksPosition(3)
 	c.demote(3, 2, 1)
 	c.untilRows(3, "2")
 	c.untilAnswer(3, "SHOW restore_command", "")
+	c.untilAnswer(3, "SELECT count(*) FROM pg_file_settings WHERE name = 'restore_command'", "1")
 	c.untilAnswer(1, "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'quorum'", "2")
 	if label := contentOf(c.nodes[2].server.DataPath(process.LabelFile + ".old")); !strings.Contains(label, "pgBackRest") {
 		t.Errorf("the replica has other data than the backup: %s", label)
