@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
+	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -131,6 +132,26 @@ func TestWhichBackupIsDue(t *testing.T) {
 	}
 }
 
+// The first backup lies on abandoned WAL, so it ends at a higher position than the second.
+func TestTargetMayPrecedeAnAbandonedBackup(t *testing.T) {
+	dir := t.TempDir()
+	must(t, os.WriteFile(dir+"/pgbackrest", []byte(`#!/bin/sh
+		case "$*" in
+		*info*) echo '[{"name": "s", "db": [{"id": 1, "version": "15"}], "backup": [
+			{"label": "abandoned", "database": {"id": 1}, "archive": {"stop": "00000001"}, "lsn": {"stop": "0/90"}},
+			{"label": "kept", "database": {"id": 1}, "archive": {"stop": "00000002"}, "lsn": {"stop": "0/50"}}]}]' ;;
+		*repo-get*) echo 1 0/40 ;;
+		*) echo '{"00000002.history": {}}' ;;
+		esac`), 0o700))
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	p, err := Tool{}.Plan(t.Context(), Target{LSN: 0x60})
+	if must(t, err); p.backup.Label != "kept" {
+		t.Errorf("it restores %s", p)
+	}
+	_, err = Tool{}.Plan(t.Context(), Target{LSN: 0x30})
+	wantError(t, err, "choose a later one")
+}
+
 // Timeline 5 leaves timeline 1 within the file 4.
 func TestReplayMustReachItsTarget(t *testing.T) {
 	const size = 1 << 20
@@ -145,7 +166,8 @@ func TestReplayMustReachItsTarget(t *testing.T) {
 		{file(5, 6), file(5, 6), Target{LSN: 9 * size}, "no commit after"},
 		{"", file(1, 3), Target{}, ""},
 		{"", file(1, 2), Target{}, "missing or unreadable"},
-		{"", file(1, 4), Target{}, "abandoned"},
+		{"", file(1, 4), Target{}, "abandoned. If the cluster runs, wait"},
+		{"", file(1, 4), Target{}, "before the fork at 0/400064 with --to"},
 	} {
 		p := Plan{target: c.target, branch: branch{timeline: 5, last: c.last,
 			lineage: protocol.Lineage{{Epoch: 1, End: 4*size + 100}, {Epoch: 5, End: protocol.MaxLSN}}}}

@@ -56,7 +56,7 @@ func (t Tool) Plan(ctx context.Context, target Target) (p Plan, _ error) {
 		return p, err
 	} else if len(s.Backup) == 0 {
 		return p, fmt.Errorf("%s has no finished backup", t.Options.Location())
-	} else if first := s.Backup[0]; !target.follows(first) {
+	} else if first := s.Backup[0]; !slices.ContainsFunc(s.Backup, target.follows) { // an abandoned one may end later
 		return p, fmt.Errorf("the oldest backup ended at %s (%s), after the target %s: choose a later one",
 			first.ended().Format(timeLayout), first.LSN.Stop, target)
 	}
@@ -87,8 +87,8 @@ func (t Tool) Plan(ctx context.Context, target Target) (p Plan, _ error) {
 		}
 		if target.Timeline == 0 {
 			return p, fmt.Errorf("the archive has no history that leads from a backup to its last timeline, %d: "+
-				"--timeline %d follows that of the last backup, without the commits of later ones", uint64(p.timeline),
-				uint64(backups[len(backups)-1].timeline()))
+				"if the cluster runs, wait for its next backup. --timeline %d follows that of the last backup, without the "+
+				"commits of later ones", uint64(p.timeline), uint64(backups[len(backups)-1].timeline()))
 		}
 	}
 	return p, fmt.Errorf("no backup leads to %s: leave out --timeline, or name another one", target)
