@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
@@ -12,8 +13,8 @@ import (
 
 const createChanges = "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)"
 
-// A rewind removes a node's slots, and an idle consumer keeps PostgreSQL from copying them again. The next failover
-// keeps the slot all the same, unless the rewound node alone has a commit. The status then tells of the loss.
+// A rewind removes a node's slots. A failover before it has copied them again keeps them all the same, unless the
+// rewound node alone has a commit. The status then tells of the loss.
 func TestPostgresConsumersAfterARewind(t *testing.T) {
 	if os.Getenv(consumersEnv) == "" {
 		t.Skip("takes minutes: make postgres-consumers")
@@ -43,19 +44,23 @@ func TestPostgresConsumersAfterARewind(t *testing.T) {
 	c.until("the end of that warning", func() bool { return !c.warnsOfLoss(rewound) })
 }
 
-// rewindOne waits until all nodes have the slot, and then has the primary replaced and rewound.
+// rewindOne waits until all nodes have the slot, and then has the primary replaced and rewound. That node would have a
+// new copy within a second, so it stays without hot_standby_feedback until the next call.
 func (c *consumed) rewindOne(row int) (primary, rewound, keeper protocol.NodeID) {
 	rewound = c.whole()
+	for _, n := range c.Nodes() {
+		c.sql(n.ID, "ALTER SYSTEM SET hot_standby_feedback = "+strconv.FormatBool(n.ID != rewound))
+		c.sql(n.ID, "SELECT pg_reload_conf()")
+	}
 	c.until("copies of the slot", func() bool {
 		c.sql(rewound, "SELECT pg_log_standby_snapshot(), pg_logical_emit_message(true, '', '')")
 		c.sql(rewound, "SELECT count(*) FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
 		return c.hasChanges(1) && c.hasChanges(2) && c.hasChanges(3)
 	})
-	c.sql(rewound, "SELECT txid_current()") // a new copy now needs a consumer that advances
 	c.dieAhead(rewound, row)
 	primary = c.whole()
-	if c.hasChanges(rewound) {
-		c.t.Fatalf("node %d has a copy of the slot after its rewind, so the test shows nothing", rewound)
+	if c.hasChanges(rewound) || c.sql(rewound, "SHOW hot_standby_feedback")[0] != "off" {
+		c.t.Fatalf("node %d has the slot after its rewind, or can copy it, so the test shows nothing", rewound)
 	}
 	return primary, rewound, 1 + 2 + 3 - primary - rewound
 }
