@@ -269,7 +269,11 @@ func (k *Timekeeper) spread() {
 		k.raft.BeatFor(plan.BeatFor(latest, reported...))
 		k.raft.Endure(latest)
 		wait = pace.Next(k.local, pace.Poll)
-		for step, due := rollout.Next(); due; step, due = rollout.Next() {
+		next := func() (plan.TimingStep, bool) {
+			_, now := k.cluster.State().Timing()
+			return rollout.Next(now)
+		}
+		for step, due := next(); due; step, due = next() {
 			switch err := k.take(step, own, revision); {
 			case !k.life.Delayed(fmt.Sprintf("the timing of node %s", step.Node), err):
 				rollout.Done(step)

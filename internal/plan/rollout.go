@@ -131,9 +131,10 @@ func BeatFor(cluster time.Duration, reported ...time.Duration) time.Duration {
 	return cluster
 }
 
-// Next returns the next step of the round, and false at its end.
-func (r *Rollout) Next() (s TimingStep, due bool) {
-	for len(r.steps) > 0 && !due {
+// Next returns the next step of the round, and false at its end. A round also ends when the revision of the committed
+// timing has changed: a step can take long, and the next one would interrupt clients for a timing that nobody wants.
+func (r *Rollout) Next(committed uint64) (s TimingStep, due bool) {
+	for committed == r.revision && len(r.steps) > 0 && !due {
 		s, r.steps = r.steps[0], r.steps[1:]
 		has := r.adopted[s.Node] == r.revision || s.Node == protocol.NoNode
 		due = (s.Do != Adopt || !has) && (s.Do != HandOver || has)

@@ -75,7 +75,7 @@ func (w *rolloutWorld) round(id protocol.NodeID) {
 	}
 	p.Begin(View{Local: id, Primary: id == w.primary, Epoch: w.epoch, Voters: w.voters, Listed: w.listed},
 		Timings{Own: w.basis[id], Revision: w.revision, Same: same, Shorter: w.committed < w.uses[id], HasLeader: true})
-	for step, due := p.Next(); due; step, due = p.Next() {
+	for step, due := p.Next(p.revision); due; step, due = p.Next(p.revision) {
 		w.never(id != w.primary, "a replica acts")
 		fails := step.Node == w.down || step.Do == HandOver && w.noHandover
 		if w.mayFail > 0 && choose(w.run, step, "works", "fails") == "fails" {
@@ -132,9 +132,25 @@ func TestRolloutBeforeTheFirstEpoch(t *testing.T) {
 	var r Rollout
 	for _, want := range []bool{true, false} {
 		r.Begin(View{Local: 1}, Timings{Revision: 7, Automatic: true})
-		step, due := r.Next()
+		step, due := r.Next(7)
 		if r.Done(step); due != want {
 			t.Errorf("%+v is due: %v, want %v", step, due, want)
 		}
+	}
+}
+
+// The operator takes a change back while the first handover waits, for example for the copy of a slot.
+func TestRolloutEndsWithItsTiming(t *testing.T) {
+	var r Rollout
+	r.Begin(View{Local: 1, Primary: true, Voters: ids{1, 2, 3}}, Timings{Revision: 7})
+	for _, want := range []TimingStep{{Adopt, 2}, {Adopt, 3}, {HandOver, 2}} {
+		if step, _ := r.Next(7); step != want {
+			t.Fatalf("%+v, want %+v", step, want)
+		} else if step.Do == Adopt {
+			r.Done(step)
+		}
+	}
+	if step, due := r.Next(8); due {
+		t.Errorf("%+v is due for a timing that was replaced", step)
 	}
 }

@@ -113,9 +113,9 @@ func (r rules) search() (violation string, states int) {
 func commitsReset(own Basis, revision uint64) bool {
 	var r Rollout
 	r.Begin(View{}, Timings{Own: own, Revision: revision})
-	_, early := r.Next()
+	_, early := r.Next(revision)
 	r.Begin(View{}, Timings{Own: own, Revision: revision, HasLeader: true})
-	step, due := r.Next()
+	step, due := r.Next(revision)
 	return !early && due && step.Do == CommitReset
 }
 

@@ -320,7 +320,8 @@ func (p *player) timing(v View) {
 		Same: p.facts["committed"] == "same", Shorter: p.facts["committed"] == "shorter", HasLeader: p.is("leader"),
 		Automatic: p.is("automatic"), Gentle: p.is("gentle"), Danger: p.is("danger"), Lapsed: p.is("expired"),
 		Stays: p.is("stays")})
-	for step, due := p.rollout.Next(); due; step, due = p.rollout.Next() {
+	revision := p.number("revision")
+	for step, due := p.rollout.Next(revision); due; step, due = p.rollout.Next(revision) {
 		if p.try(step.Do, step.Node) {
 			p.rollout.Done(step)
 		}
