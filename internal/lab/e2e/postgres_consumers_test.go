@@ -239,15 +239,20 @@ func (c *consumed) awaitCopies() {
 
 // dieAhead kills the primary after it has committed a row without its replicas, and starts it again.
 func (c *consumed) dieAhead(primary protocol.NodeID, row int) {
+	// A consumer that did not wait for the quorum would get the row during the pause.
+	c.dieAfter(primary, fmt.Sprintf("BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO t VALUES (%d); COMMIT; "+
+		"SELECT pg_sleep(0.3)", row))
+}
+
+// dieAfter stops the primary's WAL senders, runs a statement, kills the primary, and starts it again.
+func (c *consumed) dieAfter(primary protocol.NodeID, statement string) {
 	epoch, err := c.WaitPrimary(within(c.t, postgresPatience), 0)
 	c.must(err)
 	for _, pid := range c.sql(primary, "SELECT pid FROM pg_stat_replication WHERE application_name LIKE 'aiondb_ha_%'") {
 		n, _ := strconv.Atoi(pid)
 		_ = syscall.Kill(n, syscall.SIGSTOP) // it may have ended
 	}
-	// A consumer that did not wait for the quorum would get the row during the pause.
-	c.sql(primary, fmt.Sprintf("BEGIN; SET LOCAL synchronous_commit = local; INSERT INTO t VALUES (%d); COMMIT; "+
-		"SELECT pg_sleep(0.3)", row))
+	c.sql(primary, statement)
 	c.crash(primary)
 	_, err = c.WaitPrimary(within(c.t, postgresPatience), epoch.Epoch)
 	c.must(errors.Join(err, c.Start(primary)))

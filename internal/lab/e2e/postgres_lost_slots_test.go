@@ -20,10 +20,10 @@ func TestPostgresConsumersAfterARewind(t *testing.T) {
 		t.Skip("takes minutes: make postgres-consumers")
 	}
 	c := startConsumed(t, os.Getenv("AIONDB_TEST_PG_BIN"))
-	c.sql(c.whole(), "CREATE TABLE t (id int PRIMARY KEY)")
+	c.sql(c.whole(), "CREATE TABLE t (id int)")
 	c.sql(c.whole(), createChanges)
-	for round := range 4 { // Raft may elect either survivor
-		primary, rewound, keeper := c.rewindOne(round)
+	for range 4 { // Raft may elect either survivor
+		primary, rewound, keeper := c.rewindOne()
 		if next := c.replace(primary, nil); next != keeper || !c.hasChanges(next) {
 			t.Fatalf("node %d has taken over; node %d had the slot, and node %d was rewound", next, keeper, rewound)
 		}
@@ -33,7 +33,7 @@ func TestPostgresConsumersAfterARewind(t *testing.T) {
 		}
 	}
 
-	primary, rewound, keeper := c.rewindOne(4)
+	primary, rewound, keeper := c.rewindOne()
 	c.crash(keeper)
 	c.sql(primary, "INSERT INTO t VALUES (100)")
 	if next := c.replace(primary, func() error { return c.Start(keeper) }); next != rewound {
@@ -46,23 +46,27 @@ func TestPostgresConsumersAfterARewind(t *testing.T) {
 
 // rewindOne waits until all nodes have the slot, and then has the primary replaced and rewound. That node would have a
 // new copy within a second, so it stays without hot_standby_feedback until the next call.
-func (c *consumed) rewindOne(row int) (primary, rewound, keeper protocol.NodeID) {
-	rewound = c.whole()
-	for _, n := range c.Nodes() {
-		c.sql(n.ID, "ALTER SYSTEM SET hot_standby_feedback = "+strconv.FormatBool(n.ID != rewound))
-		c.sql(n.ID, "SELECT pg_reload_conf()")
+func (c *consumed) rewindOne() (primary, rewound, keeper protocol.NodeID) {
+	for range 5 { // on a busy machine a replica may reconnect in time for the last record, so that no rewind is needed
+		rewound = c.whole()
+		for _, n := range c.Nodes() {
+			c.sql(n.ID, "ALTER SYSTEM SET hot_standby_feedback = "+strconv.FormatBool(n.ID != rewound))
+			c.sql(n.ID, "SELECT pg_reload_conf()")
+		}
+		c.until("copies of the slot", func() bool {
+			c.sql(rewound, "SELECT pg_log_standby_snapshot(), pg_logical_emit_message(true, '', '')")
+			c.sql(rewound, "SELECT count(*) FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
+			return c.hasChanges(1) && c.hasChanges(2) && c.hasChanges(3)
+		})
+		// The guard would hold a commit until the replicas have reconnected, but not this flushed record.
+		c.dieAfter(rewound, "SELECT pg_logical_emit_message(false, '', '', true)")
+		primary = c.whole()
+		if len(c.sql(rewound, "SELECT 1 FROM pg_replication_slots WHERE slot_name = 'changes'")) == 0 {
+			return primary, rewound, 1 + 2 + 3 - primary - rewound
+		}
 	}
-	c.until("copies of the slot", func() bool {
-		c.sql(rewound, "SELECT pg_log_standby_snapshot(), pg_logical_emit_message(true, '', '')")
-		c.sql(rewound, "SELECT count(*) FROM pg_logical_slot_get_changes('changes', NULL, NULL)")
-		return c.hasChanges(1) && c.hasChanges(2) && c.hasChanges(3)
-	})
-	c.dieAhead(rewound, row)
-	primary = c.whole()
-	if c.hasChanges(rewound) || c.sql(rewound, "SHOW hot_standby_feedback")[0] != "off" {
-		c.t.Fatalf("node %d has the slot after its rewind, or can copy it, so the test shows nothing", rewound)
-	}
-	return primary, rewound, 1 + 2 + 3 - primary - rewound
+	c.t.Fatal("no former primary has lost its slot, so the test shows nothing")
+	return primary, rewound, keeper
 }
 
 // replace kills the primary, does what else is given, and returns the next primary.
