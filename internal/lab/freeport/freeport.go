@@ -11,6 +11,7 @@ import (
 	"runtime"
 	"strconv"
 	"strings"
+	"sync"
 )
 
 const (
@@ -118,12 +119,31 @@ func ephemeralLow() int {
 }
 
 // reservePort keeps other sets from using a port. The reservation is an abstract socket, which the kernel removes
-// when this process ends. Only Linux has those.
+// when this process ends. Only Linux has those, so elsewhere it holds for the sets of this process.
 func reservePort(port int) (io.Closer, error) {
 	if runtime.GOOS != "linux" {
-		return io.NopCloser(nil), nil
+		return reserveInProcess(port)
 	}
 	return net.Listen("unix", fmt.Sprintf("@aiondb-ha-port-%d", port))
+}
+
+// inProcess has the keys of type ownPort that are reserved.
+var inProcess sync.Map
+
+// ownPort is a port that no other set of this process gets until Close.
+type ownPort int
+
+func reserveInProcess(port int) (io.Closer, error) {
+	if _, taken := inProcess.LoadOrStore(ownPort(port), true); taken {
+		return nil, errNoPorts
+	}
+	return ownPort(port), nil
+}
+
+// Close ends the reservation.
+func (p ownPort) Close() error {
+	inProcess.Delete(p)
+	return nil
 }
 
 // Test is the part of testing.TB that Addr uses.

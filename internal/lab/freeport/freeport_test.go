@@ -23,3 +23,16 @@ func TestPortsAreApart(t *testing.T) {
 		}
 	}
 }
+
+func TestReservationWithoutAbstractSockets(t *testing.T) {
+	for range 2 {
+		held, err := reserveInProcess(1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := reserveInProcess(1); err == nil {
+			t.Error("a port was reserved twice")
+		}
+		_ = held.Close()
+	}
+}
