@@ -32,7 +32,7 @@ const (
 var errNoPorts = errors.New("no free ports on " + loopback)
 
 // Set is a set of ports that were free for TCP and UDP. No other Set on this
-// machine uses them until Close.
+// machine uses them until Close. Outside Linux, that applies only within this process.
 type Set struct {
 	Ports    []int
 	reserved []io.Closer
@@ -119,7 +119,7 @@ func ephemeralLow() int {
 }
 
 // reservePort keeps other sets from using a port. The reservation is an abstract socket, which the kernel removes
-// when this process ends. Only Linux has those, so elsewhere it holds for the sets of this process.
+// when this process ends. On systems other than Linux, the port is reserved only within this process.
 func reservePort(port int) (io.Closer, error) {
 	if runtime.GOOS != "linux" {
 		return reserveInProcess(port)
@@ -127,7 +127,7 @@ func reservePort(port int) (io.Closer, error) {
 	return net.Listen("unix", fmt.Sprintf("@aiondb-ha-port-%d", port))
 }
 
-// inProcess has the keys of type ownPort that are reserved.
+// inProcess is the set of reserved ownPort values.
 var inProcess sync.Map
 
 // ownPort is a port that no other set of this process gets until Close.
