@@ -135,8 +135,19 @@ func (o *Orchestrator) promotionBackoff() time.Duration {
 	return o.backoff(o.failedPromotions) + time.Duration(max(o.failedPromotions-quickPromotions, 0))*o.timing.BackoffMax
 }
 
+// deposed notes that Raft has ended a primacy or a promotion of this node. The second time within a cool-down's length
+// starts one. A node whose links flap has the longest logs, so it would win every election, and lose the primacy again
+// before its replicas follow.
+func (o *Orchestrator) deposed() {
+	if o.now.Sub(o.lastDeposed) < o.timing.CoolDown && !o.rules.Paused {
+		o.startCoolDown("this node keeps losing leadership")
+		o.returns-- // it has offered nothing yet, so its next election is no return
+	}
+	o.lastDeposed = o.now
+}
+
 // startCoolDown prefers other nodes to this one for a while, because its promotion has
-// failed or its disk stalls.
+// failed, its disk stalls, or its links flap.
 func (o *Orchestrator) startCoolDown(reason string) {
 	o.coolDownUntil, o.returns, o.lastFailure = o.now.Add(o.timing.CoolDown), 0, reason
 }

@@ -49,6 +49,9 @@ func (o *Orchestrator) loseLeadership() {
 	if epoch != 0 {
 		o.closeGuard(epoch+1, "this node lost leadership") // before anything else
 	}
+	if wasPrimary || o.phase == promoting {
+		o.deposed()
+	}
 	o.phase, o.awaited, o.ballot, o.next, o.until = following, 0, nil, plan{}, time.Time{}
 	o.blocked = whyNoLeader
 	o.emit(Event{Name: EventLeadershipLost, Epoch: epoch, Detail: "this node is no longer Raft's leader"})

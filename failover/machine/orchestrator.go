@@ -58,6 +58,8 @@ type Orchestrator struct {
 	briefPrimacies int       // in a row
 	notBefore      time.Time // the earliest time for the next promotion
 
+	lastDeposed time.Time // when Raft has last ended a primacy or a promotion of this node
+
 	// The primary that the database follows.
 	followed      Primary
 	followedAlive bool // it has been reachable since it is followed
