@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -168,6 +169,31 @@ func TestHandoverKeepsALogicalSlot(t *testing.T) {
 	}
 	c.must(1, "SELECT pg_drop_replication_slot('changes')")
 	check(t, c.nodes[0].PrepareHandover(c.within(), failover.Handover{To: 2, Progress: func(string) {}}))
+}
+
+// PostgreSQL's worker rests for 10 s after a failed login, which a move of the stream or a new primary causes. The node
+// does not rest with it, because a failover in that time can lose the slot.
+func TestCopyOfALogicalSlotIsTriedAgain(t *testing.T) {
+	c := syncingCluster(t, "hot_standby_feedback = on")
+	copyNow := func() error { return c.nodes[1].owner.Slots.CopyNow(c.within()) }
+	c.until("the first copy", copyNow)
+	relay := c.nodes[1].server.Path(process.RelayDir)
+	check(t, os.Rename(relay, relay+".away")) // the stream goes on
+	c.must(2, "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE backend_type = 'slotsync worker'")
+	c.must(1, "SELECT pg_create_logical_replication_slot('later', 'test_decoding', failover => true)")
+	inCommit := c.must(1, "SELECT pg_logical_emit_message(true, '', '')")[0][0]
+	c.must(1, "SELECT pg_replication_slot_advance('later', '"+inCommit+"'); INSERT INTO t VALUES (2)")
+	c.untilRows(2, "2")
+	if copyNow() == nil {
+		t.Fatal("the slot was copied without a login")
+	}
+
+	check(t, os.Rename(relay+".away", relay))
+	comparisons := 0
+	c.until("the second copy", func() error { comparisons++; return copyNow() })
+	if comparisons > 50 {
+		t.Errorf("the copy has taken %d comparisons, so the node has waited for the worker", comparisons)
+	}
 }
 
 // A replica asks a primary without slots once, and learns of the first slot from that primary.

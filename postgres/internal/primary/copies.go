@@ -220,7 +220,7 @@ const (
 type anchor struct {
 	held    context.Context
 	release context.CancelFunc
-	failed  bool // syncNow has; it must not keep the worker from starting
+	futile  bool // see isFutile
 }
 
 // horizon is the oldest WAL and the oldest catalog rows that slots need.
@@ -274,12 +274,21 @@ func (sl *Slots) hurryCopies(ctx context.Context, t role.Target, needed horizon)
 			return err
 		}
 	}
-	if sl.anchor.failed {
+	if sl.anchor.futile {
 		return nil
 	}
 	err := sl.syncNow(ctx)
-	sl.anchor.failed = err != nil
+	sl.anchor.futile = isFutile(ctx, err)
 	return err
+}
+
+// isFutile reports whether the result of syncNow leaves the copies to PostgreSQL's worker. An attempt that runs out of
+// time keeps the worker from starting, and a wrong setting stays wrong. But a connection to the primary also breaks
+// when the stream moves, and the worker then rests for 10 s.
+func isFutile(ctx context.Context, err error) bool {
+	const invalidParameter, wrongState = "22023", "55000"
+	code := pgwire.Code(err)
+	return err != nil && (ctx.Err() != nil || code == invalidParameter || code == wrongState)
 }
 
 // planAnchor compares the copies of a replica with the rows of logicalOriginals. It returns those that are missing or
