@@ -98,7 +98,7 @@ func (o *Orchestrator) giveUp(reason string) {
 		o.emit(Event{Name: EventPromotionFailed, Epoch: o.epoch, Detail: "not promoted: " + reason})
 	}
 	o.failures = 0
-	o.offer(protocol.NoNode, "other nodes are preferred until "+o.coolDownUntil.Format(time.TimeOnly)+": "+reason)
+	o.offer(protocol.NoNode, o.whyCoolDown())
 }
 
 // databaseFailed gives up leadership. Before the first acknowledgement, that counts as a failed promotion.
@@ -163,7 +163,11 @@ func (o *Orchestrator) coolingDown() string {
 		o.endCoolDown("leadership came back")
 		return ""
 	}
-	return "other nodes are preferred until " + o.coolDownUntil.Format(time.TimeOnly)
+	return o.whyCoolDown()
+}
+
+func (o *Orchestrator) whyCoolDown() string {
+	return "other nodes are preferred until " + o.coolDownUntil.Format(time.TimeOnly) + ": " + o.lastFailure
 }
 
 func (o *Orchestrator) endCoolDown(reason string) {
