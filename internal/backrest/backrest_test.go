@@ -167,7 +167,7 @@ func TestReplayMustReachItsTarget(t *testing.T) {
 		{"", file(1, 3), Target{}, ""},
 		{"", file(1, 2), Target{}, "missing or unreadable"},
 		{"", file(1, 4), Target{}, "abandoned. If the cluster runs, wait"},
-		{"", file(1, 4), Target{}, "before the fork at 0/400064 with --to"},
+		{"", file(1, 4), Target{}, "before the last commit that precedes the fork at 0/400064"},
 	} {
 		p := Plan{target: c.target, branch: branch{timeline: 5, last: c.last,
 			lineage: protocol.Lineage{{Epoch: 1, End: 4*size + 100}, {Epoch: 5, End: protocol.MaxLSN}}}}

@@ -211,8 +211,8 @@ func (p Plan) judge(r replayed) error {
 		fork := p.lineage.CommonPrefix(protocol.Lineage{{Epoch: timeline, End: protocol.MaxLSN}})
 		return fmt.Errorf("the archive lacks the beginning of the timeline after %d, and has WAL that the cluster "+
 			"abandoned. If the cluster runs, wait until it has archived its current WAL file, and repeat the command. "+
-			"Otherwise repair the archive, name a point before the fork at %s with --to, or accept that WAL with "+
-			"--timeline %[1]d", uint64(timeline), formatLSN(fork))
+			"Otherwise repair the archive, name with --to a point before the last commit that precedes the fork at %s, "+
+			"or accept that WAL with --timeline %[1]d", uint64(timeline), formatLSN(fork))
 	case !r.stopped && !complete:
 		return fmt.Errorf("the archive goes on, but the WAL after the file %s is missing or unreadable: repair it, %s",
 			r.file, accept)
