@@ -51,7 +51,6 @@ func TestRewindAfterTwoFailovers(t *testing.T) {
 func TestRewindFromAPrimaryWithUnflushedWAL(t *testing.T) {
 	t.Parallel()
 	c := workingCluster(t, "autovacuum = off")
-	c.must(1, "VACUUM FREEZE") // otherwise, queries write WAL for hint bits, and each full page of it is flushed
 	c.must(1, "INSERT INTO t VALUES (2)")
 	for _, id := range others(1) {
 		c.untilRows(id, "2")
@@ -63,6 +62,8 @@ func TestRewindFromAPrimaryWithUnflushedWAL(t *testing.T) {
 	check(t, err)
 
 	next := c.elect(3, 2, 3)
+	// Otherwise queries write WAL for hint bits, which gets flushed. A replica does not inherit all of them.
+	c.must(next, "VACUUM (FREEZE, DISABLE_PAGE_SKIPPING)")
 	c.suspend(next, "backend_type = 'background writer'") // it has WAL flushed every 15 s
 	c.must(next, "CHECKPOINT")
 	c.suspend(next, "backend_type = 'checkpointer'") // a new primary orders another one
