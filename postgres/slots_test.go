@@ -177,18 +177,24 @@ func TestCopyOfALogicalSlotIsTriedAgain(t *testing.T) {
 	c := syncingCluster(t, "hot_standby_feedback = on")
 	copyNow := func() error { return c.nodes[1].owner.Slots.CopyNow(c.within()) }
 	c.until("the first copy", copyNow)
-	relay := c.nodes[1].server.Path(process.RelayDir)
-	check(t, os.Rename(relay, relay+".away")) // the stream goes on
-	c.must(2, "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE backend_type = 'slotsync worker'")
-	c.must(1, "SELECT pg_create_logical_replication_slot('later', 'test_decoding', failover => true)")
-	inCommit := c.must(1, "SELECT pg_logical_emit_message(true, '', '')")[0][0]
-	c.must(1, "SELECT pg_replication_slot_advance('later', '"+inCommit+"'); INSERT INTO t VALUES (2)")
-	c.untilRows(2, "2")
-	if copyNow() == nil {
-		t.Fatal("the slot was copied without a login")
-	}
+	attempts := 0
+	c.until("a copy to fail", func() error {
+		attempts++
+		name := fmt.Sprint("'later", attempts, "'")
+		_ = os.RemoveAll(c.nodes[1].server.Path(process.RelayDir)) // the stream goes on, and a repair may be under way
+		c.must(2, "SELECT pg_terminate_backend(pid, 5000) FROM pg_stat_activity WHERE backend_type = 'slotsync worker'")
+		c.must(1, "SELECT pg_create_logical_replication_slot("+name+", 'test_decoding', failover => true)")
+		inCommit := c.must(1, "SELECT pg_logical_emit_message(true, '', '')")[0][0]
+		c.must(1, "SELECT pg_replication_slot_advance("+name+", '"+inCommit+"'); INSERT INTO t VALUES (2)")
+		c.untilRows(2, fmt.Sprint(1+attempts))
+		if copyNow() != nil {
+			return nil
+		}
+		c.must(1, "SELECT pg_drop_replication_slot("+name+")")
+		return errors.New("the node has repaired its relay before the login")
+	})
 
-	check(t, os.Rename(relay+".away", relay))
+	c.until("the relay", c.nodes[1].repairRelay)
 	comparisons := 0
 	c.until("the second copy", func() error { comparisons++; return copyNow() })
 	if comparisons > 50 {
