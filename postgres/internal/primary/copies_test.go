@@ -1,12 +1,15 @@
 package primary
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/internal/findings/codes"
+	"github.com/aiondb/aiondb-ha/internal/pgwire"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -104,5 +107,31 @@ func TestInvalidSlotIsNotAdvanced(t *testing.T) {
 	}
 	if v.primary = true; !strings.Contains(v.risk(v.slots[1]), "invalidated") {
 		t.Errorf("a primary says of a user's slot: %q", v.risk(v.slots[1]))
+	}
+}
+
+func TestOnlyALastingFailureEndsTheCopying(t *testing.T) {
+	expired, cancel := context.WithCancel(t.Context())
+	cancel()
+	for name, c := range map[string]struct {
+		expired bool
+		err     error
+		futile  bool
+	}{
+		"a success":                {},
+		"a success at the limit":   {expired: true},
+		"no login on the primary":  {err: &pgwire.Error{Code: "08006"}},
+		"a broken connection":      {err: errors.New("EOF")},
+		"the time is up":           {true, context.Canceled, true},
+		"a setting is missing":     {false, &pgwire.Error{Code: "22023"}, true},
+		"the server is no standby": {false, &pgwire.Error{Code: "55000"}, true},
+	} {
+		ctx := t.Context()
+		if c.expired {
+			ctx = expired
+		}
+		if got := isFutile(ctx, c.err); got != c.futile {
+			t.Errorf("%s: futile is %t", name, got)
+		}
 	}
 }
