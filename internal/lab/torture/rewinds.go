@@ -27,12 +27,12 @@ type rewind struct {
 	due  time.Duration // when the node learned of that primary, whose commits it could not confirm until To
 }
 
-// rewinds returns the rewinds of all nodes. A log that cannot be read excuses nothing, and checkOutput reports it.
-func (r *run) rewinds() (all []rewind) {
-	began := time.Now().Add(-r.load.Now())
-	for _, n := range r.cluster.Nodes() {
-		log, _ := os.ReadFile(n.LogPath)
-		all = append(all, rewindsIn(string(log), n.ID, began)...)
+// rewindsOf returns the rewinds of all nodes, also of those that have left. A log that cannot be read excuses nothing,
+// and checkOutput reports it.
+func rewindsOf(c *localcluster.Cluster, began time.Time) (all []rewind) {
+	for id := protocol.NodeID(1); id < c.NextID(); id++ {
+		log, _ := os.ReadFile(c.Node(id).LogPath)
+		all = append(all, rewindsIn(string(log), id, began)...)
 	}
 	return all
 }

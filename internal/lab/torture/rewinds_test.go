@@ -57,6 +57,26 @@ func TestOnlyANecessaryRewindIsExcused(t *testing.T) {
 	}
 }
 
+// A quorum may have waited for the rewind of a node that a later step has replaced.
+func TestRewindOfAFormerNodeCounts(t *testing.T) {
+	cluster, err := localcluster.New(localcluster.Config{Nodes: 3})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { cluster.Shutdown(false) })
+	began := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
+	log := began.Add(sec).Format(logTime) + " " + rewindBegins + "\n" + began.Add(5*sec).Format(logTime) + " " + rewindEnds
+	for _, n := range cluster.Nodes() {
+		if err := os.WriteFile(n.LogPath, []byte(log), 0o600); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cluster.Leave(2)
+	if found := rewindsOf(cluster, began); len(found) != 3 || found[1].node != 2 || found[1].To != 5*sec {
+		t.Errorf("the rewinds are %+v, want one of each node", found)
+	}
+}
+
 func TestSlowRewindIsAViolation(t *testing.T) {
 	for took, allowed := range map[time.Duration]bool{10 * sec: true, 11 * sec: false} {
 		h := localcluster.History{Usable: []localcluster.Interval{{To: took + 2*sec}},

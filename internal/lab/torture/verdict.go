@@ -101,7 +101,7 @@ func (r *run) record() record {
 		Faults: faultsOf(r.results), Usable: usable(r.disruptions, r.voters, r.from, r.until),
 		MaxGap: r.cfg.MaxGap,
 	}
-	h.WithoutData = withoutData(r.disruptions, r.rewinds(), r.voters)
+	h.WithoutData = withoutData(r.disruptions, rewindsOf(r.cluster, time.Now().Add(-r.load.Now())), r.voters)
 	return record{machines: r.cluster.Machines(), history: h, disruptions: r.disruptions, results: r.results, from: r.from,
 		until: r.until}
 }
