@@ -42,6 +42,10 @@ func askEveryone(s core.Survey, p Peers) (err error) {
 				"--config", found.Errors[found.Rejected[0]])
 		}
 		for _, address := range found.Accepted {
+			if found.Nodes[address] == protocol.NoNode {
+				return fmt.Errorf("the node at %s is starting, and may know more than this directory: repeat the command "+
+					"when it has started, or stop it", address)
+			}
 			messenger := transport.NewMessenger(mux, s.Node, func(protocol.NodeID) []string { return []string{address} }, nil)
 			more, err := s.Ask(context.Background(), messenger, found.Nodes[address], views)
 			if err = errors.Join(err, messenger.Close()); err != nil {

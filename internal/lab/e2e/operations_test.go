@@ -354,6 +354,10 @@ func TestRecoverBesideEmptyNodes(t *testing.T) {
 		n.must(os.RemoveAll(n.Node(id).DataDir))
 		n.must(n.Start(id))
 		n.Excuse(id)
+		await(t, "an emptied node has started", func() bool {
+			_, err := n.API(id).Status(within(t, patience))
+			return err == nil
+		})
 	}
 	environ := append(os.Environ(), "AIONDB_HA_AUTH_TOKEN_FILE="+n.SecretPath())
 	for _, step := range []struct {
