@@ -1,5 +1,5 @@
 module github.com/aiondb/aiondb-ha/logstore/kinds
 
-go 1.26
+go 1.27
 
 require github.com/aiondb/aiondb-ha v0.0.0-20270101020425-ded61a2b6065
