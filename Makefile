@@ -50,13 +50,14 @@ lib: ## build the C library and its header into bin/
 	$(GO) build -trimpath -buildmode=c-shared -ldflags "-s -w $(LDFLAGS) -extldflags=$(EXPORTS)" -o $(LIB) ./capi
 	@cp capi/aiondb_ha.h bin/
 
-SANITIZE := -g -Wall -Wextra -Werror -fsanitize=address,undefined
+STRICT   := -std=gnu23 -g -Wall -Wextra -Werror
+SANITIZE := $(STRICT) -fsanitize=address,undefined
 
 .PHONY: test-c
 test-c: lib ## run the C library in C programs with sanitizers
 	cc $(SANITIZE) -Ibin capi/testdata/test.c -o bin/c-test -Lbin -laiondb_ha -Wl,-rpath,$(CURDIR)/bin -pthread
 	cc $(SANITIZE) -Ibin examples/c/node.c -o bin/c-example -Lbin -laiondb_ha -Wl,-rpath,$(CURDIR)/bin -pthread
-	cc -g -Wall -Wextra -Werror -Ibin capi/testdata/signals.c -o bin/c-signals -pthread -ldl
+	cc $(STRICT) -Ibin capi/testdata/signals.c -o bin/c-signals -pthread -ldl
 	@dir=$$(mktemp -d) port=$$((20000 + $$$$ % 9000)); trap 'rm -rf $$dir' EXIT; \
 		bin/c-test $$dir/test $$port && bin/c-example $$dir/example 127.0.0.1:$$port && \
 		bin/c-signals $(LIB) $$dir/signals $$port
@@ -104,7 +105,7 @@ rust-limits: lib ## open and close 1,000 nodes in one process, and measure time,
 	cd rust/aiondb-ha && AIONDB_HA_FULL=1 $(CARGO) test --release --test limits -- --nocapture
 
 .PHONY: test-dashboard
-test-dashboard: build ## kill the demo's primary in headless Chromium; needs Node.js 20 and chromium
+test-dashboard: build ## kill the demo's primary in headless Chromium; needs Node.js 26 and chromium
 	@tools/npm-install
 	node --test internal/lab/browser/dashboard.test.cjs
 

@@ -10,7 +10,7 @@ pub(crate) fn enter_aiondb(file: &str) -> Result<(), String> {
     const RTLD_NOW: c_int = 2;
 
     #[link(name = "dl")]
-    extern "C" {
+    unsafe extern "C" {
         fn dlopen(file: *const c_char, flags: c_int) -> *mut c_void;
         fn dlsym(library: *mut c_void, name: *const c_char) -> Option<unsafe extern "C" fn()>;
         fn dlerror() -> *const c_char;

@@ -52,7 +52,7 @@ impl HealthMonitor {
     fn observe_at(&self, message: &HaMessage, at: Instant) {
         let HaMessage::Heartbeat { epoch, node_id: node, role: NodeRole::Primary, .. } = *message else { return };
         let mut primary = self.primary.lock().unwrap_or_else(PoisonError::into_inner);
-        if node != self.local && primary.map_or(true, |seen| seen.epoch <= epoch) {
+        if node != self.local && primary.is_none_or(|seen| seen.epoch <= epoch) {
             *primary = Some(Seen { node, epoch, at });
         }
     }

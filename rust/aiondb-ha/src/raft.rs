@@ -153,17 +153,17 @@ fn parse_log(text: &str) -> Result<Vec<RaftEntry>, String> {
             Err(_) if !line.ends_with('\n') => break,
             Err(why) => return Err(format!("line {}: {why}", i + 1)),
         };
-        if let (Some(last), Some(entry)) = (log.last(), entries.first()) {
-            if entry.index != last.index + 1 || entry.term < last.term {
-                return Err(format!(
-                    "line {}: entry {} of term {} follows entry {} of term {}",
-                    i + 1,
-                    entry.index,
-                    entry.term,
-                    last.index,
-                    last.term
-                ));
-            }
+        if let (Some(last), Some(entry)) = (log.last(), entries.first())
+            && (entry.index != last.index + 1 || entry.term < last.term)
+        {
+            return Err(format!(
+                "line {}: entry {} of term {} follows entry {} of term {}",
+                i + 1,
+                entry.index,
+                entry.term,
+                last.index,
+                last.term
+            ));
         }
         log.extend(entries);
     }
@@ -171,10 +171,10 @@ fn parse_log(text: &str) -> Result<Vec<RaftEntry>, String> {
 }
 
 fn parse_line(line: &str) -> Result<Vec<RaftEntry>, String> {
-    if let Some((content, sum)) = line.rsplit_once(",\"crc\":\"") {
-        if format!("{:08x}\"}}", crc32c(content.as_bytes())) != sum {
-            return Err("the checksum is wrong".to_owned());
-        }
+    if let Some((content, sum)) = line.rsplit_once(",\"crc\":\"")
+        && format!("{:08x}\"}}", crc32c(content.as_bytes())) != sum
+    {
+        return Err("the checksum is wrong".to_owned());
     }
     let value = json::parse(line).map_err(|e| e.to_string())?;
     let number = |name: &str| value[name].as_u64().ok_or_else(|| format!("the field {name} is missing"));

@@ -110,7 +110,7 @@ struct Context {
     lease: lease::Page,
 }
 
-extern "C" {
+unsafe extern "C" {
     fn dlopen(file: *const c_char, flags: c_int) -> *mut c_void;
     fn dlsym(library: *mut c_void, name: *const c_char) -> *mut c_void;
     fn dlerror() -> *const c_char;

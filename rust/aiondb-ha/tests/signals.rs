@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use aiondb_ha::Node;
 use common::{Memory, Settings};
 
-extern "C" {
+unsafe extern "C" {
     fn signal(number: c_int, handler: extern "C" fn(c_int)) -> usize;
     fn pthread_self() -> c_ulong;
     fn pthread_kill(thread: c_ulong, number: c_int) -> c_int;
