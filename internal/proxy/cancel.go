@@ -3,13 +3,12 @@ package proxy
 import (
 	"context"
 	"crypto/rand"
-	"crypto/tls"
 	"encoding/binary"
 	"fmt"
-	"io"
 	"net"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
@@ -91,27 +90,18 @@ func (l *link) cancel(ctx context.Context) error {
 	if !l.awaitReply(ctx.Done()) { // the request would hit a snapshot that runs before that statement
 		return ctx.Err()
 	}
-	socket, err := new(net.Dialer).DialContext(ctx, "tcp", l.socket.RemoteAddr().String())
+	// Only pgconn knows the proxy's certificate. It takes nothing but the address from Conn.
+	conn, err := pgconn.Construct(&pgconn.HijackedConn{Conn: l.socket, TLSConfig: l.tls, PID: l.pid, SecretKey: l.secret,
+		Config: l.forCancel})
 	if err != nil {
 		return err
 	}
-	defer socket.Close()
-	defer context.AfterFunc(ctx, func() { socket.Close() })()
-	conn := socket
-	if l.tls != nil {
-		if !l.directTLS {
-			if _, err := socket.Write(binary.BigEndian.AppendUint32([]byte{0, 0, 0, 8}, requestTLS)); err != nil {
-				return err
-			}
-			if _, err := readMessage(nil, socket, 1); err != nil { // if it is a refusal, the handshake fails
-				return err
-			}
-		}
-		conn = tls.Client(socket, l.tls)
-	}
-	if _, err := conn.Write(encode(nil, &pgproto3.CancelRequest{ProcessID: l.pid, SecretKey: l.secret})); err != nil {
-		return err
-	}
-	_, _ = io.Copy(io.Discard, conn) // the server answers by closing the connection
-	return nil
+	return conn.CancelRequest(ctx)
+}
+
+// forCancel strips the configuration of a finished login down to what cancel requests need.
+func forCancel(cfg *pgconn.Config) *pgconn.Config {
+	cfg.DialFunc, cfg.BuildFrontend = new(net.Dialer).DialContext, pgproto3.NewFrontend
+	cfg.Password, cfg.RuntimeParams, cfg.AfterNetConnect, cfg.OnNotice = "", nil, nil, nil
+	return cfg
 }

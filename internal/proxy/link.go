@@ -38,7 +38,7 @@ type link struct {
 	pid       uint32
 	secret    []byte
 	tls       *tls.Config
-	directTLS bool
+	forCancel *pgconn.Config
 	notices   []byte // of the login
 	login     guardReport
 	seat      *seat // nil unless the session is one for reads
@@ -65,7 +65,7 @@ func newLink(h *pgconn.HijackedConn, v *view, notices []byte) *link {
 	l := &link{conn: h.Conn, socket: h.Conn, in: bufio.NewReaderSize(h.Conn, bufferBytes),
 		out: bufio.NewWriterSize(h.Conn, bufferBytes), epoch: v.epoch, reign: v.reign,
 		listable: v.engine == enginePostgres, pid: h.PID, secret: h.SecretKey, tls: h.TLSConfig,
-		directTLS: h.Config.SSLNegotiation == "direct", notices: notices, parameters: h.ParameterStatuses,
+		forCancel: forCancel(h.Config), notices: notices, parameters: h.ParameterStatuses,
 		gate: new(gate), resumed: v.resumed, closed: make(chan struct{})}
 	l.login = parseGuardReport(l.parameters[stateParameter])
 	l.report = l.login

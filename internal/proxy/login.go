@@ -1,16 +1,14 @@
 package proxy
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"crypto/tls"
-	"encoding/binary"
 	"errors"
 	"fmt"
-	"io"
 	"maps"
 	"net"
+	"regexp"
 	"strings"
 	"time"
 
@@ -139,7 +137,8 @@ func refusal(err error, address string) *sqlError {
 
 // login makes one attempt to log in to the primary of a view.
 func (s *session) login(ctx context.Context, v *view) (*link, error) {
-	cfg, err := serverConfig(s.proxy.keys.Load().server, v.address)
+	settings := s.proxy.keys.Load().server
+	cfg, err := serverConfig(settings, v.address)
 	if err != nil {
 		return nil, err
 	}
@@ -158,11 +157,9 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 		}
 		return conn, err
 	}
-	cfg.BuildFrontend = func(r io.Reader, w io.Writer) *pgproto3.Frontend {
-		return pgproto3.NewFrontend(&challengeReader{from: r, challenged: func(method uint32) error {
-			return s.authenticate(cfg, method)
-		}}, w)
-	}
+	onChallenge(cfg, func(conn net.Conn, method uint32) error {
+		return s.authenticate(cfg, method, hasCertificate(settings, conn))
+	})
 	var notices []byte
 	cfg.OnNotice = func(_ *pgconn.PgConn, n *pgconn.Notice) {
 		notices = encode(notices, &pgproto3.NoticeResponse{Severity: n.Severity, SeverityUnlocalized: n.SeverityUnlocalized,
@@ -189,9 +186,9 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 }
 
 // authenticate runs when the server has said whether it wants a password. The client is asked only if it does.
-func (s *session) authenticate(cfg *pgconn.Config, method uint32) error {
+func (s *session) authenticate(cfg *pgconn.Config, method uint32, certified bool) error {
 	asks := method != pgproto3.AuthTypeOk
-	if !asks && (s.proxy.exposed || hasCertificate(cfg)) {
+	if !asks && (s.proxy.exposed || certified) {
 		return failure(codeRefused, "the server asks user %q for no password, so it would trust the proxy's address or "+
 			"certificate in place of the client: require scram-sha-256 in pg_hba.conf", cfg.User)
 	}
@@ -204,38 +201,15 @@ func (s *session) authenticate(cfg *pgconn.Config, method uint32) error {
 			return errEnded
 		}
 	}
-	if cfg.Password = s.password; method == pgproto3.AuthTypeSASL {
-		cfg.Password = scramPassword(s.password)
-	}
+	cfg.Password = s.password
 	return nil
 }
 
-// hasCertificate reports whether the proxy shows a certificate to the server.
-func hasCertificate(cfg *pgconn.Config) bool {
-	has := func(c *tls.Config) bool { return c != nil && len(c.Certificates) > 0 }
-	return has(cfg.TLSConfig) || len(cfg.Fallbacks) > 0 && has(cfg.Fallbacks[0].TLSConfig)
+// hasCertificate reports whether the settings name a certificate for the proxy, or it has shown one on a connection.
+// pgconn also finds certificates through the environment and in the home directory.
+func hasCertificate(settings string, conn net.Conn) bool {
+	encrypted, ok := conn.(*tls.Conn)
+	return ok && len(encrypted.ConnectionState().LocalCertificate) > 0 || namesCertificate.MatchString(settings)
 }
 
-// challengeReader shows the server's first message to a function before pgconn reads it. pgconn wants the password
-// before it connects, and a trial without one would count as a failed login.
-type challengeReader struct {
-	from       io.Reader
-	challenged func(method uint32) error
-}
-
-func (c *challengeReader) Read(p []byte) (int, error) {
-	if challenged := c.challenged; challenged != nil {
-		c.challenged = nil
-		first, err := readMessage(nil, c.from, headerBytes+4) // every first message has so many bytes
-		if err == nil && first[0] == 'R' {
-			err = challenged(binary.BigEndian.Uint32(first[headerBytes:]))
-		} else if err == nil && first[0] != 'E' {
-			err = fmt.Errorf("%w: the server's first one has the type %q", errMalformed, first[0])
-		}
-		if err != nil {
-			return 0, err
-		}
-		c.from = io.MultiReader(bytes.NewReader(first), c.from)
-	}
-	return c.from.Read(p)
-}
+var namesCertificate = regexp.MustCompile(`(^|[\s'])sslcert\s*=\s*'?[^\s']`)

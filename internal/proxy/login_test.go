@@ -3,6 +3,7 @@ package proxy
 import (
 	"crypto/tls"
 	"encoding/binary"
+	"io"
 	"net"
 	"net/http/httptest"
 	"os"
@@ -59,6 +60,42 @@ func TestCertificateOfTheProxyAdmitsNobody(t *testing.T) {
 	_, err := dial(t, r.address, "trusted", "", "")
 	expectError(t, err, codeRefused, "for no password")
 	r.connect("app")
+}
+
+// demandCertificate puts a front before a server that accepts only TLS with a client's certificate, as a tunnel does.
+func demandCertificate(t *testing.T, server string) string {
+	pair, err := tls.LoadX509KeyPair(home+"/server.crt", home+"/server.key")
+	check(t, err)
+	front, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair},
+		ClientAuth: tls.RequireAnyClientCert, NextProtos: []string{alpnProtocol}})
+	check(t, err)
+	t.Cleanup(func() { front.Close() })
+	go func() {
+		for client, err := front.Accept(); err == nil; client, err = front.Accept() {
+			if back, err := net.Dial("tcp", server); err == nil {
+				go func() { io.Copy(back, client); back.Close() }()
+				go func() { io.Copy(client, back); client.Close() }()
+			}
+		}
+	}()
+	return front.Addr().String()
+}
+
+// The certificate admits nobody, although the settings do not name it. Cancel requests show it too.
+func TestCertificateFromTheEnvironment(t *testing.T) {
+	server := realServers(t).guarded
+	t.Setenv("PGSSLCERT", home+"/server.crt")
+	t.Setenv("PGSSLKEY", home+"/server.key")
+	r := startRig(t, server, "127.0.0.1:0", Config{Server: "sslmode=require sslnegotiation=direct"})
+	front := demandCertificate(t, server)
+	r.announce(func(s *api.PrimaryState) { s.Epoch, s.Address = 2, front })
+	_, err := dial(t, r.address, "trusted", "", "")
+	expectError(t, err, codeRefused, "for no password")
+	c := r.connect("app")
+	result := c.start("select pg_sleep(20), 'behind a tunnel'")
+	r.direct().untilRunning("behind a tunnel")
+	check(t, c.CancelRequest(t.Context()))
+	expectError(t, <-result, codeCanceled, "user request")
 }
 
 func TestServersAreVerified(t *testing.T) {

@@ -14,7 +14,7 @@ func TestPasswordsArePreparedLikePostgreSQL(t *testing.T) {
 	passwords := []string{"5\u00b5m", "10m\u00b2", "it\u00b4s", "\uff21\uff22", "soft\u00adhyphen", "a\u1806b", "a\u200bb",
 		"\u00ad", "tab\t\u00b5", "e\u0341", "\u05d0\u00b2", "\u05d0\u00b2\u05d0", "\u2135\u00b2", "\u1d2c",
 		unassigned + "\u00a0e\u0301", unassigned + strings.Repeat("\u00a0", 40), strings.Repeat("\u00b5", 32),
-		strings.Repeat("x", 63), strings.Repeat("x", 65)}
+		unassigned + strings.Repeat("\u00a0", 30), strings.Repeat("x", 63), strings.Repeat("x", 65)}
 	random, alphabet := rand.New(rand.NewPCG(56, 4)), []rune(strings.Join(passwords[:15], ""))
 	for range 10 {
 		pick := func() rune { return alphabet[random.IntN(len(alphabet))] }
