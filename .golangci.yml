@@ -91,11 +91,14 @@ linters:
       # PostgreSQL defines how the bytes of a number are interpreted, and a timeline has 32 bits.
       - path: ^(internal/pgwire/conn|postgres/internal/(files/account|wal/timeline))\.go
         text: "G115"
+      # PostgreSQL's user must pass these directories, and read the torture's settings.
+      - path: ^internal/(engines/postgres|install/(backup_setup|node)|lab/torture/pgsettings)\.go
+        text: "G301|G306"
       # The user names the directory with PostgreSQL's programs.
       - path: ^postgres/
         text: "G204"
       # Raft ignores this field if RPCHeader.Addr is set, so it can carry other information.
-      - path: ^(failover/consensus/(freshness|transport)|internal/lab/sim/broken)\.go
+      - path: ^(failover/consensus/(freshness|snapshots|transport)|internal/lab/sim/broken)\.go
         text: "SA1019.*Leader is deprecated"
       # Node IDs, and numbers for display.
       - path: ^internal/lab/(localcluster|torture)/|^internal/replog/primacy\.go

@@ -53,7 +53,6 @@ func (n *Node) suspect(candidate protocol.NodeID, term uint64) bool {
 // serveForward handles a request that another node forwards to this one as the leader.
 func (n *Node) serveForward(ctx context.Context, from protocol.NodeID,
 	r protocol.ForwardRequest) protocol.ForwardReply {
-	//nolint:gosec // at most MaxRequestTimeout
 	timeout := time.Duration(min(r.TimeoutUS, uint64(route.MaxRequestTimeout/time.Microsecond))) * time.Microsecond
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

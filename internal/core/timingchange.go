@@ -183,7 +183,7 @@ func (k *Timekeeper) Reset(ctx context.Context, t fsm.Timing) (missed []protocol
 	})
 	// Nobody takes an order from a removed node, and that node may not know of its removal yet.
 	if len(confirmed) == 0 && k.roster.dismisses(k.peers.AskAll(ctx, k.calls.Distance().Answer())) {
-		<-own
+		<-own //nolint:errcheck // the refusal matters more
 		return nil, route.Refuse("this node is no longer a member of the cluster, run the command on another")
 	}
 	return slices.Sorted(maps.Keys(failed)), <-own

@@ -86,7 +86,7 @@ func (x *partWalk) matches(stored *logfile.Index) bool {
 		from = max(from, x.w.First())
 	}
 	if from <= x.Last {
-		n = int(min(x.Last-from+1, math.MaxInt32)) //nolint:gosec // G115: bounded
+		n = int(min(x.Last-from+1, math.MaxInt32))
 	}
 	fits := stored.Last() == x.Last && stored.Bytes == found.Bytes && stored.MaxTerm >= found.MaxTerm &&
 		n <= min(stored.Count, found.Count) &&

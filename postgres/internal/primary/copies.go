@@ -321,6 +321,7 @@ func (sl *Slots) setAnchor(ctx context.Context, h horizon) error {
 	if err != nil {
 		return err
 	}
+	//nolint:staticcheck // the slot lives as long as the connection, which must not be closed during a query
 	defer context.AfterFunc(sl.anchor.held, func() { _ = conn.Close() })
 	if _, err := conn.Query(ctx, "CREATE_REPLICATION_SLOT "+anchorSlot+" TEMPORARY PHYSICAL"); err != nil {
 		return err

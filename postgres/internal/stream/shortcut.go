@@ -208,7 +208,7 @@ func (h *head) send(down io.Writer, cut *atomic.Bool) error {
 			return io.ErrClosedPipe
 		}
 		size := min(h.until-at, walPiece)
-		message := binary.BigEndian.AppendUint32(append(buffer[:0], 'd'), uint32(walHead-1+size)) //nolint:gosec // short
+		message := binary.BigEndian.AppendUint32(append(buffer[:0], 'd'), uint32(walHead-1+size))
 		message = binary.BigEndian.AppendUint64(append(message, 'w'), uint64(at))
 		message = binary.BigEndian.AppendUint64(message, uint64(h.until))
 		message = binary.BigEndian.AppendUint64(message, uint64(time.Now().UnixMicro()-postgresEra)) //nolint:gosec // signed
