@@ -2,4 +2,4 @@ module github.com/aiondb/aiondb-ha/logstore/walstore
 
 go 1.27
 
-require github.com/aiondb/aiondb-ha v0.0.0-20270101020425-ded61a2b6065
+require github.com/aiondb/aiondb-ha v0.0.0-20270107214459-434a62d87ed8
