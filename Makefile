@@ -400,7 +400,6 @@ slow-tests: bin/testreport ## run the tests with real processes that take more t
 
 FUZZTIME ?= 1m
 
-# Go 1.26 sometimes takes the end of -fuzztime for a failure (golang/go issue 75804). Such a run is repeated once.
 .PHONY: fuzz
 fuzz: FUZZ = out=$$(cd $$dir && $(GO) test -run '^$$' -fuzz "^$$target\$$" \
 	-fuzztime $(FUZZTIME) -fuzzminimizetime 10x . 2>&1)
@@ -408,9 +407,7 @@ fuzz: ## run every fuzz target for a minute (FUZZTIME=10m changes the time)
 	@for dir in $$(grep -rl --include='*_test.go' '^func Fuzz' . | xargs -n 1 dirname | sort -u); do \
 		targets=$$(cd $$dir && $(GO) test -list '^Fuzz' .) || { echo "$$targets"; exit 1; }; \
 		for target in $$(echo "$$targets" | grep '^Fuzz'); do \
-			$(FUZZ) || { echo "$$out" | grep -qx '    context deadline exceeded' && \
-				! echo "$$out" | grep -q 'Failing input' && $(FUZZ); } || \
-				{ printf '%-24s %-24s FOUND SOMETHING\n%s\n' "$$dir" "$$target" "$$out"; exit 1; }; \
+			$(FUZZ) || { printf '%-24s %-24s FOUND SOMETHING\n%s\n' "$$dir" "$$target" "$$out"; exit 1; }; \
 			printf '%-24s %-24s %s\n' "$$dir" "$$target" "$$(echo "$$out" | grep -o 'execs: [0-9]*' | tail -1)"; \
 		done; \
 	done
