@@ -93,7 +93,7 @@ linters:
         text: "G115"
       # PostgreSQL's user must pass these directories, and read the torture's settings.
       - path: ^internal/(engines/postgres|install/(backup_setup|node)|lab/torture/pgsettings)\.go
-        text: "G301|G306"
+        text: "G301|G302|G306"
       # The user names the directory with PostgreSQL's programs.
       - path: ^postgres/
         text: "G204"
