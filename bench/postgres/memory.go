@@ -52,7 +52,7 @@ func measureMemory(ctx context.Context, o options, c cluster, password string, o
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		return err
 	}
-	many := int(min(files.Cur, 2*manySessions+spareFiles)-spareFiles) / 2 //nolint:gosec // G115: it is bounded
+	many := int(min(files.Cur, 2*manySessions+spareFiles)-spareFiles) / 2
 	if many < manySessions {
 		fmt.Fprintf(out, "a process may open %d files, which allows %d sessions: see ulimit -n\n", files.Cur, many)
 	}
