@@ -27,7 +27,7 @@ var (
 	ErrNeeded     = errors.New("commits need this replica, because too few others keep up")
 
 	errFar        = fmt.Errorf("%w, and at its distance a move would hold them up", ErrNeeded)
-	errNotServing = errors.New("the primary's node does not serve this epoch now")
+	errNotServing = errors.New("the primary was not ready when this replica last asked")
 	errLocked     = errors.New("a lock on a system catalog would keep the next stream from logging in")
 	errOutdated   = errors.New("the primary has to restart first")
 )
