@@ -2,10 +2,13 @@ package proxy
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -35,6 +38,23 @@ func onChallenge(cfg *pgconn.Config, challenged func(conn net.Conn, method uint3
 		attempt.from, attempt.to = r, w
 		return pgproto3.NewFrontend(&attempt, &attempt)
 	}
+}
+
+// bindable lists the signatures of certificates for which pgconn can compute a channel binding.
+var bindable = []x509.SignatureAlgorithm{x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1,
+	x509.SHA256WithRSA, x509.SHA256WithRSAPSS, x509.ECDSAWithSHA256,
+	x509.SHA384WithRSA, x509.SHA384WithRSAPSS, x509.ECDSAWithSHA384,
+	x509.SHA512WithRSA, x509.SHA512WithRSAPSS, x509.ECDSAWithSHA512}
+
+// unbindable reports whether a server has shown a certificate that is not bindable. pgconn would then say that the
+// server offers no channel binding. PostgreSQL refuses such a login, and sslmode=prefer repeats it without TLS.
+func unbindable(conn net.Conn) bool {
+	encrypted, ok := conn.(*tls.Conn)
+	if !ok {
+		return false
+	}
+	chain := encrypted.ConnectionState().PeerCertificates
+	return len(chain) > 0 && !slices.Contains(bindable, chain[0].SignatureAlgorithm)
 }
 
 // sendStartup sends a startup message, and returns as many bytes of the answer as every first message has.

@@ -158,6 +158,9 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 		return conn, err
 	}
 	onChallenge(cfg, func(conn net.Conn, method uint32) error {
+		if cfg.ChannelBinding == "prefer" && unbindable(conn) {
+			cfg.ChannelBinding = "disable"
+		}
 		return s.authenticate(cfg, method, hasCertificate(settings, conn))
 	})
 	var notices []byte

@@ -1,7 +1,10 @@
 package proxy
 
 import (
+	"crypto/ed25519"
+	"crypto/rand"
 	"crypto/tls"
+	"crypto/x509"
 	"encoding/binary"
 	"io"
 	"net"
@@ -66,13 +69,18 @@ func TestCertificateOfTheProxyAdmitsNobody(t *testing.T) {
 func demandCertificate(t *testing.T, server string) string {
 	pair, err := tls.LoadX509KeyPair(home+"/server.crt", home+"/server.key")
 	check(t, err)
+	return tunnel(t, pair, tls.RequireAnyClientCert, func() (net.Conn, error) { return net.Dial("tcp", server) })
+}
+
+// tunnel accepts direct TLS with a certificate, and joins each connection to a new one.
+func tunnel(t *testing.T, pair tls.Certificate, auth tls.ClientAuthType, connect func() (net.Conn, error)) string {
 	front, err := tls.Listen("tcp", "127.0.0.1:0", &tls.Config{Certificates: []tls.Certificate{pair},
-		ClientAuth: tls.RequireAnyClientCert, NextProtos: []string{alpnProtocol}})
+		ClientAuth: auth, NextProtos: []string{alpnProtocol}})
 	check(t, err)
 	t.Cleanup(func() { front.Close() })
 	go func() {
 		for client, err := front.Accept(); err == nil; client, err = front.Accept() {
-			if back, err := net.Dial("tcp", server); err == nil {
+			if back, err := connect(); err == nil {
 				go func() { io.Copy(back, client); back.Close() }()
 				go func() { io.Copy(client, back); client.Close() }()
 			}
@@ -96,6 +104,36 @@ func TestCertificateFromTheEnvironment(t *testing.T) {
 	r.direct().untilRunning("behind a tunnel")
 	check(t, c.CancelRequest(t.Context()))
 	expectError(t, <-result, codeCanceled, "user request")
+}
+
+// RFC 5929 defines no channel binding for Ed25519. The server behind the tunnel has TLS too, so it offers a binding.
+func TestCertificateWithoutAChannelBinding(t *testing.T) {
+	t.Parallel()
+	server := realServers(t).guarded
+	public, key, err := ed25519.GenerateKey(nil)
+	check(t, err)
+	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour)}
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, public, key)
+	check(t, err)
+	front := tunnel(t, tls.Certificate{Certificate: [][]byte{cert}, PrivateKey: key}, tls.NoClientCert,
+		func() (net.Conn, error) {
+			back, err := net.Dial("tcp", server)
+			if err != nil {
+				return nil, err
+			}
+			back.Write(encode(nil, &pgproto3.SSLRequest{}))
+			back.Read(make([]byte, 1))
+			return tls.Client(back, &tls.Config{InsecureSkipVerify: true}), nil
+		})
+	behindFront := func(binding string) *rig {
+		r := startRig(t, server, "127.0.0.1:0",
+			Config{Server: "sslmode=require sslnegotiation=direct channel_binding=" + binding})
+		r.announce(func(s *api.PrimaryState) { s.Epoch, s.Address = 2, front })
+		return r
+	}
+	behindFront("prefer").connect("app").expect("select ssl from pg_stat_ssl where pid = pg_backend_pid()", "t")
+	_, err = dial(t, behindFront("require").address, "app", password, "")
+	expectError(t, err, codeCannotConnect, "channel binding required")
 }
 
 func TestServersAreVerified(t *testing.T) {
