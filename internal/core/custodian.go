@@ -53,7 +53,7 @@ func (c *Custodian) judge() {
 	leader, term := c.raft.Leader()
 	_, applied := c.cluster.State().Applied()
 	f, own, unread := c.ledger.Facts(metadata.AllEpochs)
-	f.Others, f.Primary = c.inspector.otherCopies(), c.primary()
+	f.Others, f.Stateless, f.Primary = c.inspector.otherCopies(), c.inspector.roster.stateless(), c.primary()
 	found := func(code string, err error) findings.Finding {
 		if err == nil {
 			return findings.Finding{}

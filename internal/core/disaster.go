@@ -52,6 +52,7 @@ type Recoverer struct {
 	peers      *peers.Tracker
 	ledger     *ledger.Ledger
 	proposer   *route.Proposer
+	roster     *Roster
 	upgrades   *Upgrades
 	operations *operations
 
@@ -174,6 +175,7 @@ func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, 
 	}
 	d := custody.Disaster{Facts: metadata.Facts(s.State, metadata.AllEpochs, time.Now()), Author: r.local,
 		Members: slices.Sorted(maps.Keys(s.Members())), Voters: s.Voters, Nodes: nodes, MaxVoters: MaxVoters}
+	d.Stateless = r.roster.stateless()
 	done := Recovered{Author: r.local, Nodes: nodes}
 	done.Plan, err = d.Plan()
 	if former := s.FormerDatabase(); errors.Is(err, custody.ErrNoDatabase) && former != nil {
@@ -189,6 +191,9 @@ func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, 
 	known, _, _ := r.ledger.Facts(metadata.AllEpochs)
 	for _, id := range done.Lost {
 		done.Seen = custody.Later(done.Seen, known.Confirmed[id])
+		if c := d.Stateless[id]; d.Excluded(id, c) == nil {
+			done.Seen = custody.Later(done.Seen, c.Position)
+		}
 	}
 	done.Shards = slices.DeleteFunc(s.Shards,
 		func(shard fsm.Shard) bool { return !slices.Contains(done.Lost, shard.NodeID) })

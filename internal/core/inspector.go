@@ -85,7 +85,7 @@ func (i *inspector) Candidate(ctx context.Context, epoch protocol.Epoch, at prot
 		err = route.ErrPledged
 	} else if f.Candidate(i.local, own) != nil {
 		_, copies := i.roster.census(ctx)
-		f.Others = i.otherCopies()
+		f.Others, f.Stateless = i.otherCopies(), i.roster.stateless()
 		successor, err = i.successor(epoch, copies), f.Candidate(i.local, own)
 	} else if f.Founds(own) {
 		nodes, copies := i.roster.census(ctx)

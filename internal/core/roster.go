@@ -136,6 +136,18 @@ func (r *Roster) LostVoters() (lost []protocol.NodeID) {
 	return lost
 }
 
+// stateless returns the copies of the LostVoters. That of a database that does not answer is empty.
+func (r *Roster) stateless() map[protocol.NodeID]custody.Copy {
+	copies, others := map[protocol.NodeID]custody.Copy{}, r.peers.Snapshot()
+	for _, id := range r.LostVoters() {
+		copies[id] = custody.Copy{}
+		if held := others.Of(id).Introduction.Custody; held != nil && held.Copy != nil {
+			copies[id] = *held.Copy
+		}
+	}
+	return copies
+}
+
 // Downgraded warns of members that run a version without the revisions that a restore has begun. Such a
 // version takes the reserved key for a plain one, so it cannot notice that itself.
 func (r *Roster) Downgraded() (warnings []findings.Finding) {

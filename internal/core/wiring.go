@@ -163,7 +163,7 @@ func (n *Node) buildActors() {
 		calls: n.calls, peers: n.peers, ledger: n.ledger}
 	n.Recoverer = &Recoverer{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, database: cfg.Database,
 		raft: n.Consensus, driver: n.Driver, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers,
-		ledger: n.ledger, proposer: n.proposer, upgrades: n.Upgrades, operations: n.operations,
+		ledger: n.ledger, proposer: n.proposer, roster: n.Roster, upgrades: n.Upgrades, operations: n.operations,
 		pledging: make(chan struct{}, 1)}
 	n.membership = &membership{local: cfg.Local, cfg: cfg, log: cfg.Logger, life: n.life, database: cfg.Database,
 		fsm: n.FSM, raft: n.Consensus, dir: n.dir, cluster: n.cluster, calls: n.calls, peers: n.peers, ledger: n.ledger,

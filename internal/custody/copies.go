@@ -108,15 +108,29 @@ func (f Facts) Lacks(id protocol.NodeID, c Copy) error {
 
 // wayOut advises a permit for the node that loses least.
 func (f Facts) wayOut(id protocol.NodeID, c Copy) string {
-	const advice = "start the other nodes, or accept the loss with `aiondb-ha failover --to %s`. %s"
-	switch best, has := f.mostData(f.Others); {
+	const advice = "start the other nodes, or accept the loss with `aiondb-ha failover --to %s`. %s%s"
+	best, has := f.mostData(f.Others)
+	rescue := f.rescue(Later(has, c.Position))
+	switch {
 	case has.Compare(c.Position) > 0:
 		return fmt.Sprintf(advice, best, fmt.Sprintf("Of the nodes that answer, that one has the most data, up to %v",
-			position.Text(has)))
+			position.Text(has)), rescue)
 	case c.Empty() && f.settled():
-		return fmt.Sprintf(advice, id, "This node is empty, so a failover to it loses all data")
+		return fmt.Sprintf(advice, id, "This node is empty, so a failover to it loses all data", rescue)
 	}
-	return fmt.Sprintf(advice, id, "If another node has more data, name that one")
+	return fmt.Sprintf(advice, id, "If another node has more data, name that one", rescue)
+}
+
+// rescue returns sentences to append to an advice that gives up the writes after a position, if a Stateless node has
+// some of them.
+func (f Facts) rescue(kept protocol.Position) string {
+	id, has := f.mostData(f.Stateless)
+	if has.Compare(kept) <= 0 {
+		return ""
+	}
+	return fmt.Sprintf(". But node %s, which has lost its state directory, has more, up to %v. To keep those writes, "+
+		"put that directory back, or stop all nodes and let a new cluster adopt the data of node %[1]s", id,
+		position.Text(has))
 }
 
 // mostData returns the node with the most data that the cluster can use, NoNode if there is none.

@@ -59,6 +59,20 @@ func TestAdviceNamesTheNodeWithTheMostData(t *testing.T) {
 	expect(t, "nothing is remembered", f.Candidate(5, Copy{}), "--to 3`")
 }
 
+func TestAdviceNamesMoreDataWithoutAStateDirectory(t *testing.T) {
+	f := lived
+	f.Confirmed = map[protocol.NodeID]protocol.Position{1: at(1006, 220)}
+	f.Stateless = map[protocol.NodeID]Copy{3: {Position: at(1006, 210)}, 4: {Position: at(1006, 900), Database: "b"}}
+	const rescue = "node 3, which has lost its state directory, has more, up to timeline 1006, LSN 210"
+	expect(t, "empty", f.Lacks(1, Copy{}), rescue)
+	f.Others = map[protocol.NodeID]Copy{2: {Position: at(1006, 205)}}
+	expect(t, "beside another node", f.Lacks(1, Copy{}), rescue)
+	expect(t, "ahead of that node", f.Lacks(1, Copy{Position: at(1006, 209)}), rescue)
+	if err := f.Lacks(1, Copy{Position: at(1006, 210)}); strings.Contains(err.Error(), "state directory") {
+		t.Errorf("no other node has more of the cluster's data: %v", err)
+	}
+}
+
 // The committed state protects the data even if no node remembers a position.
 func TestCandidateNeedsTheCommittedData(t *testing.T) {
 	f := lived

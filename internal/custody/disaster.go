@@ -72,6 +72,8 @@ type Plan struct {
 	Position protocol.Position // of Best; the writes after it are lost
 	// Voters and Replicas remain, and Lost are the other members. All are ascending.
 	Voters, Replicas, Lost []protocol.NodeID
+	// Stateless has those of Lost that run without their state directories.
+	Stateless []protocol.NodeID `json:",omitempty"`
 	// Foreign has the voters whose data is not the cluster's. They are no copy until an operator discards it.
 	Foreign []protocol.NodeID
 }
@@ -91,6 +93,9 @@ func (d Disaster) Plan() (p Plan, err error) {
 		switch r, runs := d.Nodes[id]; {
 		case !runs, own.Supersedes(r.Side) && r.Pledge == Pledge{}:
 			p.Lost = append(p.Lost, id)
+			if _, is := d.Stateless[id]; is {
+				p.Stateless = append(p.Stateless, id)
+			}
 		case r.Supersedes(own.Side):
 			return p, fmt.Errorf("node %s belongs to a later recovery than all nodes with data: start the nodes of that one", id)
 		case r.Witness:
@@ -133,7 +138,7 @@ func (d Disaster) needed(remaining []protocol.NodeID) error {
 			return nil
 		}
 		if r.Leader != protocol.NoNode {
-			led = fmt.Errorf("node %s has node %s as its leader, so there is a majority and nothing has to be lost: "+
+			led = fmt.Errorf("node %s has node %s as its leader, so there is a majority, which needs no recovery: "+
 				"see `aiondb-ha status`", id, r.Leader)
 		}
 		if slices.Contains(d.Voters, id) {
@@ -141,7 +146,7 @@ func (d Disaster) needed(remaining []protocol.NodeID) error {
 		}
 	}
 	if len(votes) > len(d.Voters)/2 {
-		return fmt.Errorf("nodes %s are a majority of the %d voters, so nothing has to be lost: see `aiondb-ha status`",
+		return fmt.Errorf("nodes %s are a majority of the %d voters, which needs no recovery: see `aiondb-ha status`",
 			protocol.ListNodes(votes), len(d.Voters))
 	}
 	return led
@@ -181,7 +186,12 @@ func (p Plan) Confirmed(lost []protocol.NodeID, alone bool) error {
 		}
 	}
 	for _, id := range p.Lost {
-		if !slices.Contains(lost, id) {
+		switch {
+		case slices.Contains(lost, id):
+		case slices.Contains(p.Stateless, id):
+			return fmt.Errorf("node %s has lost its state directory, and takes no part, although its database may have "+
+				"more data: put that directory back, or name the node with --lost", id)
+		default:
 			return fmt.Errorf("node %s does not answer, and may have more data, or be part of a majority that still "+
 				"writes: start it, or name it with --lost", id)
 		}

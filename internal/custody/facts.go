@@ -73,6 +73,9 @@ type Facts struct {
 	Confirmed map[protocol.NodeID]protocol.Position
 	// Others has the copies of the other nodes that answer. Only advice depends on it.
 	Others map[protocol.NodeID]Copy
+	// Stateless has the copies of the voters that have lost their state directories. They take no part, but their
+	// databases may have writes that the others lack. Only advice depends on it.
+	Stateless map[protocol.NodeID]Copy
 	// Primary is the node that is primary now, NoNode if none is known. Only advice depends on it.
 	Primary protocol.NodeID
 }

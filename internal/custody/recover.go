@@ -44,7 +44,7 @@ func Recoverable(id protocol.NodeID, own View, running map[protocol.NodeID]View)
 		voters := running[node].Voters
 		votes := slices.DeleteFunc(slices.Clone(voters), func(v protocol.NodeID) bool { return !slices.Contains(present, v) })
 		if len(votes) > len(voters)/2 {
-			return fmt.Errorf("nodes %s are a majority of the %d voters, so nothing has to be lost: start this node as "+
+			return fmt.Errorf("nodes %s are a majority of the %d voters, which needs no recovery: start this node as "+
 				"usual. To give the others up all the same, stop them first", protocol.ListNodes(votes), len(voters))
 		}
 	}

@@ -163,7 +163,7 @@ var kinds = []kind{
 	{code: CannotBePrimary, severity: warning, blocks: true, begins: []string{"node … cannot become primary"},
 		next: "start the node that has the data"},
 	{code: LostInRecovery, severity: warning, begins: []string{"node … was lost in the recovery of …"},
-		next: "start the node, or remove it if it is gone for good"},
+		next: "start the node, replace it if it runs with an empty directory, or remove it if it is gone for good"},
 	{code: RecoveryPending, severity: critical, blocks: true,
 		begins: []string{"this node has left its cluster for a recovery"},
 		next:   "if no node has a leader, repeat `aiondb-ha recover`"},

@@ -112,7 +112,7 @@ func (s *testCluster) bringBack(p *process, ids ...protocol.NodeID) (discarded [
 func TestDisasterGoesOnFromTheBestPosition(t *testing.T) {
 	withSecondSite(t, 6, func(t *testing.T, s *testCluster, first *process) {
 		_, err := s.node(4).Recoverer.Recover(t.Context(), core.RecoveryOrder{Confirm: true, Lost: firstSite})
-		refused(t, err, "nothing has to be lost")
+		refused(t, err, "needs no recovery")
 		s.part(firstSite, 4, 5)
 		s.write(first, 5)
 		time.Sleep(time.Second)
@@ -152,6 +152,46 @@ func TestDisasterGoesOnFromTheBestPosition(t *testing.T) {
 				t.Errorf("node %d acknowledges, or has given up its writes without an order", id)
 			}
 		}
+	})
+}
+
+// Of the nodes that run, only one without its state directory has the last writes.
+func TestAdviceCountsADatabaseWithoutItsState(t *testing.T) {
+	o := Options{identified: true, tolerate: []string{"I1", "I2", "I3", "I4", "I5", "I6", "age", "stale"}}
+	withClusterOf(t, 5, o, func(t *testing.T, s *testCluster) {
+		first := s.primaryAfter(0, 10*time.Second)
+		s.allFollow(first)
+		time.Sleep(time.Second)
+		others := s.others(first.id)
+		stateless, emptied, behind := others[0], others[1], others[2:]
+		s.crash(behind...)
+		s.allFollow(first)
+		time.Sleep(time.Second)
+		most := s.positionOf(stateless)
+		s.crash(first.id, stateless, emptied)
+		before := s.wipe(stateless)
+		disk := s.copyDisk(stateless)
+		disk.wal = before.wal
+		s.swap(stateless, disk)
+		disk = s.copyDisk(emptied)
+		disk.wal = wal{}
+		s.swap(emptied, disk)
+		s.restart(others...)
+		p := s.node(behind[0])
+		s.await("the advice", func() bool {
+			time.Sleep(100 * time.Millisecond)
+			return strings.Contains(p.Custodian.Trouble(emptied), fmt.Sprintf("node %d, which has lost its state", stateless))
+		})
+
+		s.crash(emptied)
+		time.Sleep(3 * time.Second)
+		planned, err := p.Recoverer.Recover(t.Context(), core.RecoveryOrder{})
+		if err != nil || planned.Seen != most {
+			t.Errorf("the lost nodes are said to have reached %v, want %v: %v", planned.Seen, most, err)
+		}
+		_, err = p.Recoverer.Recover(t.Context(),
+			core.RecoveryOrder{Confirm: true, Lost: []protocol.NodeID{first.id, emptied}})
+		refused(t, err, fmt.Sprintf("node %d has lost its state directory", stateless))
 	})
 }
 
