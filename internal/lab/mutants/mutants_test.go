@@ -259,10 +259,31 @@ func compileAll(t *testing.T, batches []batch) {
 // build compiles the tests of a package once for all mutants.
 func build(t *testing.T, dir, testDir string, all []mutant) (program string) {
 	out := overlay(t, all, dir)
-	cmd := exec.Command("go", "test", "-overlay", out+"/overlay.json", "-vet=off", "-c", "-o", out+"/test", testDir)
+	args := []string{"test", "-overlay", out + "/overlay.json", "-vet=off", "-c", "-o", out + "/test"}
+	if testDir == filepath.Join(root, "internal/lab/sim") {
+		addReplay(t, out+"/overlay.json")
+		args = append(args, "-tags=replay")
+	}
+	cmd := exec.Command("go", append(args, testDir)...)
 	cmd.Stderr = t.Output()
 	check(t, cmd.Run())
 	return out + "/test"
+}
+
+// addReplay extends an overlay by that of tools/replay. Without it, chance would decide whether a seed meets the
+// situation that it was recorded for.
+func addReplay(t *testing.T, index string) {
+	dir := t.TempDir()
+	cmd := exec.Command("go", "run", root+"/internal/lab/replay/overlay", dir)
+	cmd.Stderr = t.Output()
+	check(t, cmd.Run())
+	var both struct{ Replace map[string]string }
+	for _, file := range []string{index, dir + "/overlay.json"} {
+		check(t, json.Unmarshal([]byte(read(t, file)), &both))
+	}
+	text, err := json.Marshal(both)
+	check(t, err)
+	check(t, os.WriteFile(index, text, 0o600))
 }
 
 // Without -mutate, this checks only that each condition and its test are still there.

@@ -186,7 +186,7 @@ func TestStalledNodeMakesWay(t *testing.T) {
 				t.Fatal(err)
 			}
 			if s.Seed != 1 { // the search has found it, and only a replay sets its situation up
-				withoutRaceDetector(t)
+				needsReplay(t)
 			}
 			if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged || r.Liveness.Longest > DefaultBound/2 {
 				t.Errorf("%+v: %v", r.Liveness, r)
