@@ -48,6 +48,8 @@ func TestSnapshotSparesAStatementWhoseCursorIsClosed(t *testing.T) {
 			// The server skips the last Parse, and keeps the FETCH.
 			story{steps: openCursor + "parse k commit | parse _ fetch c | run k\n" +
 				"run missing | parse _ select 1\nrest\nselect 1"},
+			// Not every server crashes on that, but each would answer with the skipped statement after a move.
+			story{steps: "parse _ select 1\nrun missing | parse _ select 2\nmove\nrun _", closed: "that could not"},
 			story{steps: "parse a select 1 | parse b execute a | close a | parse a execute b\nrest\nmove\nselect 1"},
 			story{steps: "prepare a as select 1\nparse b execute a\nmove\nrun b\ndeallocate a\nmove\nrun b"})
 	})
