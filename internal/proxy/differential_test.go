@@ -96,6 +96,22 @@ func TestDifferentialConversationsOnReplicas(t *testing.T) {
 	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, standbyRig(t, r), (*conversations+1)/2) })
 }
 
+// A server parses a statement again at its first use under another search path, with the settings of that moment. So
+// two direct sessions can differ, and a snapshot, which is a use, makes a session answer as the eager one does.
+func TestUseDecidesWhenAStatementIsParsedAgain(t *testing.T) {
+	r := rigFor(t, "guarded")
+	p, user := r.beginConversation(0)
+	defer p.hangUp()
+	p.eager = r.newDirect(r.server, user)
+	p.play("parse a select date '1/2/2000'", "set search_path = "+user+", pg_catalog", "rest")
+	for c, want := range map[*talker]string{p.direct: "2000-02-01", p.eager: "2000-01-02", p.proxied: "2000-01-02"} {
+		got, err := c.talk(messagesOf("set datestyle = dmy | run a"))
+		if check(t, err); !strings.Contains(fmt.Sprint(got), want) {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
+
 const conversationParts = 20
 
 func (r *rig) beginConversation(n uint64) (p *twins, user string) {
@@ -114,6 +130,7 @@ func converse(t *testing.T, r *rig, seeds int) {
 	for n := range uint64(seeds) {
 		random := rand.New(rand.NewPCG(*firstSeed+n, 51))
 		p, user := r.beginConversation(n)
+		p.eager = r.newDirect(r.server, user)
 		p.play("rest")
 		for i := 0; i <= parts && p.closed == ""; i++ {
 			steps := nextPart(random, user)
@@ -187,8 +204,9 @@ var (
 	// unstable matches statements whose answers differ between any two servers, or show the proxy's own statements.
 	unstable = regexp.MustCompile(`(?is)\bpg_stat|pg_backend|pg_prepared_statements|pg_locks|pg_current_|txid_|random|` +
 		`pg_show_all_settings|^\s*explain\b.*\banalyze\b`)
-	// noticesMoves matches what the manual names as different after a move: the state of sequences, and login triggers.
-	noticesMoves = regexp.MustCompile(`(?i)currval|lastval|\bon login\b`)
+	// noticesMoves matches what the manual names as different after a move: the state of sequences, login triggers, and
+	// that statements are parsed again. A script that needs its outdated plans turns debug_discard_caches off.
+	noticesMoves = regexp.MustCompile(`(?i)currval|lastval|\bon login\b|debug_discard_caches`)
 )
 
 func (run *regression) script(name string, statements []statement) {

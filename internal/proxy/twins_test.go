@@ -12,6 +12,10 @@ import (
 	"github.com/jackc/pgx/v5/pgproto3"
 )
 
+// customVariables are those of the tests, and those that PostgreSQL's regression suite sets.
+var customVariables = []string{"app.a", "app.c", "app.d", "app.tenant",
+	"custom.my_guc", "custom.my.qualified.guc", "nosuch.setting", "fk_self_ref.fail", "fk_err.flip"}
+
 // withAndWithoutGuard runs a test on each server. Without the guard, the proxy knows the custom variables of the tests.
 func withAndWithoutGuard(t *testing.T, test func(t *testing.T, r *rig)) {
 	t.Parallel()
@@ -28,7 +32,7 @@ func withAndWithoutGuard(t *testing.T, test func(t *testing.T, r *rig)) {
 func rigFor(t *testing.T, name string) *rig {
 	server, cfg := realServers(t).guarded, Config{Server: "sslmode=disable"}
 	if name == "plain" {
-		server, cfg.CustomVariables = realServers(t).plain, []string{"app.a", "app.c", "app.d", "app.tenant"}
+		server, cfg.CustomVariables = realServers(t).plain, customVariables
 	}
 	r := startRig(t, server, "127.0.0.1:0", cfg)
 	r.admin = r.direct()
@@ -149,10 +153,12 @@ type twins struct {
 	proxied, direct *talker
 	log             []string
 	closed          string // why the proxy has closed its session
+	// eager, if not nil, is a second direct session, whose answers are right too. It uses its statements at rest.
+	eager *talker
 }
 
-// newTwins logs in through the proxy and to a server. options are those of a URL.
-func (r *rig) newTwins(server, user string, options ...string) *twins {
+// newDirect logs in to a server as the proxy would.
+func (r *rig) newDirect(server, user string, options ...string) *talker {
 	r.t.Helper()
 	own := []string{"sslmode=disable"}
 	if r.evict != nil { // the manual names this difference
@@ -160,7 +166,14 @@ func (r *rig) newTwins(server, user string, options ...string) *twins {
 	}
 	direct, err := dial(r.t, server, user, password, strings.Join(append(own, options...), "&"))
 	check(r.t, err)
-	p := &twins{rig: r, proxied: &talker{client: r.connect(user, options...)}, direct: &talker{client: direct}}
+	return &talker{client: direct, parameters: map[string]string{}}
+}
+
+// newTwins logs in through the proxy and to a server. options are those of a URL.
+func (r *rig) newTwins(server, user string, options ...string) *twins {
+	r.t.Helper()
+	direct := r.newDirect(server, user, options...)
+	p := &twins{rig: r, proxied: &talker{client: r.connect(user, options...)}, direct: direct}
 	for _, c := range []*talker{p.proxied, p.direct} {
 		c.parameters = map[string]string{}
 		for _, name := range []string{"client_encoding", "DateStyle", "IntervalStyle", "TimeZone", "is_superuser",
@@ -188,6 +201,12 @@ func (p *twins) ask(messages ...pgproto3.Message) (difference string) {
 	if err != nil || directErr != nil {
 		p.t.Fatalf("through the proxy: %v; directly: %v; after\n%s", err, directErr, p.history())
 	}
+	if p.eager != nil {
+		other, err := p.eager.talk(messages)
+		if check(p.t, err); slices.Equal(got, other) {
+			want = other
+		}
+	}
 	if !slices.Equal(got, want) || !maps.Equal(p.proxied.parameters, p.direct.parameters) {
 		same := 0
 		for same < min(len(got), len(want)) && got[same] == want[same] {
@@ -212,6 +231,9 @@ func (p *twins) agree(messages ...pgproto3.Message) {
 func (p *twins) hangUp() {
 	p.proxied.Conn().Close()
 	p.direct.Conn().Close()
+	if p.eager != nil {
+		p.eager.Conn().Close()
+	}
 }
 
 // play runs steps on both sessions. Each step is one request, or something that happens at rest:
@@ -231,6 +253,7 @@ func (p *twins) play(steps ...string) {
 			p.administer(sql)
 		case step == "rest":
 			p.rest()
+			p.useStatements()
 		case step == "move":
 			p.move()
 		case step == "crash":
@@ -242,6 +265,17 @@ func (p *twins) play(steps ...string) {
 			continue
 		}
 		p.log = append(p.log, step)
+	}
+}
+
+// useStatements does in the eager session what a snapshot does to the statements of a conversation.
+func (p *twins) useStatements() {
+	if p.eager == nil {
+		return
+	}
+	for _, name := range wordsOfParts["NAME"] {
+		_, err := p.eager.talk(messagesOf("describe " + name))
+		check(p.t, err)
 	}
 }
 
