@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"strconv"
 	"strings"
 	"syscall"
@@ -74,4 +75,23 @@ func TestReplicaWarnsOfAClosedPort(t *testing.T) {
 	if warnings := strings.Join(c.nodes[2].Condition().Warnings, "\n"); strings.Contains(warnings, "port for clients") {
 		t.Errorf("a node that reaches the port warns: %s", warnings)
 	}
+}
+
+// Nodes and replicas work with such a key, and only the proxy would fail.
+func TestCertificateThatKeepsTheProxyOut(t *testing.T) {
+	c := workingCluster(t, "")
+	file := c.must(1, "SELECT current_setting('data_directory') || '/' || current_setting('ssl_cert_file')")[0][0]
+	sound, err := os.ReadFile(file)
+	check(t, err)
+	flawed, err := os.ReadFile("internal/health/testdata/certificates/pss-key.pem")
+	check(t, err)
+	check(t, os.WriteFile(file, flawed, 0o600))
+	c.untilWarning(1, `the certificate in "server.crt" has an unsupported key`)
+	check(t, os.WriteFile(file, sound, 0o600))
+	c.until("the end of the warning", func() error {
+		if got := strings.Join(c.nodes[0].Condition().Warnings, "\n"); strings.Contains(got, "the certificate in") {
+			return errors.New(got)
+		}
+		return nil
+	})
 }

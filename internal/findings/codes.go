@@ -263,6 +263,8 @@ var kinds = []kind{
 	{code: codes.PostgresPasswordOutdated, severity: warning,
 		next: "upgrade the primary's node, and let the replicas replay its WAL"},
 	{code: codes.PostgresQueryRefused, severity: warning, next: "read the log of PostgreSQL"},
+	{code: codes.PostgresCertificateUnusable, severity: warning,
+		next: "give that server another certificate, and reload its settings"},
 
 	{code: codes.AionDBStartFailed, severity: warning, blocks: true, next: "read the log of that node, and keep its data"},
 	{code: codes.AionDBSteppedDown, severity: warning,

@@ -21,10 +21,18 @@ import (
 // pgconn wants the password before it sends the startup message, and a trial without one would count as a failed
 // login. So the proxy sends that message in pgconn's last hook that may change cfg, and pgconn then repeats the
 // exchange with a record of it. The connection itself stays unwrapped, because channel binding needs its type.
-func onChallenge(cfg *pgconn.Config, challenged func(conn net.Conn, method uint32) error) {
+//
+// The result returns the error of the last handshake of TLS, which pgconn drops if it goes on in plain text.
+func onChallenge(cfg *pgconn.Config, challenged func(conn net.Conn, method uint32) error) (handshake func() error) {
 	var record opening
+	var failed error
 	cfg.AfterNetConnect = func(ctx context.Context, cfg *pgconn.Config, conn net.Conn) (net.Conn, error) {
 		answer, err := sendStartup(ctx, conn, cfg.RuntimeParams)
+		if encrypted, ok := conn.(*tls.Conn); ok && !encrypted.ConnectionState().HandshakeComplete {
+			failed = err
+		} else if ok {
+			failed = nil
+		}
 		if err == nil && answer[0] == 'R' {
 			err = challenged(conn, binary.BigEndian.Uint32(answer[headerBytes:]))
 		} else if err == nil && answer[0] != 'E' {
@@ -38,6 +46,7 @@ func onChallenge(cfg *pgconn.Config, challenged func(conn net.Conn, method uint3
 		attempt.from, attempt.to = r, w
 		return pgproto3.NewFrontend(&attempt, &attempt)
 	}
+	return func() error { return failed }
 }
 
 // bindable lists the signatures of certificates for which pgconn can compute a channel binding.

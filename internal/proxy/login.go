@@ -157,7 +157,7 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 		}
 		return conn, err
 	}
-	onChallenge(cfg, func(conn net.Conn, method uint32) error {
+	handshake := onChallenge(cfg, func(conn net.Conn, method uint32) error {
 		if cfg.ChannelBinding == "prefer" && unbindable(conn) {
 			cfg.ChannelBinding = "disable"
 		}
@@ -174,6 +174,10 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 	conn, err := pgconn.ConnectConfig(ctx, cfg)
 	if err != nil {
 		return nil, err
+	}
+	if err := handshake(); err != nil {
+		s.proxy.perUser.Warn("a session goes on in plain text, because TLS with the server has failed: see aiondb-ha "+
+			"status, or forbid that with --server sslmode=require", "server", v.address, "error", err)
 	}
 	if conn.ParameterStatus("in_hot_standby") == "on" && !v.replica {
 		return nil, errors.Join(errNotPrimary, conn.Close(ctx))

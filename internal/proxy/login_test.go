@@ -136,6 +136,44 @@ func TestCertificateWithoutAChannelBinding(t *testing.T) {
 	expectError(t, err, codeCannotConnect, "channel binding required")
 }
 
+// The front offers TLS, and then has no certificate that the proxy can read.
+func TestPlainTextAfterAFailedHandshakeIsLogged(t *testing.T) {
+	t.Parallel()
+	const warning = "a session goes on in plain text"
+	server := realServers(t).guarded
+	pair, err := tls.LoadX509KeyPair(home+"/server.crt", home+"/server.key")
+	check(t, err)
+	pair.Certificate = [][]byte{[]byte("unreadable")}
+	front, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	t.Cleanup(func() { front.Close() })
+	go func() {
+		for client, err := front.Accept(); err == nil; client, err = front.Accept() {
+			first := make([]byte, 8)
+			io.ReadFull(client, first)
+			if binary.BigEndian.Uint32(first[4:]) == requestTLS {
+				client.Write([]byte("S"))
+				tls.Server(client, &tls.Config{Certificates: []tls.Certificate{pair}}).Handshake()
+				client.Close()
+			} else if back, err := net.Dial("tcp", server); err == nil {
+				back.Write(first)
+				go func() { io.Copy(back, client); back.Close() }()
+				go func() { io.Copy(client, back); client.Close() }()
+			}
+		}
+	}()
+	const encrypted = "select ssl from pg_stat_ssl where pid = pg_backend_pid()"
+	r := startRig(t, server, "127.0.0.1:0", Config{Server: "sslmode=prefer"})
+	if r.connect("app").expect(encrypted, "t"); strings.Contains(r.logged.String(), warning) {
+		t.Errorf("a warning about an encrypted session: %s", r.logged.String())
+	}
+	r = startRig(t, server, "127.0.0.1:0", Config{Server: "sslmode=prefer"},
+		func(s *api.PrimaryState) { s.Address = front.Addr().String() })
+	if r.connect("app").expect(encrypted, "f"); !strings.Contains(r.logged.String(), warning) {
+		t.Errorf("no warning: %s", r.logged.String())
+	}
+}
+
 func TestServersAreVerified(t *testing.T) {
 	t.Parallel()
 	server, other := realServers(t).guarded, t.TempDir()+"/other"

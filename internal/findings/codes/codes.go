@@ -52,6 +52,7 @@ const (
 	PostgresFilesUnwritable       = "postgres_files_unwritable"
 	PostgresPasswordOutdated      = "postgres_password_outdated"
 	PostgresQueryRefused          = "postgres_query_refused"
+	PostgresCertificateUnusable   = "postgres_certificate_unusable"
 
 	AionDBStartFailed         = "aiondb_start_failed"
 	AionDBSteppedDown         = "aiondb_stepped_down"

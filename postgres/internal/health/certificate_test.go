@@ -1,0 +1,40 @@
+package health
+
+import (
+	"os"
+	"strings"
+	"testing"
+	"time"
+)
+
+// OpenSSL has made these certificates in 2027, for ten years. Each name says what is special about its file.
+func TestFlawsOfCertificates(t *testing.T) {
+	const key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
+	for _, c := range []struct {
+		chain string
+		year  int
+		want  string
+	}{
+		{"rsa", 2030, ""}, {"ed25519", 2030, ""}, {"p384", 2030, ""}, {"pss-signature", 2030, ""},
+		{"sha1-root", 2030, ""}, {"rsa sha1-root", 2030, ""}, {"", 2030, ""},
+		{"pss-key", 2030, "unsupported key"}, {"ed448", 2030, "unsupported key"}, {"p224", 2030, "unsupported key"},
+		{"brainpool", 2030, "unsupported form"}, {"negative-serial", 2030, "unsupported form"},
+		{"rsa negative-serial", 2030, "unsupported form"},
+		{"sha1", 2030, "unsupported signature"}, {"sha224", 2030, "unsupported signature"},
+		{"pss-long-salt", 2030, "unsupported signature"}, {"rsa sha1", 2030, "unsupported signature"},
+		{"rsa", 2040, "expired on 2037-01"}, {"sha1-root", 2040, "expired on"}, {"rsa", 2020, "not valid before 2027-01"},
+	} {
+		text := []byte(key)
+		for name := range strings.FieldsSeq(c.chain) {
+			one, err := os.ReadFile("testdata/certificates/" + name + ".pem")
+			if err != nil {
+				t.Fatal(err)
+			}
+			text = append(text, one...)
+		}
+		got := flawOfChain(text, time.Date(c.year, 1, 1, 0, 0, 0, 0, time.UTC))
+		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
+			t.Errorf("%q in %d: got %q, want %q", c.chain, c.year, got, c.want)
+		}
+	}
+}
