@@ -39,6 +39,15 @@ type Recovery struct {
 	UndoneUpgrade int `json:"undone_upgrade,omitempty"`
 	// LogicalSlots are PostgreSQL's slots whose consumers may have read beyond Position. Each is held or lost.
 	LogicalSlots []string `json:"logical_slots,omitempty"`
+	// Stateless has those of Lost that run without their state directories. A recovery does not use their data.
+	Stateless []StatelessNode `json:"stateless,omitempty"`
+}
+
+// StatelessNode is a running node that has lost its state directory, but perhaps not its database.
+type StatelessNode struct {
+	NodeID protocol.NodeID `json:"node_id"`
+	// Position is zero if the database is empty, is not the cluster's, or does not answer.
+	Position protocol.Position `json:"position,omitzero"`
 }
 
 // RemainingNode is a node that goes on after a recovery.

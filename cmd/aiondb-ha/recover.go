@@ -160,6 +160,17 @@ func showRecovery(a *app, r api.Recovery, shown notation) error {
 		}
 		row("node "+n.NodeID.String(), "%s", has)
 	}
+	ahead := api.StatelessNode{Position: r.Position}
+	for _, n := range r.Stateless {
+		has := "no known data"
+		if n.Position != (protocol.Position{}) {
+			has = shown.position(&n.Position)
+		}
+		row("node "+n.NodeID.String(), "%s; it has lost its state directory, and counts as lost", has)
+		if n.Position.Compare(ahead.Position) > 0 {
+			ahead = n
+		}
+	}
 	lost := protocol.ListNodes(r.Lost)
 	if len(r.Lost) > 0 {
 		row("lost", "nodes %s", lost)
@@ -197,8 +208,20 @@ func showRecovery(a *app, r api.Recovery, shown notation) error {
 		next = "The remaining nodes go on, and elect a primary now: see aiondb-ha status. Keep clients away from the lost\n" +
 			"nodes until they have returned."
 	}
+	if ahead.NodeID != protocol.NoNode {
+		next = rescue(ahead.NodeID, r.Done) + "\n\n" + next
+	}
 	_, err := fmt.Fprintln(a.stdout, "\n"+next)
 	return err
+}
+
+// rescue tells how to keep the writes that only a node without its state directory has.
+func rescue(id protocol.NodeID, done bool) string {
+	if done {
+		return fmt.Sprintf("Node %s has writes that the cluster now lacks: save its database before you replace it.", id)
+	}
+	return fmt.Sprintf("Node %s has writes that a recovery would give up. To keep them, put its state directory back, or\n"+
+		"stop all nodes and let a new cluster adopt its data: see docs/runbooks/lost-quorum.md.", id)
 }
 
 func showSurvivor(a *app, s *statedir.Survivor, shown notation) error {

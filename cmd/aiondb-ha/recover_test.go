@@ -58,6 +58,24 @@ func TestRecoverWithoutPosition(t *testing.T) {
 	}
 }
 
+// A node that has lost its state directory has made an empty one at its next start.
+func TestRecoverOfAnEmptyDirectory(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "ha", "node-1")
+	files, err := statedir.Open(t.Context(), statedir.Config{Dir: dir, FloorPath: filepath.Join(dir, "fencing.json"),
+		Lease: time.Millisecond, Logger: hclog.NewNullLogger()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := files.Close(); err != nil {
+		t.Fatal(err)
+	}
+	var stdout, stderr bytes.Buffer
+	a := &app{ctx: t.Context(), stdout: &stdout, stderr: &stderr}
+	if code := a.run([]string{"recover", dir}); code != 1 || !strings.Contains(stderr.String(), "new cluster adopt it") {
+		t.Errorf("exit %d: %s%s", code, &stdout, &stderr)
+	}
+}
+
 // Root must not leave files that the user of the node cannot read.
 func TestRecoverNeedsTheOwner(t *testing.T) {
 	if os.Geteuid() != 0 {
@@ -90,5 +108,33 @@ func TestRecoverShowsThePlan(t *testing.T) {
 		if !strings.Contains(stdout.String(), want) {
 			t.Errorf("want %q: %s", want, &stdout)
 		}
+	}
+}
+
+func TestPlanNamesMoreDataWithoutAStateDirectory(t *testing.T) {
+	at := func(lsn protocol.LSN) protocol.Position { return protocol.Position{Timeline: 3, LSN: lsn} }
+	shown := func(done bool, stateless ...api.StatelessNode) string {
+		var stdout bytes.Buffer
+		plan := api.Recovery{Done: done, Position: at(900), Best: 4, Lost: []protocol.NodeID{1, 2, 3}, Stateless: stateless,
+			Remaining: []api.RemainingNode{{NodeID: 4, Position: at(900), Voter: true}}}
+		if err := showRecovery(&app{stdout: &stdout}, plan, ""); err != nil {
+			t.Fatal(err)
+		}
+		return stdout.String()
+	}
+	unknown, level := api.StatelessNode{NodeID: 1}, api.StatelessNode{NodeID: 2, Position: at(900)}
+	more, most := api.StatelessNode{NodeID: 3, Position: at(910)}, api.StatelessNode{NodeID: 2, Position: at(950)}
+	for want, got := range map[string]string{
+		"no known data; it has lost its state directory":  shown(false, unknown),
+		"LSN 950; it has lost its state directory":        shown(false, most),
+		"Node 2 has writes that a recovery would give up": shown(false, unknown, most, more),
+		"Node 3 has writes that the cluster now lacks":    shown(true, level, more),
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q: %s", want, got)
+		}
+	}
+	if got := shown(false, unknown, level); strings.Contains(got, "has writes") {
+		t.Errorf("no node has more than the best: %s", got)
 	}
 }

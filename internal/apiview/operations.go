@@ -40,6 +40,9 @@ func Recovery(done core.Recovered, confirmed bool) api.Recovery {
 		r.Remaining = append(r.Remaining, node)
 		r.LogicalSlots = append(r.LogicalSlots, has.Slots...)
 	}
+	for _, id := range done.Stateless {
+		r.Stateless = append(r.Stateless, api.StatelessNode{NodeID: id, Position: done.Held[id]})
+	}
 	r.LogicalSlots = slices.Compact(slices.Sorted(slices.Values(r.LogicalSlots)))
 	return r
 }

@@ -76,6 +76,8 @@ type Recovered struct {
 	Seen   protocol.Position // the highest that the author remembers of a lost node
 	Shards []fsm.Shard       // those of the lost nodes, which lose their assignment
 	Undone int               // the version of an upgrade that is taken back; 0: there is none
+	// Held has the positions of those of Plan.Stateless that have the cluster's database.
+	Held map[protocol.NodeID]protocol.Position `json:",omitempty"`
 }
 
 // recoveryStep is the payload of protocol.ForwardRecover. The answer to an order is a Recovered. That to all others is
@@ -176,7 +178,7 @@ func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, 
 	d := custody.Disaster{Facts: metadata.Facts(s.State, metadata.AllEpochs, time.Now()), Author: r.local,
 		Members: slices.Sorted(maps.Keys(s.Members())), Voters: s.Voters, Nodes: nodes, MaxVoters: MaxVoters}
 	d.Stateless = r.roster.stateless()
-	done := Recovered{Author: r.local, Nodes: nodes}
+	done := Recovered{Author: r.local, Nodes: nodes, Held: map[protocol.NodeID]protocol.Position{}}
 	done.Plan, err = d.Plan()
 	if former := s.FormerDatabase(); errors.Is(err, custody.ErrNoDatabase) && former != nil {
 		d.Database, s.Former = former, true // far replicas get a new version last
@@ -191,8 +193,8 @@ func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, 
 	known, _, _ := r.ledger.Facts(metadata.AllEpochs)
 	for _, id := range done.Lost {
 		done.Seen = custody.Later(done.Seen, known.Confirmed[id])
-		if c := d.Stateless[id]; d.Excluded(id, c) == nil {
-			done.Seen = custody.Later(done.Seen, c.Position)
+		if c, runs := d.Stateless[id]; runs && d.Excluded(id, c) == nil {
+			done.Held[id], done.Seen = c.Position, custody.Later(done.Seen, c.Position)
 		}
 	}
 	done.Shards = slices.DeleteFunc(s.Shards,

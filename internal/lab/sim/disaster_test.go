@@ -8,8 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/fsm/command"
+	"github.com/aiondb/aiondb-ha/internal/apiview"
 	"github.com/aiondb/aiondb-ha/internal/core"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
@@ -188,6 +190,10 @@ func TestAdviceCountsADatabaseWithoutItsState(t *testing.T) {
 		planned, err := p.Recoverer.Recover(t.Context(), core.RecoveryOrder{})
 		if err != nil || planned.Seen != most {
 			t.Errorf("the lost nodes are said to have reached %v, want %v: %v", planned.Seen, most, err)
+		}
+		named := []api.StatelessNode{{NodeID: stateless, Position: most}}
+		if got := apiview.Recovery(planned, false).Stateless; !slices.Equal(got, named) {
+			t.Errorf("the plan names %v, want %v", got, named)
 		}
 		_, err = p.Recoverer.Recover(t.Context(),
 			core.RecoveryOrder{Confirm: true, Lost: []protocol.NodeID{first.id, emptied}})
