@@ -2,9 +2,11 @@ package findings
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/aiondb/aiondb-ha/api"
 	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/internal/position"
 	"github.com/aiondb/aiondb-ha/protocol"
@@ -37,8 +39,13 @@ func (s Snapshot) sites() (all []Finding) {
 func (s Snapshot) lostDirectories() (all []Finding) {
 	for _, id := range s.Lost {
 		f := New(StateLost, id, lostDirectory(id))
-		if s.Quorum.Voters-len(s.Lost) >= s.Quorum.Needed {
+		if advice := s.awaitedCopy(); advice != "" && slices.Contains(s.Rules.WriteSet.Complete, id) {
+			f.Next = advice // a replacement would wait for a primary
+		} else if s.Quorum.Voters-len(s.Lost) >= s.Quorum.Needed {
 			f.Next = fmt.Sprintf("run `aiondb-ha node replace %s`", id)
+			if s.Quorum.Reachable < s.Quorum.Needed {
+				f.Next = "start the missing nodes, and then " + f.Next
+			}
 		} else {
 			f.Severity = critical
 		}
@@ -46,6 +53,26 @@ func (s Snapshot) lostDirectories() (all []Finding) {
 		all = append(all, f)
 	}
 	return all
+}
+
+// awaitedCopy returns the ways out if only some nodes have every acknowledged write, and none of them takes part. No
+// election gives a primary then.
+func (s Snapshot) awaitedCopy() string {
+	set := s.Rules.WriteSet
+	if set == nil || s.Primary != protocol.NoNode || s.Permit != nil {
+		return ""
+	}
+	const otherwise = ". If that data is gone, accept the loss with `aiondb-ha failover --to N`"
+	advice := "start a node that has every acknowledged write: " + protocol.ListNodes(set.Complete)
+	for _, id := range set.Complete {
+		if slices.Contains(s.Lost, id) {
+			advice = fmt.Sprintf("put the state directory of node %s back, or stop all nodes and let a new cluster adopt "+
+				"its data, which has every acknowledged write", id)
+		} else if slices.ContainsFunc(s.Nodes, func(n api.NodeInfo) bool { return n.NodeID == id && n.Alive }) {
+			return ""
+		}
+	}
+	return advice + otherwise
 }
 
 func lostDirectory(id protocol.NodeID) string {

@@ -116,6 +116,8 @@ func (s Snapshot) blocked() Finding {
 		f := New(NoPrimary, protocol.NoNode, s.Blocked)
 		if s.Rules.Pause != nil { // no election would help
 			f.Next = "run `aiondb-ha resume`"
+		} else if advice := s.awaitedCopy(); advice != "" {
+			f.Next = advice
 		} else if lack, is := Find(s.Noted, DataMissing); is && lack.Severity != info {
 			f.Next = fmt.Sprintf("see the finding %s of node %s", DataMissing, lack.Node)
 		}

@@ -29,6 +29,8 @@ var situations = map[string]struct {
 		[]string{"no_quorum critical 0 no quorum: 1 of 3 voters reachable, 2 needed; b; x has a different cluster secret"}},
 	"one lost directory": {func(s *Snapshot) { s.Lost, s.Reports = ids{2}, []Report{{Node: 2, Behind: 9}} },
 		[]string{"state_lost warning 2 node 2 has lost its state directory: run `aiondb-ha node replace 2`"}},
+	"one lost directory, and no quorum": {func(s *Snapshot) { s.Lost, s.Quorum.Reachable = ids{2}, 1 },
+		[]string{"state_lost warning 2 node 2 has lost its state directory: start the missing nodes, and then run"}},
 	"two lost directories": {func(s *Snapshot) { s.Lost = ids{2, 3} },
 		[]string{"state_lost critical 2 node 2 has lost its state directory: too few voters", "state_lost critical 3"}},
 	"credentials": {func(s *Snapshot) {

@@ -24,6 +24,13 @@ type Verdict = api.Verdict
 
 // Judge returns the verdict of one node. warnings has the Firsthand findings of every node that has answered.
 func Judge(s api.Status, nodes []api.NodeInfo, warnings map[protocol.NodeID][]Finding) Verdict {
+	if s.Quorum.Voters == 0 { // members owe a node outside their cluster no report, and it cannot know who votes
+		told := map[protocol.NodeID][]Finding{}
+		for _, n := range nodes {
+			told[n.NodeID] = warnings[n.NodeID]
+		}
+		warnings = told
+	}
 	list, blocker := reasons(nodes, warnings)
 	v := Verdict{Tone: Bad, Severity: critical, Reasons: list, Findings: triage(s, nodes, warnings)}
 	if v.Title, v.Next = outage(s, nodes, blocker); v.Title != "" {
@@ -82,6 +89,7 @@ func outage(s api.Status, nodes []api.NodeInfo, blocker string) (title, next str
 	_, failed := Find(s.Findings, NodeFailed)
 	outside, waits := Find(s.Findings, NotJoined)
 	upgrade, upgrades := Find(s.Findings, UpgradeUnfinished)
+	vacancy, vacant := Find(s.Findings, NoPrimary)
 	switch q := s.Quorum; {
 	case failed:
 		return "This node has failed", "Use another node. Repair the disk of this one, and start it again."
@@ -97,6 +105,8 @@ func outage(s api.Status, nodes []api.NodeInfo, blocker string) (title, next str
 			"Start the missing nodes, or repair the network. If they are lost for good, see `aiondb-ha help recover`."
 	case i < 0 && s.Rules.Pause != nil:
 		return "No primary, and failover is paused", "Run `aiondb-ha resume`, or choose a node with `aiondb-ha failover`."
+	case i < 0 && vacant && s.Rules.WriteSet != nil && vacancy.Next != kindOf(NoPrimary).next:
+		return "No primary: writes are paused", step(vacancy)
 	case i < 0 && blocker != "":
 		return "No primary: writes are paused", "Waiting may not help: " + blocker
 	case upgrades && (i < 0 || !serves(nodes[i])):

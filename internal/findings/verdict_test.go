@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/aiondb/aiondb-ha/api"
+	"github.com/aiondb/aiondb-ha/fsm"
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
@@ -66,6 +67,37 @@ func TestVerdictOfAReinstalledMember(t *testing.T) {
 	v := Judge(Snapshot{Waiting: "its directory is empty. Run `aiondb-ha node replace 2`"}.Tell(), nil, nil)
 	if !strings.Contains(v.Next, "node replace 2") || strings.Contains(v.Next, "node add") {
 		t.Errorf("the next step: %s", v.Next)
+	}
+}
+
+func TestNodeOutsideTheClusterDeniesNobodyAVote(t *testing.T) {
+	s := Snapshot{Waiting: "a recovery has gone on without node 1"}.Tell()
+	v := Judge(s, []api.NodeInfo{{NodeID: 2, Alive: true}, {NodeID: 3}}, nil)
+	if all := fmt.Sprint(v.Reasons, v.Findings); strings.Contains(all, "node 2") || !strings.Contains(all, "node 3 does") {
+		t.Errorf("node 2 runs, and node 3 does not: %s", all)
+	}
+}
+
+// Beside a witness, the last primary has written alone.
+func TestClusterWithoutItsOnlyCopyAwaitsNoElection(t *testing.T) {
+	for name, c := range map[string]struct {
+		alive  bool
+		lost   ids
+		permit *fsm.Permit
+		want   string
+	}{
+		"down":      {want: "Start a node that has every acknowledged write: 2. If that data is gone"},
+		"stateless": {alive: true, lost: ids{2}, want: "Put the state directory of node 2 back"},
+		"starting":  {alive: true, want: "Wait for the election"},
+		"given up":  {permit: &fsm.Permit{NodeID: 1}, want: "Wait for the election"},
+	} {
+		s := Snapshot{Lost: c.lost, Nodes: []api.NodeInfo{{NodeID: 1, Alive: true}, {NodeID: 2, Alive: c.alive, Voter: true}}}
+		s.Blocked, s.Permit, s.Quorum = "b", c.permit, api.Quorum{Voters: 3, Reachable: 2, Needed: 2}
+		s.Rules.WriteSet = &api.WriteSet{Complete: ids{2}}
+		v := Judge(s.Tell(), s.Nodes, map[protocol.NodeID][]Finding{1: nil, 2: nil})
+		if !strings.HasPrefix(v.Next, c.want) || strings.Contains(fmt.Sprint(v.Findings), "node replace") {
+			t.Errorf("%s: the next step is %q, with %v", name, v.Next, v.Findings)
+		}
 	}
 }
 
