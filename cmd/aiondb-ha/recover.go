@@ -220,8 +220,8 @@ func rescue(id protocol.NodeID, done bool) string {
 	if done {
 		return fmt.Sprintf("Node %s has writes that the cluster now lacks: save its database before you replace it.", id)
 	}
-	return fmt.Sprintf("Node %s has writes that a recovery would give up. To keep them, put its state directory back, or\n"+
-		"stop all nodes and let a new cluster adopt its data: see docs/runbooks/lost-quorum.md.", id)
+	return fmt.Sprintf("Node %s has writes that a recovery would give up. To keep them, put its state directory back,\n"+
+		"or stop all nodes and let a new cluster adopt its data: see docs/runbooks/lost-quorum.md.", id)
 }
 
 func showSurvivor(a *app, s *statedir.Survivor, shown notation) error {
