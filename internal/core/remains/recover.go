@@ -70,10 +70,11 @@ func (r Remains) Survey() (Survey, error) {
 	switch {
 	case err != nil:
 		return s, err
-	case len(s.servers) == 0:
-		return s, fmt.Errorf("node %s has never been in a cluster with this directory, so it has nothing to recover. "+
-			"To keep its database, let a new cluster adopt it: see docs/runbooks/lost-quorum.md", r.Local)
 	case !slices.ContainsFunc(s.servers, func(m raft.Server) bool { return m.ID == consensus.ServerID(r.Local) }):
+		if len(s.servers) == 0 {
+			return s, fmt.Errorf("node %s is no member of any cluster with this directory, so it has nothing to recover. "+
+				"To keep its database, let a new cluster adopt it: see docs/runbooks/lost-quorum.md", r.Local)
+		}
 		return s, fmt.Errorf("node %s is no member of the cluster, whose voters are %s", r.Local,
 			protocol.ListNodes(s.Voters))
 	case slices.ContainsFunc(s.State.Rules().Witnesses, func(m fsm.NodeMark) bool { return m.NodeID == r.Local }):
