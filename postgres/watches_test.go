@@ -85,12 +85,21 @@ func TestCertificateThatKeepsTheProxyOut(t *testing.T) {
 	check(t, err)
 	flawed, err := os.ReadFile("internal/health/testdata/certificates/pss-key.pem")
 	check(t, err)
+	const warning = `the certificate that PostgreSQL has loaded from "server.crt" has an unsupported key`
+	warned := func() bool { return strings.Contains(strings.Join(c.nodes[0].Condition().Warnings, "\n"), warning) }
 	check(t, os.WriteFile(file, flawed, 0o600))
-	c.untilWarning(1, `the certificate in "server.crt" has an unsupported key`)
+	c.must(1, "SELECT pg_reload_conf()")
+	c.untilWarning(1, warning)
+
 	check(t, os.WriteFile(file, sound, 0o600))
+	c.must(1, "ALTER DATABASE postgres SET default_transaction_read_only = on") // shows that a later check has run
+	if c.untilWarning(1, "read-only by default"); !warned() {
+		t.Error("a renewal without a reload has ended the warning")
+	}
+	c.must(1, "SELECT pg_reload_conf()")
 	c.until("the end of the warning", func() error {
-		if got := strings.Join(c.nodes[0].Condition().Warnings, "\n"); strings.Contains(got, "the certificate in") {
-			return errors.New(got)
+		if warned() {
+			return errors.New("it stays")
 		}
 		return nil
 	})

@@ -6,68 +6,141 @@ import (
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/x509"
+	"encoding/asn1"
 	"encoding/hex"
 	"encoding/pem"
 	"fmt"
 	"slices"
+	"strconv"
+	"strings"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/internal/pace"
 	"github.com/aiondb/aiondb-ha/internal/pgwire"
+	"github.com/aiondb/aiondb-ha/postgres/internal/process"
+	"github.com/aiondb/aiondb-ha/postgres/internal/session"
 )
 
-// askCertificate returns the name and the content of the server's certificate file, or no row without TLS. The server
-// reads the file, because its node may be root.
-const askCertificate = `SELECT file, encode(pg_read_binary_file(file, 0, 65536, true), 'hex')
-	FROM current_setting('ssl_cert_file') file WHERE current_setting('ssl') = 'on'`
+const (
+	// askLoaded returns when the session last read the settings, in microseconds, or no row without TLS. A new session
+	// has the time of its postmaster, which is no later than that of an older session.
+	askLoaded = `SELECT (extract(epoch FROM pg_conf_load_time()) * 1e6)::bigint WHERE current_setting('ssl') = 'on'`
+	// askCertificate returns the name and the content of the file. The server reads it, because its node may be root.
+	askCertificate = `SELECT file, encode(pg_read_binary_file(file, 0, 65536, true), 'hex')
+		FROM current_setting('ssl_cert_file') file`
+	insufficientPrivilege = "42501"
+)
 
-// certificateWarning returns why the server's certificate keeps clients out, or "". No other check would notice that:
-// the node uses the Unix socket, and replicas verify nothing.
-func (r *Reviewer) certificateWarning(ctx context.Context) (string, error) {
-	rows, err := r.Chores.Poll(ctx, pace.Patience, askCertificate)
-	if pgwire.Code(err) == insufficientPrivilege {
-		return "PostgreSQL cannot read its certificate, and would not start: " + plain(err.Error()), nil
-	} else if err != nil || len(rows) == 0 {
-		return "", err
-	}
-	text, err := hex.DecodeString(rows[0][1])
-	if flaw := flawOfChain(text, time.Now()); flaw != "" {
-		return fmt.Sprintf("the certificate in %q %s", plain(rows[0][0]), flaw), nil
-	}
-	return "", err
+// servedCertificate follows the certificate that a server shows to its clients. No other check would notice that it
+// keeps them out: the node uses the Unix socket, and replicas verify nothing.
+//
+// PostgreSQL reads the file only with its settings, so a file that was renewed since does not count.
+type servedCertificate struct {
+	server *process.Postmaster
+	loaded int64
+	file   string
+	text   []byte
 }
 
-const insufficientPrivilege = "42501"
+// warning returns why the certificate keeps clients out, or "".
+func (c *servedCertificate) warning(ctx context.Context, s *session.Session, p *process.Postmaster) (string, error) {
+	rows, err := s.Poll(ctx, pace.Patience, askLoaded)
+	if err != nil || len(rows) == 0 {
+		return "", err
+	}
+	if loaded, _ := strconv.ParseInt(rows[0][0], 10, 64); p != c.server || loaded > c.loaded {
+		rows, err = s.Poll(ctx, pace.Patience, askCertificate)
+		if err != nil && pgwire.Code(err) != insufficientPrivilege {
+			return "", err
+		}
+		c.server, c.loaded = p, loaded
+		if len(rows) > 0 && rows[0][1] != "" { // without a readable file, the server keeps what it has
+			c.file = plain(rows[0][0])
+			c.text, _ = hex.DecodeString(rows[0][1])
+		}
+	}
+	if flaw := flawOfChain(c.text, time.Now()); flaw != "" {
+		return fmt.Sprintf("the certificate that PostgreSQL has loaded from %q %s", c.file, flaw), nil
+	}
+	return "", nil
+}
 
-// flawOfChain returns what is wrong with the certificates in a PEM file, as the rest of a sentence, or "". Go's TLS,
-// and so the proxy, accepts fewer kinds than OpenSSL does.
+// Go's TLS, and so the proxy, accepts fewer kinds of certificates than OpenSSL does.
+const (
+	noTLS      = ", so the proxy and other clients in Go cannot use TLS"
+	noVerifier = ", so the proxy and other clients in Go cannot verify it"
+	noLogin    = ", so clients that verify it cannot log in"
+)
+
+// flawOfChain returns what is wrong with the certificates in a PEM file, as the rest of a sentence, or "".
 func flawOfChain(text []byte, now time.Time) string {
-	const noTLS = ", so the proxy and other clients in Go cannot use TLS"
-	leaf := true
-	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
-		if block.Type != "CERTIFICATE" { // the key may be in the same file
-			continue
+	chain, err := parseChain(text)
+	if err != nil {
+		return fmt.Sprintf("has an unsupported form (%s)%s", plain(err.Error()), noTLS)
+	} else if len(chain) == 0 {
+		return ""
+	}
+	cert, others := chain[0], chain[1:]
+	if !signsHandshakes(cert) {
+		return "has an unsupported key, such as RSA-PSS or Ed448" + noTLS
+	} else if flaw := flawOf(cert, now); flaw != "" {
+		return flaw
+	}
+	// Clients have their own roots. Of two certificates for one issuer, they take the sound one.
+	for range others {
+		issuers := slices.DeleteFunc(slices.Clone(others), func(c *x509.Certificate) bool {
+			return !bytes.Equal(c.RawSubject, cert.RawIssuer)
+		})
+		if len(issuers) == 0 || slices.ContainsFunc(issuers, isRoot) {
+			break
 		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		switch {
-		case err != nil:
-			return fmt.Sprintf("has an unsupported form (%s)%s", plain(err.Error()), noTLS)
-		case leaf && !signsHandshakes(cert):
-			return "has an unsupported key, such as RSA-PSS or Ed448" + noTLS
-		case leaf && now.After(cert.NotAfter):
-			return "expired on " + cert.NotAfter.UTC().Format(time.DateOnly) + ", so clients that verify it cannot log in"
-		case leaf && now.Add(24*time.Hour).Before(cert.NotBefore): // the clock of its issuer may be ahead
-			return "is not valid before " + cert.NotBefore.UTC().Format(time.DateOnly) +
-				", so clients that verify it cannot log in"
-		case bytes.Equal(cert.RawSubject, cert.RawIssuer): // nobody checks the signature of a root
-		case slices.Contains(unverifiable, cert.SignatureAlgorithm):
-			return "has an unsupported signature, such as SHA-1 or RSA-PSS with a long salt, so the proxy and other " +
-				"clients in Go cannot verify it"
+		i := slices.IndexFunc(issuers, func(c *x509.Certificate) bool { return flawOf(c, now) == "" })
+		if i < 0 {
+			return "has an intermediate certificate that " + flawOf(issuers[0], now)
 		}
-		leaf = false
+		cert = issuers[i]
 	}
 	return ""
 }
+
+// parseChain returns the certificates of a PEM file, which may have the key too.
+func parseChain(text []byte) (chain []*x509.Certificate, _ error) {
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if !strings.HasSuffix(block.Type, "CERTIFICATE") {
+			continue
+		}
+		var first asn1.RawValue // OpenSSL's own data follows in a TRUSTED CERTIFICATE
+		if _, err := asn1.Unmarshal(block.Bytes, &first); err != nil {
+			return nil, err
+		}
+		cert, err := x509.ParseCertificate(first.FullBytes)
+		if err != nil {
+			return nil, err
+		}
+		chain = append(chain, cert)
+	}
+	return chain, nil
+}
+
+// flawOf returns why no client could verify a certificate, whichever name and authority it expects, or "".
+func flawOf(cert *x509.Certificate, now time.Time) string {
+	switch usages := cert.ExtKeyUsage; {
+	case now.After(cert.NotAfter):
+		return "expired on " + cert.NotAfter.UTC().Format(time.DateOnly) + noLogin
+	case now.Add(24 * time.Hour).Before(cert.NotBefore): // this machine's clock may be behind those of the clients
+		return "is not valid before " + cert.NotBefore.UTC().Format(time.DateOnly) + noLogin
+	case len(usages) > 0 && !slices.Contains(usages, x509.ExtKeyUsageServerAuth) &&
+		!slices.Contains(usages, x509.ExtKeyUsageAny):
+		return "lacks the usage serverAuth" + noLogin
+	case len(cert.UnhandledCriticalExtensions) > 0:
+		return "has an unknown critical extension" + noVerifier
+	case !isRoot(cert) && slices.Contains(unverifiable, cert.SignatureAlgorithm):
+		return "has an unsupported signature, such as SHA-1 or RSA-PSS with a long salt" + noVerifier
+	}
+	return ""
+}
+
+func isRoot(cert *x509.Certificate) bool { return bytes.Equal(cert.RawSubject, cert.RawIssuer) }
 
 func signsHandshakes(cert *x509.Certificate) bool {
 	if key, ok := cert.PublicKey.(*ecdsa.PublicKey); ok {

@@ -7,7 +7,8 @@ import (
 	"time"
 )
 
-// OpenSSL has made these certificates in 2027, for ten years. Each name says what is special about its file.
+// OpenSSL has made these certificates in 2027, for ten years. Each name says what is special about its file. The
+// intermediates "brief", which lasts a year, and "renewed" are both issuers of "below".
 func TestFlawsOfCertificates(t *testing.T) {
 	const key = "-----BEGIN PRIVATE KEY-----\nAAAA\n-----END PRIVATE KEY-----\n"
 	for _, c := range []struct {
@@ -21,7 +22,11 @@ func TestFlawsOfCertificates(t *testing.T) {
 		{"brainpool", 2030, "unsupported form"}, {"negative-serial", 2030, "unsupported form"},
 		{"rsa negative-serial", 2030, "unsupported form"},
 		{"sha1", 2030, "unsupported signature"}, {"sha224", 2030, "unsupported signature"},
-		{"pss-long-salt", 2030, "unsupported signature"}, {"rsa sha1", 2030, "unsupported signature"},
+		{"pss-long-salt", 2030, "unsupported signature"},
+		{"client-only", 2030, "lacks the usage"}, {"critical", 2030, "unknown critical"},
+		{"trusted", 2030, ""}, {"trusted", 2040, "expired on"},
+		{"below brief", 2027, ""}, {"below brief", 2030, "intermediate certificate that expired on 2028-01"},
+		{"below brief renewed", 2030, ""}, {"rsa brief", 2030, ""},
 		{"rsa", 2040, "expired on 2037-01"}, {"sha1-root", 2040, "expired on"}, {"rsa", 2020, "not valid before 2027-01"},
 	} {
 		text := []byte(key)
@@ -32,7 +37,7 @@ func TestFlawsOfCertificates(t *testing.T) {
 			}
 			text = append(text, one...)
 		}
-		got := flawOfChain(text, time.Date(c.year, 1, 1, 0, 0, 0, 0, time.UTC))
+		got := flawOfChain(text, time.Date(c.year, 6, 1, 0, 0, 0, 0, time.UTC))
 		if !strings.Contains(got, c.want) || c.want == "" && got != "" {
 			t.Errorf("%q in %d: got %q, want %q", c.chain, c.year, got, c.want)
 		}

@@ -81,7 +81,7 @@ type Reviewer struct {
 	blockedAt   string // where the replay waited for a query at the last check
 	rival       string // see conf.DebianRival
 	ignored     string // see conf.IgnoredTarget
-	certificate string // see certificateWarning
+	certificate servedCertificate
 }
 
 // Review looks after the log and the slots, and collects the warnings.
@@ -167,12 +167,11 @@ func (r *Reviewer) check(ctx context.Context, now role.Standing, l process.Launc
 		r.rival = conf.DebianRival("/", r.Server.Port, r.Server.Data())
 	}
 	warnings.Add(codes.PostgresDebianConflict, r.rival)
-	if r.reviews%compareEvery == 1 || r.certificate != "" {
-		if r.certificate, err = r.certificateWarning(ctx); err != nil {
-			return warnings, err
-		}
+	flaw, err := r.certificate.warning(ctx, r.Chores, r.Server.Current())
+	if err != nil {
+		return warnings, err
 	}
-	warnings.Add(codes.PostgresCertificateUnusable, r.certificate)
+	warnings.Add(codes.PostgresCertificateUnusable, flaw)
 	if !now.Target.Named() || !r.Peers.Trusted {
 		r.differences = nil
 	} else if r.reviews%compareEvery == 1+checkEvery || len(r.differences) > 0 {
