@@ -24,6 +24,8 @@ const (
 	lastRetry  = 250 * time.Millisecond
 	// enginePatience is how long the first logins wait for a node to name the engine.
 	enginePatience = 5 * time.Second
+	// tlsDoubt is how long a tlsFailure at the primary makes the proxy not ready, unless a login succeeds.
+	tlsDoubt = 30 * time.Second
 )
 
 // serverKeys are the settings that Config.Server may have.
@@ -52,6 +54,21 @@ func serverConfig(settings, address string) (*pgconn.Config, error) {
 
 // errNotPrimary means that a server is still in recovery.
 var errNotPrimary = errors.New("the server is a replica")
+
+// tlsFailure is a login that has failed in the handshake of TLS. Any other client would fare the same at that server.
+type tlsFailure struct {
+	*sqlError
+	address string
+	at      time.Time
+}
+
+func (f *tlsFailure) Unwrap() error { return f.sqlError }
+
+// holdsFor reports whether the next login at an address is likely to fail too. That ends by itself, because a balancer
+// sends no login to a proxy that is not ready.
+func (f *tlsFailure) holdsFor(address string) bool {
+	return f != nil && f.address == address && time.Since(f.at) < tlsDoubt
+}
 
 // connect logs in to the primary. It waits for one until ctx ends.
 func (s *session) connect(ctx context.Context) (*link, error) {
@@ -172,9 +189,15 @@ func (s *session) login(ctx context.Context, v *view) (*link, error) {
 	defer cancel()
 	defer context.AfterFunc(v.reign, cancel)() // the server may be frozen
 	conn, err := pgconn.ConnectConfig(ctx, cfg)
-	if err != nil {
+	if err != nil && handshake() != nil && ctx.Err() == nil && !passes(err) && !errors.As(err, new(*pgconn.PgError)) &&
+		!errors.As(err, new(*sqlError)) {
+		failed := &tlsFailure{sqlError: refusal(err, v.address), address: v.address, at: time.Now()}
+		s.proxy.lastTLSFailure.Store(failed)
+		return nil, failed
+	} else if err != nil {
 		return nil, err
 	}
+	s.proxy.lastTLSFailure.Store(nil)
 	if err := handshake(); err != nil {
 		s.proxy.perUser.Warn("a session goes on in plain text, because TLS with the server has failed: see aiondb-ha "+
 			"status, or forbid that with --server sslmode=require", "server", v.address, "error", err)

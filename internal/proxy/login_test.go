@@ -136,11 +136,8 @@ func TestCertificateWithoutAChannelBinding(t *testing.T) {
 	expectError(t, err, codeCannotConnect, "channel binding required")
 }
 
-// The front offers TLS, and then has no certificate that the proxy can read.
-func TestPlainTextAfterAFailedHandshakeIsLogged(t *testing.T) {
-	t.Parallel()
-	const warning = "a session goes on in plain text"
-	server := realServers(t).guarded
+// breakTLS returns an address of a server that offers TLS, and then shows a certificate that nobody can read.
+func breakTLS(t *testing.T, server string) string {
 	pair, err := tls.LoadX509KeyPair(home+"/server.crt", home+"/server.key")
 	check(t, err)
 	pair.Certificate = [][]byte{[]byte("unreadable")}
@@ -162,16 +159,66 @@ func TestPlainTextAfterAFailedHandshakeIsLogged(t *testing.T) {
 			}
 		}
 	}()
-	const encrypted = "select ssl from pg_stat_ssl where pid = pg_backend_pid()"
+	return front.Addr().String()
+}
+
+const askEncrypted = "select ssl from pg_stat_ssl where pid = pg_backend_pid()"
+
+func (r *rig) expectReady(want int) {
+	r.t.Helper()
+	answer := httptest.NewRecorder()
+	r.Handler().ServeHTTP(answer, httptest.NewRequestWithContext(r.t.Context(), "GET", "/ready", nil))
+	if answer.Code != want {
+		r.t.Errorf("/ready answers %d, want %d: %s", answer.Code, want, answer.Body)
+	}
+}
+
+func TestPlainTextAfterAFailedHandshakeIsLogged(t *testing.T) {
+	t.Parallel()
+	const warning = "a session goes on in plain text"
+	server := realServers(t).guarded
 	r := startRig(t, server, "127.0.0.1:0", Config{Server: "sslmode=prefer"})
-	if r.connect("app").expect(encrypted, "t"); strings.Contains(r.logged.String(), warning) {
+	if r.connect("app").expect(askEncrypted, "t"); strings.Contains(r.logged.String(), warning) {
 		t.Errorf("a warning about an encrypted session: %s", r.logged.String())
 	}
 	r = startRig(t, server, "127.0.0.1:0", Config{Server: "sslmode=prefer"},
-		func(s *api.PrimaryState) { s.Address = front.Addr().String() })
-	if r.connect("app").expect(encrypted, "f"); !strings.Contains(r.logged.String(), warning) {
+		func(s *api.PrimaryState) { s.Address = breakTLS(t, server) })
+	if r.connect("app").expect(askEncrypted, "f"); !strings.Contains(r.logged.String(), warning) {
 		t.Errorf("no warning: %s", r.logged.String())
 	}
+	_, err := dial(t, r.address, "app", "wrong", "")
+	expectError(t, err, "28P01", "password")
+	r.expectReady(200)
+}
+
+func TestProxyWhoseTLSFailsIsNotReady(t *testing.T) {
+	t.Parallel()
+	server := realServers(t).guarded
+	r := startRig(t, server, "127.0.0.1:0", Config{Server: "sslmode=require"},
+		func(s *api.PrimaryState) { s.Address = breakTLS(t, server) })
+	_, err := dial(t, r.address, "app", password, "")
+	expectError(t, err, codeCannotConnect, "certificate")
+	r.expectReady(503)
+	failed := *r.lastTLSFailure.Load()
+	if failed.at = failed.at.Add(-tlsDoubt); failed.holdsFor(failed.address) {
+		t.Error("a proxy that gets no logins would never be ready again")
+	}
+	r.announce(func(s *api.PrimaryState) { s.Epoch, s.Address = 2, server })
+	r.expectReady(200)
+}
+
+func TestReadsAvoidAReplicaWhoseTLSFails(t *testing.T) {
+	t.Parallel()
+	server := realServers(t).guarded
+	r := startReadRig(t, server, Config{Server: "sslmode=require", Reads: &ReadConfig{}})
+	r.report(2, func(s *api.ReadState) { s.Address = breakTLS(t, server) })
+	for range 4 {
+		r.connect("app").expect(askEncrypted, "t")
+	}
+	r.report(3, func(s *api.ReadState) { s.Address = breakTLS(t, server) })
+	_, err := dial(t, r.address, "app", password, "")
+	expectError(t, err, codeCannotConnect, "certificate")
+	r.primary.expectReady(200)
 }
 
 func TestServersAreVerified(t *testing.T) {

@@ -57,13 +57,15 @@ func newMetrics(p *Proxy) *metrics {
 	return m
 }
 
-// Handler serves /metrics, and /ready, which answers 200 while the proxy knows a primary.
+// Handler serves /metrics, and /ready, which answers 200 while the proxy knows a primary, and TLS with it works.
 func (p *Proxy) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(p.metrics.registry, promhttp.HandlerOpts{DisableCompression: true}))
 	mux.HandleFunc("GET /ready", func(w http.ResponseWriter, _ *http.Request) {
-		if p.stopping.Load() || p.feed.view.Load().phase == api.PhaseNone {
+		if v := p.feed.view.Load(); p.stopping.Load() || v.phase == api.PhaseNone {
 			http.Error(w, "the proxy stops, or knows no primary", http.StatusServiceUnavailable)
+		} else if p.lastTLSFailure.Load().holdsFor(v.address) {
+			http.Error(w, "TLS with the primary fails: see the proxy's log", http.StatusServiceUnavailable)
 		}
 	})
 	return mux

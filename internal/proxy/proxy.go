@@ -84,6 +84,8 @@ type Proxy struct {
 	admitted    atomic.Int64
 	stopping    atomic.Bool
 	dials       dials
+
+	lastTLSFailure atomic.Pointer[tlsFailure] // nil after a login
 }
 
 // New checks a configuration, and returns its proxy.

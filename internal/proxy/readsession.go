@@ -67,7 +67,7 @@ func (s *session) connectReader(ctx context.Context) (*link, error) {
 		}
 		src := s.nextSource(tried)
 		if src == nil || r.main.awaitsEngine(cluster) {
-			if isFull(last) {
+			if othersMayAccept(last) {
 				return nil, refusal(last, "")
 			}
 			if behind != nil && !r.cfg.Fallback && time.Since(since) >= r.cfg.Wait {
@@ -94,7 +94,7 @@ func (s *session) connectReader(ctx context.Context) (*link, error) {
 		case passes(err):
 			r.with(func(all *sources) { all.fail(src) })
 			last = err
-		case isFull(err):
+		case othersMayAccept(err):
 			last = err
 		default:
 			return nil, refusal(err, at.address)
@@ -103,10 +103,10 @@ func (s *session) connectReader(ctx context.Context) (*link, error) {
 	return nil, r.shortage(last)
 }
 
-// isFull reports whether a server has refused a login because it has too many.
-func isFull(err error) bool {
+// othersMayAccept reports whether a login has failed because its server has too many, or because of its certificate.
+func othersMayAccept(err error) bool {
 	var answer *pgconn.PgError
-	return errors.As(err, &answer) && answer.Code == codeTooMany
+	return errors.As(err, &answer) && answer.Code == codeTooMany || errors.As(err, new(*tlsFailure))
 }
 
 // nextSource returns the server for the next attempt, or nil. A session that has lost its link first tries the same
