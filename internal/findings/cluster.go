@@ -65,11 +65,15 @@ func (s Snapshot) awaitedCopy() string {
 	const otherwise = ". If that data is gone, accept the loss with `aiondb-ha failover --to N`"
 	advice := "start a node that has every acknowledged write: " + protocol.ListNodes(set.Complete)
 	for _, id := range set.Complete {
-		if slices.Contains(s.Lost, id) {
+		switch i := slices.IndexFunc(s.Nodes, func(n api.NodeInfo) bool { return n.NodeID == id && n.Alive }); {
+		case i < 0:
+		case !slices.Contains(s.Lost, id):
+			return ""
+		case s.Nodes[i].LSN == 0:
+			advice = fmt.Sprintf("node %s has had every acknowledged write, and shows no data: give it its disk back", id)
+		default:
 			advice = fmt.Sprintf("put the state directory of node %s back, or stop all nodes and let a new cluster adopt "+
 				"its data, which has every acknowledged write", id)
-		} else if slices.ContainsFunc(s.Nodes, func(n api.NodeInfo) bool { return n.NodeID == id && n.Alive }) {
-			return ""
 		}
 	}
 	return advice + otherwise

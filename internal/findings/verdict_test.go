@@ -82,16 +82,19 @@ func TestNodeOutsideTheClusterDeniesNobodyAVote(t *testing.T) {
 func TestClusterWithoutItsOnlyCopyAwaitsNoElection(t *testing.T) {
 	for name, c := range map[string]struct {
 		alive  bool
+		lsn    protocol.LSN
 		lost   ids
 		permit *fsm.Permit
 		want   string
 	}{
 		"down":      {want: "Start a node that has every acknowledged write: 2. If that data is gone"},
-		"stateless": {alive: true, lost: ids{2}, want: "Put the state directory of node 2 back"},
+		"stateless": {alive: true, lsn: 9, lost: ids{2}, want: "Put the state directory of node 2 back"},
+		"emptied":   {alive: true, lost: ids{2}, want: "Node 2 has had every acknowledged write, and shows no data"},
 		"starting":  {alive: true, want: "Wait for the election"},
 		"given up":  {permit: &fsm.Permit{NodeID: 1}, want: "Wait for the election"},
 	} {
-		s := Snapshot{Lost: c.lost, Nodes: []api.NodeInfo{{NodeID: 1, Alive: true}, {NodeID: 2, Alive: c.alive, Voter: true}}}
+		s := Snapshot{Lost: c.lost,
+			Nodes: []api.NodeInfo{{NodeID: 1, Alive: true}, {NodeID: 2, Alive: c.alive, Voter: true, LSN: c.lsn}}}
 		s.Blocked, s.Permit, s.Quorum = "b", c.permit, api.Quorum{Voters: 3, Reachable: 2, Needed: 2}
 		s.Rules.WriteSet = &api.WriteSet{Complete: ids{2}}
 		v := Judge(s.Tell(), s.Nodes, map[protocol.NodeID][]Finding{1: nil, 2: nil})

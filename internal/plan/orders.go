@@ -39,6 +39,10 @@ func (m Members) Accept(o Order) (c fsm.MemberChange, due bool, err error) {
 		err = fmt.Errorf("node %s has its state directory, and needs no replacement", id)
 	case o.Replaces && !listed && last.Identity == "" && last.Lost == 0:
 		err = fmt.Errorf("node %s is not a member of the cluster: use `aiondb-ha node add` for a new node", id)
+	case o.Replaces && !repeated && !o.AcceptRisk && slices.Equal(m.Rules.WriteSet.Complete, []protocol.NodeID{id}):
+		err = fmt.Errorf("only node %s has had every acknowledged write, so there is no primary to replace it, and the "+
+			"order would void its old state directory: see `aiondb-ha status`, and repeat the command when there is a "+
+			"primary. To order it now, add --yes", id)
 	case o.Replaces:
 		c.Replica = m.voteless(id)
 	case repeated && last.Replica && !c.Replica: // it may vote from now on
