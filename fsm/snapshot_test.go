@@ -80,6 +80,8 @@ func TestSnapshotRoundTrip(t *testing.T) {
 }
 
 // A snapshot with a changed byte, a missing end or additional data is rejected.
+//
+//test:long
 func TestSnapshotDamaged(t *testing.T) {
 	data := write(t, sample(t))
 	refused := func(how string, data []byte) {

@@ -222,6 +222,7 @@ func TestDeathIsNoticed(t *testing.T) {
 	})
 }
 
+//test:long
 func TestReturnAtAnotherAddress(t *testing.T) {
 	for name, pause := range map[string]time.Duration{"before its death is noticed": 0, "after": 10 * time.Second,
 		"after it is forgotten": 2 * time.Minute} {

@@ -10,6 +10,8 @@ import (
 )
 
 // A node starts while its name has its former address. Later the name server fails during a long partition.
+//
+//test:long
 func TestGossipFollowsNamesAndOutlivesThem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var names atomic.Value

@@ -164,6 +164,7 @@ help frobnicate
 help kv gte
 `
 
+//test:long
 func TestSession(t *testing.T) {
 	c, dir := newCLI(t, fakenode.New()), t.TempDir()
 	run := func(stdin string, args ...string) (code int, stdout, stderr string) {
@@ -664,6 +665,7 @@ func TestServeTellsEveryFault(t *testing.T) {
 	}
 }
 
+//test:long
 func TestLog(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "node-1")
 	store, err := jsonlstore.Open(dir)

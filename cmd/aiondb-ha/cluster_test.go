@@ -45,6 +45,7 @@ func TestCommandsSayThatTheyEndSessions(t *testing.T) {
 	}
 }
 
+//test:long
 func TestHandoverShowsItsProgress(t *testing.T) {
 	f := fakenode.New()
 	f.Known[0].Condition = &api.Condition{Serving: true, Handover: "preparing: writing a checkpoint"}

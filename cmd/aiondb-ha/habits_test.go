@@ -46,6 +46,7 @@ var arguments = map[string]string{
 	"postgres set": "a=b", "postgres unset": "a", "postgres upgrade": "18",
 }
 
+//test:long
 func TestCommandsHaveTheSameHabits(t *testing.T) {
 	// A real node with the demo's engine, on a machine as setup leaves it.
 	data, machine := t.TempDir(), t.TempDir()

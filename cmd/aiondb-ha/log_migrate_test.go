@@ -140,6 +140,7 @@ func TestLogMigrateKnowsPrograms(t *testing.T) {
 	}
 }
 
+//test:long
 func TestLogMigrateCreatesParents(t *testing.T) {
 	d := newLogDir(t)
 	for _, kind := range []string{"boltdb", "wal", "jsonl"} {

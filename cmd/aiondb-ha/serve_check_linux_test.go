@@ -234,6 +234,7 @@ func TestCheckTriesPostgres(t *testing.T) {
 	})
 }
 
+//test:long
 func TestCheckBesideTheRunningNode(t *testing.T) {
 	dir := t.TempDir()
 	variables := []string{"AIONDB_HA_NODE_ID=1", "AIONDB_HA_CLUSTER_NODES=" + freeAddr(t), "AIONDB_HA_DATA_DIR=" + dir,

@@ -102,6 +102,8 @@ func (s *served) ended() int {
 }
 
 // The role command hears of each role, and of the end of the node.
+//
+//test:long
 func TestRoleCommand(t *testing.T) {
 	dir := t.TempDir()
 	command, heard := filepath.Join(dir, "command"), filepath.Join(dir, "heard")
@@ -240,6 +242,8 @@ func TestServeNeedsTheOwner(t *testing.T) {
 }
 
 // An operator changes members on the very node that is to be added or replaced.
+//
+//test:long
 func TestMembersNeedAnotherNode(t *testing.T) {
 	s := startNode(t, t.TempDir())
 	c := &cli{t, s.ready()}
@@ -261,6 +265,8 @@ func (s *served) address() string {
 }
 
 // A new machine got the node ID of a node that runs.
+//
+//test:long
 func TestServeWithTheIDOfARunningNode(t *testing.T) {
 	first := startNode(t, t.TempDir())
 	first.ready()
@@ -272,6 +278,7 @@ func TestServeWithTheIDOfARunningNode(t *testing.T) {
 	}
 }
 
+//test:long
 func TestStopDuringTheStartIsClean(t *testing.T) {
 	dir := t.TempDir()
 	s := startNode(t, dir)

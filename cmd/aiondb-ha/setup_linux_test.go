@@ -185,6 +185,7 @@ func (s *site) apiPort() string {
 	return fmt.Sprint(port + 100)
 }
 
+//test:long
 func TestSetupChecksFirst(t *testing.T) {
 	s := newSite(t)
 	found := func(n int) string { return "setup init " + s.address(n) + " --engine demo" }

@@ -18,6 +18,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+//test:long
 func TestStatusAndItsCheck(t *testing.T) {
 	finds := func(code string) func(*api.Status) {
 		return func(s *api.Status) { s.Findings = findings.Each(code, protocol.NoNode, "a|b\n\x1b[2J") }

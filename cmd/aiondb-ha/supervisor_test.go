@@ -19,6 +19,8 @@ import (
 
 // A node under systemd says that it is ready, alive and stopping, and is still alive during a slow stop. On SIGHUP it
 // reads its config file again.
+//
+//test:long
 func TestSupervisedNode(t *testing.T) {
 	dir, err := os.MkdirTemp("", "aiondb-ha-") // the path of a socket must be short
 	if err != nil {

@@ -21,6 +21,7 @@ func (m *member) skipsSnapshot(t *testing.T) bool {
 	return err != nil
 }
 
+//test:long
 func TestSlowSnapshotIsFollowedByEntries(t *testing.T) {
 	inClusterOf(t, 3, true, func(t *testing.T, all []*member) {
 		leader, follower := all[0], all[1]
@@ -41,6 +42,7 @@ func TestSlowSnapshotIsFollowedByEntries(t *testing.T) {
 	})
 }
 
+//test:long
 func TestCatchUpDoesNotKeepTheLogForGood(t *testing.T) {
 	for name, end := range map[string]func(t *testing.T, leader, follower *member){
 		"the snapshot has failed": func(_ *testing.T, leader, follower *member) {

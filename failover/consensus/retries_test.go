@@ -46,6 +46,7 @@ func (m *member) wantCaughtUp(t *testing.T, leader *member) {
 	}
 }
 
+//test:long
 func TestFollowerWhoseLogWasFullCatchesUpSoon(t *testing.T) {
 	for _, length := range []time.Duration{24 * time.Second, 48 * time.Second, 2 * time.Minute} {
 		inCluster(t, 3, func(t *testing.T, all []*member) {
@@ -64,6 +65,8 @@ func TestFollowerWhoseLogWasFullCatchesUpSoon(t *testing.T) {
 }
 
 // A follower answers heartbeats, and all other requests to it end with an error.
+//
+//test:long
 func TestFollowerThatHasRefusedCatchesUpSoon(t *testing.T) {
 	for _, snapshots := range []bool{false, true} {
 		for _, length := range []time.Duration{24 * time.Second, 48 * time.Second, 2 * time.Minute} {

@@ -26,6 +26,7 @@ func (r *rig) distant(far *host, trip time.Duration) {
 	})
 }
 
+//test:long
 func TestNoPeerDelaysTheReportsOfAnother(t *testing.T) {
 	for _, trip := range []time.Duration{time.Millisecond, 900 * time.Millisecond} {
 		inRig(t, func(r *rig) {
@@ -45,6 +46,7 @@ func TestNoPeerDelaysTheReportsOfAnother(t *testing.T) {
 	}
 }
 
+//test:long
 func TestPauseOrDialIsNoDistance(t *testing.T) {
 	inRig(t, func(r *rig) {
 		var slow atomic.Int32 // how many answers of the replica take long
@@ -78,6 +80,7 @@ func TestPauseOrDialIsNoDistance(t *testing.T) {
 	})
 }
 
+//test:long
 func TestRoundTripsOfSilentAndRemovedNodes(t *testing.T) {
 	inRig(t, func(r *rig) {
 		meter := r.primary.cfg.Meter
@@ -162,6 +165,7 @@ func TestLeapInDistanceIsMeasured(t *testing.T) {
 	})
 }
 
+//test:long
 func TestPrimaryStaysWhileItsReplicasAdvance(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.distant(r.primary, 20*time.Millisecond)
@@ -183,6 +187,7 @@ func TestPrimaryStaysWhileItsReplicasAdvance(t *testing.T) {
 	})
 }
 
+//test:long
 func TestFarCopyStaysInTheWriteSet(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.commit(fsm.WitnessCommand(fsm.NodeMark{NodeID: r.third.id}))

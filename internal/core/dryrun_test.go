@@ -11,6 +11,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+//test:long
 func TestDryRunStoresNothing(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.primary.answer.Store(new(answerer(func(m protocol.Message) (protocol.Message, error) {

@@ -225,6 +225,8 @@ func TestLeaderWithoutRoomForATerm(t *testing.T) {
 }
 
 // A node that writes nothing notices a broken disk, too. A full one is no failure.
+//
+//test:long
 func TestIdleNodeNoticesItsDisk(t *testing.T) {
 	for _, cause := range []error{syscall.EROFS, syscall.EIO, syscall.ENOSPC, syscall.EDQUOT, syscall.EACCES} {
 		for _, probe := range []bool{false, true} {

@@ -13,6 +13,7 @@ import (
 	"github.com/aiondb/aiondb-ha/internal/plan/upgrade"
 )
 
+//test:long
 func TestEveryNodeShowsWhatOperationsWaitFor(t *testing.T) {
 	copying := failover.Condition{Copy: &failover.CopyProgress{DoneBytes: 3e6, TotalBytes: 9e6}}
 	upgrading := func(r *rig) {

@@ -84,6 +84,7 @@ func TestSwitchoverIsRefusedWithoutAReadyNode(t *testing.T) {
 	})
 }
 
+//test:long
 func TestSwitchoverWaitsForItsTarget(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.exchange()
@@ -226,6 +227,7 @@ func TestPrimaryThatCannotCommitResigns(t *testing.T) {
 	})
 }
 
+//test:long
 func TestPrimaryStaysWithoutABetterNode(t *testing.T) {
 	for name, prepare := range map[string]func(*rig){
 		"the ready node is behind": func(r *rig) {
@@ -314,6 +316,8 @@ func TestVoterBehindInRaftIsNotReady(t *testing.T) {
 }
 
 // The rig has no gossip, and its third node hangs.
+//
+//test:long
 func TestHeartbeatsArriveWithoutGossip(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.exchange()

@@ -10,6 +10,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+//test:long
 func TestRemovedNodeIsRarelyAsked(t *testing.T) {
 	inRig(t, func(r *rig) {
 		var asked atomic.Int32

@@ -58,6 +58,7 @@ func TestUnfitDatabaseCountsNowhere(t *testing.T) {
 	}
 }
 
+//test:long
 func TestUnfitNodeAdvisesAPermitForAnother(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h, at := r.third, *r.end.Load()
@@ -89,6 +90,8 @@ func TestNoPermitIsAdvisedBesideAPrimary(t *testing.T) {
 }
 
 // A node that has just started lacks entries, and has not heard of the leader yet.
+//
+//test:long
 func TestOnlyALastingLackOfEntriesAdvisesARecovery(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h := r.third
@@ -332,6 +335,8 @@ func TestAnotherDatabaseIsKnownAtOnce(t *testing.T) {
 }
 
 // PostgreSQL reports no position for data that somebody has upgraded by hand.
+//
+//test:long
 func TestForeignDataWithoutAPositionUsesUpNoEpochs(t *testing.T) {
 	inRig(t, func(r *rig) {
 		for _, h := range []*host{r.replica, r.third} {

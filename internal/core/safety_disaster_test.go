@@ -62,6 +62,8 @@ func (r *rig) leftOut() (*rewinder, failover.Demotion) {
 }
 
 // A former primary has usually crashed, and tells its position only after a replay. Its engine would rewind it then.
+//
+//test:long
 func TestLeftOutWritesNeedACopyBeforeTheRewind(t *testing.T) {
 	for _, crashed := range []bool{false, true} {
 		inRig(t, func(r *rig) {
@@ -145,6 +147,8 @@ func TestRecoveryNeedsEveryNodeThatRuns(t *testing.T) {
 }
 
 // A pledge holds across a restart. The floor does not suffice, because the old cluster may have a later term.
+//
+//test:long
 func TestPledgedNodeTakesNoPart(t *testing.T) {
 	inRig(t, func(r *rig) {
 		h := r.third

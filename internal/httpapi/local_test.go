@@ -139,6 +139,7 @@ func restricted(t *testing.T, send sender, header ...string) bool {
 	return session.Restricted
 }
 
+//test:long
 func TestRoutesAsLocalStranger(t *testing.T) {
 	f, s, h := defaultNode(t)
 	for _, row := range s.routes() {

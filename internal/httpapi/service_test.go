@@ -127,6 +127,8 @@ func (s stuck) Write(b []byte) (int, error) {
 
 // TestUnreadListsCostLittleMemory measures what the node holds for clients that ask for
 // long lists and do not read them.
+//
+//test:long
 func TestUnreadListsCostLittleMemory(t *testing.T) {
 	const lists, maxEach = 8, 3 << 20
 	f := newFake()

@@ -52,6 +52,7 @@ func TestInvitationSurvivesEditorsAndMail(t *testing.T) {
 	}
 }
 
+//test:long
 func TestDamagedInvitationIsNamed(t *testing.T) {
 	text := sample().Text()
 	begin, end := bytes.Index(text, []byte("-----\n"))+len("-----\n"), bytes.Index(text, []byte("\n-----END"))

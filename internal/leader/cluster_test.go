@@ -100,6 +100,7 @@ func (c *jobCluster) running(after uint64) (last jobCall) {
 	return last
 }
 
+//test:long
 func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
 	finish := make(chan struct{})
 	defer close(finish)
@@ -136,6 +137,7 @@ func TestJobReturnsBeforeAPlannedSuccessorBegins(t *testing.T) {
 	}
 }
 
+//test:long
 func TestJobHandsOverAndClosesItsOwnNode(t *testing.T) {
 	orders, results := make(chan func(context.Context) error), make(chan error, 1)
 	c := newSteadyCluster(t,

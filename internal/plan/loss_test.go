@@ -44,6 +44,8 @@ func TestLosses(t *testing.T) {
 }
 
 // With few marks, the loss is never too short, and too long by a tenth at most.
+//
+//test:long
 func TestLossesOfALongLag(t *testing.T) {
 	const seconds = 5000
 	var l Losses

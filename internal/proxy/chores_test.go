@@ -91,6 +91,8 @@ func TestDrainDoesNotWaitForASessionThatCannotMoveAnyway(t *testing.T) {
 }
 
 // The nodes report nothing new, as when the primary and its successor have died.
+//
+//test:long
 func TestIdleSessionOutlastsAnOutage(t *testing.T) {
 	t.Parallel()
 	const wait = 6 * time.Second // it limits the logins and the move too

@@ -100,6 +100,7 @@ func TestLateCommitIsNotSent(t *testing.T) {
 	r.direct().expect("select count(*) from "+table, "0")
 }
 
+//test:long
 func TestDrainEndsEarlierForAFarPrimary(t *testing.T) {
 	r := newRig(t)
 	r.connect("app").must("begin")

@@ -80,6 +80,7 @@ func TestFirstReadOfAnotherEngineIsRefused(t *testing.T) {
 	expectError(t, err, codeUnsupported, "aiondb has no replicas to read")
 }
 
+//test:long
 func TestLoginsGoOnIfNoNodeNamesTheEngine(t *testing.T) {
 	r := startBesideWitness(t, 2*enginePatience)
 	r.primary.connect("app").must("select 1")

@@ -32,6 +32,7 @@ func TestRequestOnADeadConnectionEnds(t *testing.T) {
 	expectError(t, <-c.start("select 1"), codeInDoubt, "unknown")
 }
 
+//test:long
 func TestIdleSessionLeavesADeadConnection(t *testing.T) {
 	r := rigWithServerSettings(t, "keepalives_idle=1 keepalives_interval=1 keepalives_count=1")
 	c := r.connect("app")

@@ -49,6 +49,7 @@ func newGuardedRig(t *testing.T) *rig {
 	return rigFor(t, "guarded")
 }
 
+//test:long
 func TestBusySessionOutlivesItsServer(t *testing.T) {
 	state := strings.ReplaceAll(stateSQL, "\n", "")
 	asked := "\ncrash\n" + state

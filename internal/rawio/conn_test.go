@@ -37,6 +37,7 @@ func TestSocketIsAConn(t *testing.T) {
 	})
 }
 
+//test:long
 func TestSocketWritesMoreThanTheKernelTakes(t *testing.T) {
 	a, b := socketPair(t)
 	sent := make([]byte, 32<<20)

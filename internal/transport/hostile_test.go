@@ -33,6 +33,8 @@ func foreign(t *testing.T) tls.Certificate {
 }
 
 // TestUnknownClientsAreRejected tries everything that must not be accepted.
+//
+//test:long
 func TestUnknownClientsAreRejected(t *testing.T) {
 	noLeaks(t)
 	id, other := identity(t, "right"), identity(t, "wrong")

@@ -244,6 +244,7 @@ func TestWrongNodeAnswers(t *testing.T) {
 	}
 }
 
+//test:long
 func TestNoAnswer(t *testing.T) {
 	noLeaks(t)
 	id, book := identity(t, "right"), &phonebook{}

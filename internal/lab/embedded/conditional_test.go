@@ -24,6 +24,7 @@ func kvPut(key, value string) command.KvWrite {
 	return command.KvWrite{Key: []byte(key), Value: []byte(value)}
 }
 
+//test:long
 func TestProposeIfAtEveryNode(t *testing.T) {
 	t.Parallel()
 	c := startSteady(t)
@@ -389,6 +390,8 @@ func TestConcurrentIncrements(t *testing.T) {
 
 // No other write, conditional or plain, comes between a conditional write and the revision
 // that it depends on.
+//
+//test:long
 func TestPlainWritesBetween(t *testing.T) {
 	t.Parallel()
 	c := startSteady(t)

@@ -13,6 +13,8 @@ import (
 )
 
 // A node with an empty directory and a list of only itself begins no second cluster, and can be replaced.
+//
+//test:long
 func TestLoneNodeListensBeforeItFounds(t *testing.T) {
 	t.Parallel()
 	c := Start(t)
@@ -64,6 +66,8 @@ func TestCloneIsRefused(t *testing.T) {
 }
 
 // A clone whose list has only the addresses of clones does not look for the nodes of the original cluster.
+//
+//test:long
 func TestClonedClusterStaysApart(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

@@ -10,6 +10,8 @@ import (
 )
 
 // A new node learns the address of a voter that is down, which gossip does not pass on. It may need that vote later.
+//
+//test:long
 func TestNewNodeLocatesAVoterThatIsDown(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

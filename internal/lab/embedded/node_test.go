@@ -139,6 +139,8 @@ func TestTimingOfTheCluster(t *testing.T) {
 
 // A node that has lost its state directory runs, but neither votes nor stores anything. A restart of
 // another node would stop all writes.
+//
+//test:long
 func TestLostDirectoryIsNoVoter(t *testing.T) {
 	t.Parallel()
 	c := Start(t)
@@ -207,6 +209,8 @@ func TestNoQuorum(t *testing.T) {
 }
 
 // A caller that gives up learns nothing about the other nodes, at whichever moment it does.
+//
+//test:long
 func TestImpatientCallsDoNotBlameTheCluster(t *testing.T) {
 	t.Parallel()
 	c := startSteady(t)
@@ -250,6 +254,7 @@ func TestImpatientCallsDoNotBlameTheCluster(t *testing.T) {
 	}
 }
 
+//test:long
 func TestCloseTwiceAndAfterwards(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

@@ -7,6 +7,7 @@ import (
 	"github.com/aiondb/aiondb-ha/protocol"
 )
 
+//test:long
 func TestPrimaryWithoutLeaseIsNotReady(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

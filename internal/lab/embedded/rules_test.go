@@ -170,6 +170,8 @@ func TestMaxFailoverLagOutlastsARestart(t *testing.T) {
 }
 
 // Voters with data cannot be removed from the registered nodes.
+//
+//test:long
 func TestVoterCannotBeRemoved(t *testing.T) {
 	t.Parallel()
 	c := Start(t)

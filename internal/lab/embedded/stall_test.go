@@ -16,6 +16,8 @@ import (
 // answers when the lease expires, although nobody closes it, and before the guard of
 // another node opens. Here the driver and the heartbeats wait for a lock of the database,
 // and no messages arrive.
+//
+//test:long
 func TestOurPartStalls(t *testing.T) {
 	c := Start(t)
 	old := c.Primary(protocol.NoNode)

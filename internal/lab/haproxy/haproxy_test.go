@@ -118,6 +118,7 @@ func ask(conn net.Conn) int64 {
 	return id
 }
 
+//test:long
 func TestSessionsSurviveAPause(t *testing.T) {
 	t.Parallel()
 	s := newStage(t)
@@ -180,6 +181,8 @@ func TestSessionsEndWithANewPrimary(t *testing.T) {
 
 // One thread of HAProxy can choose the backend of the new primary before another has told that backend that the old
 // primary is down. A rule that always chooses the backend holds that moment.
+//
+//test:long
 func TestNoSessionReachesAServerThatOnlySignals(t *testing.T) {
 	t.Parallel()
 	for node := int64(1); node <= 3; node++ {

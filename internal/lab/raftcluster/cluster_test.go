@@ -132,6 +132,8 @@ func TestLeaderCutOff(t *testing.T) {
 }
 
 // TestMinorityCutOff separates the largest possible minority.
+//
+//test:long
 func TestMinorityCutOff(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		l := c.Leader()
@@ -145,6 +147,8 @@ func TestMinorityCutOff(t *testing.T) {
 
 // TestOneWay loses the requests to a follower, then its answers to the leader, so that
 // the follower stores entries without the leader knowing.
+//
+//test:long
 func TestOneWay(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		l := c.Leader()
@@ -195,6 +199,8 @@ func TestSnapshotInstall(t *testing.T) {
 }
 
 // TestUserRestore replaces the whole state by a snapshot.
+//
+//test:long
 func TestUserRestore(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		c.Check() // whichever node leads has applied every command
@@ -228,6 +234,8 @@ func TestUserRestore(t *testing.T) {
 }
 
 // TestLeadershipTransfer transfers leadership to one node after the other.
+//
+//test:long
 func TestLeadershipTransfer(t *testing.T) {
 	everywhere(t, func(c *Cluster) {
 		for _, n := range c.Nodes {

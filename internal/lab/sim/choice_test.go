@@ -48,6 +48,7 @@ func (p *process) hasRecorded(text string) bool {
 	})
 }
 
+//test:long
 func TestFoundersChooseBeforeTheFirstElection(t *testing.T) {
 	for name, want := range map[string]time.Duration{"zones": 250 * ms, "regions": 1500 * ms, "far": 2 * time.Second,
 		"witness": 1500 * ms} {
@@ -144,6 +145,7 @@ func TestChosenFarPrimaryStaysAndRaisesTheTimeout(t *testing.T) {
 	})
 }
 
+//test:long
 func TestPrimaryHandsOverWhenItsLeaseIsInDanger(t *testing.T) {
 	inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, first *process) {
 		epoch := first.epoch()
@@ -156,6 +158,8 @@ func TestPrimaryHandsOverWhenItsLeaseIsInDanger(t *testing.T) {
 }
 
 // Followers with a sixteenth of the primary's timeout still hear it in time.
+//
+//test:long
 func TestLoweringKeepsThePrimary(t *testing.T) {
 	inLayout(t, "zones", 4*time.Second, func(t *testing.T, s *testCluster, first *process) {
 		lower, epoch := first.Timing.Freed(fsm.Mark{}), first.epoch()
@@ -173,6 +177,8 @@ func TestLoweringKeepsThePrimary(t *testing.T) {
 }
 
 // The heartbeats for a lowered timeout begin at once, and a later change does not end them for followers that have it.
+//
+//test:long
 func TestChangeAfterALoweringCostsNoElection(t *testing.T) {
 	head := Script{Nodes: 5, Seed: 1, Layout: "zones", Timeout: 4 * time.Second}
 	withClusterFor(t, head, Options{}, func(t *testing.T, s *testCluster) {
@@ -193,6 +199,8 @@ func TestChangeAfterALoweringCostsNoElection(t *testing.T) {
 }
 
 // A node that an operator's reset has missed commits its own choice first.
+//
+//test:long
 func TestResetOutlastsAChoiceOfTheCluster(t *testing.T) {
 	inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, first *process) {
 		away := s.node(s.others(first.id)[0])
@@ -205,6 +213,7 @@ func TestResetOutlastsAChoiceOfTheCluster(t *testing.T) {
 	})
 }
 
+//test:long
 func TestMajorityRaisesTheTimeoutWithoutALeader(t *testing.T) {
 	inLayout(t, "zones", 0, func(t *testing.T, s *testCluster, _ *process) {
 		s.crash(1, 2, 3)
@@ -223,6 +232,7 @@ func TestMajorityRaisesTheTimeoutWithoutALeader(t *testing.T) {
 	})
 }
 
+//test:long
 func TestPinnedTimeoutStaysUntilItIsFreed(t *testing.T) {
 	inLayout(t, "zones", 250*ms, func(t *testing.T, s *testCluster, first *process) {
 		s.moveAway(240*ms, s.others(first.id)[0])

@@ -158,6 +158,8 @@ func TestDisasterGoesOnFromTheBestPosition(t *testing.T) {
 }
 
 // Of the nodes that run, only one without its state directory has the last writes.
+//
+//test:long
 func TestAdviceCountsADatabaseWithoutItsState(t *testing.T) {
 	o := Options{identified: true, tolerate: []string{"I1", "I2", "I3", "I4", "I5", "I6", "age", "stale"}}
 	withClusterOf(t, 5, o, func(t *testing.T, s *testCluster) {
@@ -248,6 +250,8 @@ func TestDisastersToAndFro(t *testing.T) {
 }
 
 // Two nodes acknowledge only together, and one only if it is told to. Nodes that lack nothing return without an order.
+//
+//test:long
 func TestDisasterNeedsASecondCopy(t *testing.T) {
 	withSecondSite(t, 5, func(t *testing.T, s *testCluster, _ *process) {
 		s.crash(firstSite...)
@@ -323,6 +327,8 @@ func TestInterruptedRecoveryIsRepeated(t *testing.T) {
 }
 
 // A lost node with too many epochs of its own does not return, and an empty directory can take its place.
+//
+//test:long
 func TestLostNodeThatHasGoneTooFar(t *testing.T) {
 	withSecondSite(t, 5, func(t *testing.T, s *testCluster, _ *process) {
 		s.crash(firstSite...)

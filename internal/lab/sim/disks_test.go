@@ -37,6 +37,8 @@ func TestShortenedLogDoesNotLead(t *testing.T) {
 }
 
 // Directories without founders get one identity of the cluster, but only when no node has an older version.
+//
+//test:long
 func TestOldClusterGetsAnIdentity(t *testing.T) {
 	withClusterOf(t, 3, Options{older: 3}, func(t *testing.T, s *testCluster) {
 		s.settledOn(s.primaryAfter(0, 10*time.Second))
@@ -68,6 +70,8 @@ func TestOldClusterGetsAnIdentity(t *testing.T) {
 }
 
 // The log names its cluster, so a foreign directory is refused even without its identity file.
+//
+//test:long
 func TestForeignDirectoryIsRefused(t *testing.T) {
 	disks := foreignDisks(t)
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {

@@ -52,6 +52,8 @@ func TestLogIsBoundedByItsSize(t *testing.T) {
 }
 
 // Raft looks at its log only after two minutes of a run.
+//
+//test:long
 func TestNodeThatRestartsOftenTakesSnapshots(t *testing.T) {
 	withClusterOf(t, 3, Options{entryBytes: 100}, func(t *testing.T, s *testCluster) {
 		first := s.primaryAfter(0, 10*time.Second)

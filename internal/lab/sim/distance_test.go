@@ -394,6 +394,8 @@ func TestDistanceDay(t *testing.T) {
 }
 
 // Each judge of the checks above passes a sound stretch of a run, and notices what the script plants in another.
+//
+//test:long
 func TestJudgesOfDistance(t *testing.T) {
 	const second = time.Second
 	r := runText(t, "nodes=3 seed=1 layout=zones; 6s crash p 1s; 9s timing 500 3s; 0s far 0s 27s", Options{Think: 50 * ms})

@@ -102,6 +102,8 @@ func TestSwitchoverToStuckTarget(t *testing.T) {
 }
 
 // A switchover to a node that does not follow the primary yet holds back no writes while it waits.
+//
+//test:long
 func TestSwitchoverToLateFollower(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
 		next, late := s.others(first.id)[0], s.others(first.id)[1]
@@ -270,6 +272,7 @@ func TestResign(t *testing.T) {
 	})
 }
 
+//test:long
 func TestDemoteRequest(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
 		epoch := first.epoch()

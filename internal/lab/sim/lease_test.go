@@ -121,6 +121,8 @@ func TestPrimaryWithHungDisk(t *testing.T) {
 
 // A node that lacks more than MaxFailoverLag allows does not become primary, and reports
 // that. One within the limit does.
+//
+//test:long
 func TestMaxFailoverLag(t *testing.T) {
 	const limit = 10
 	for _, behind := range []int{limit, limit + 1} {

@@ -353,6 +353,8 @@ func TestLivenessNoticesAnOutage(t *testing.T) {
 }
 
 // A node that has founded a cluster alone stops when a cluster that counts on it calls.
+//
+//test:long
 func TestMistakenFounderStops(t *testing.T) {
 	for _, ignored := range []bool{false, true} {
 		// The invariants assume that there is one cluster.

@@ -45,6 +45,8 @@ func refused(t *testing.T, err error, why string) {
 
 // A new node gets its vote when it has caught up. Then the primary is removed, which hands over
 // first. The removed node leaves by itself, cannot come back, and no other node gets its ID.
+//
+//test:long
 func TestAddAndRemoveNode(t *testing.T) {
 	withSpare(t, func(t *testing.T, s *testCluster, first *process) {
 		time.Sleep(5 * time.Second)

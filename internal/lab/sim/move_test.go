@@ -168,6 +168,8 @@ func TestSecondSiteIsCutOff(t *testing.T) {
 }
 
 // The primary gives up its vote by the command that has added the replicas, and gets it back.
+//
+//test:long
 func TestVoterGivesUpItsVote(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, s *testCluster, first *process) {
 		rest := s.others(first.id)

@@ -7,6 +7,8 @@ import (
 )
 
 // In the layouts far and regions, a commit on node 3 takes much longer than on the others.
+//
+//test:long
 func TestFirstPrimaryIsNear(t *testing.T) {
 	for seed := range max(fewer(8), 2) {
 		name := []string{"far", "regions"}[seed%2]

@@ -92,6 +92,8 @@ func TestPairs(t *testing.T) {
 }
 
 // The non-voter is the last to be missed: no new epoch begins for it.
+//
+//test:long
 func TestEmptiedNodeEndsAnUpgradeAndGetsTheTiming(t *testing.T) {
 	withPair(t, 1, false, func(p *pair) {
 		if _, err := p.primary().Upgrades.Begin(p.t.Context(), upgrade.Request{Version: 18}); err != nil {

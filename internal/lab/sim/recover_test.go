@@ -68,6 +68,8 @@ func (c *cluster) recoverHost(id protocol.NodeID, check func(core.Survey) error)
 
 // Two of three nodes are given up, but run again later and are a majority of the old cluster. They stop
 // as soon as one of them reaches the new cluster, which goes on. That also holds if they have later terms.
+//
+//test:long
 func TestOldMajorityStops(t *testing.T) {
 	for _, later := range []uint64{0, 5000} {
 		testOldMajority(t, later)

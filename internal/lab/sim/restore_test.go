@@ -16,6 +16,8 @@ import (
 
 // A restoration through any node writes only commands of AionDB. It begins new revisions, or says first that
 // a node of an older version prevents that. What belongs to the cluster stays.
+//
+//test:long
 func TestRestore(t *testing.T) {
 	const keys = 600
 	saved := fsm.NewState()

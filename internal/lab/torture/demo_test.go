@@ -93,6 +93,8 @@ func TestDemoTellsWhatWasLost(t *testing.T) {
 }
 
 // A refused switchover is reported, but the demo succeeds, because no write is lost.
+//
+//test:long
 func TestDemoGoesOnWithoutSwitchover(t *testing.T) {
 	temporaries(t)
 	var out bytes.Buffer
@@ -106,6 +108,8 @@ func TestDemoGoesOnWithoutSwitchover(t *testing.T) {
 }
 
 // A switchover can end with the old primary in a new epoch.
+//
+//test:long
 func TestDemoHandsOverToNobody(t *testing.T) {
 	temporaries(t)
 	var out bytes.Buffer

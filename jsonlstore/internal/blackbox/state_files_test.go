@@ -160,6 +160,8 @@ func TestTwinStandsInForNothingElse(t *testing.T) {
 
 // TestTornStateThatLooksForeign mixes two of our states into a valid state of the
 // AionDB crate with another vote. Next to a twin it must not be accepted.
+//
+//test:long
 func TestTornStateThatLooksForeign(t *testing.T) {
 	st := &statefile.State{Values: map[string][]byte{}}
 	statefile.PutUint64(st.Values, logstore.KeyCurrentTerm, 1)

@@ -87,6 +87,8 @@ const toolAttempts = 5
 
 // TestTextToolsReadALiveLog runs common text tools on a log with preallocated space
 // during appends.
+//
+//test:long
 func TestTextToolsReadALiveLog(t *testing.T) {
 	for _, tool := range []struct {
 		line  string // the command line without the file

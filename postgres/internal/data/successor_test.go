@@ -12,6 +12,8 @@ import (
 
 // A crash after any action of the change to a new version leaves no start with the wrong programs, and the next start
 // completes the change.
+//
+//test:long
 func TestSuccessionSurvivesCrashes(t *testing.T) {
 	const segment = "000000010000000000000001"
 	for crash, more := 0, true; more; crash++ {
