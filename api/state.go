@@ -321,9 +321,10 @@ type Pause struct {
 
 // Replace asks to make a node that has lost its state directory a voter again.
 type Replace struct {
-	Node       protocol.NodeID `json:"node"`
-	Reason     string          `json:"reason"`
-	AcceptRisk bool            `json:"accept_risk,omitempty"` // as in AddMember
+	Node   protocol.NodeID `json:"node"`
+	Reason string          `json:"reason"`
+	// AcceptRisk is as in AddMember. It also permits the replacement of the only node with every acknowledged write.
+	AcceptRisk bool `json:"accept_risk,omitempty"`
 }
 
 // SetTiming changes the timing of the cluster. An interval or election timeout of 0 is derived

@@ -21,6 +21,11 @@ func (n *Node) Observe(s *findings.Snapshot) {
 	for _, r := range n.Replicas.All() {
 		s.NonVoters = append(s.NonVoters, findings.Replica{Node: r.Node, Cut: r.Cut, Behind: r.Behind})
 	}
+	for _, c := range n.cluster.State().MemberChanges() {
+		if c.Identity != "" && !c.Removed {
+			s.Replaced = append(s.Replaced, c.NodeID)
+		}
+	}
 	s.Timeouts.Used, s.Timeouts.Latest = n.Timing.Settings().CheckTimeout, n.Timing.Latest().CheckTimeout
 	if committed, there, adopted := n.Timing.Committed(); there {
 		s.Timeouts.Committed, s.Timeouts.Adopted = &committed, adopted

@@ -71,6 +71,9 @@ func (s Snapshot) awaitedCopy() string {
 			return ""
 		case s.Nodes[i].LSN == 0:
 			advice = fmt.Sprintf("node %s has had every acknowledged write, and shows no data: give it its disk back", id)
+		case slices.Contains(s.Replaced, id): // its old directory is void
+			advice = fmt.Sprintf("stop all nodes and let a new cluster adopt the data of node %s, which has every "+
+				"acknowledged write", id)
 		default:
 			advice = fmt.Sprintf("put the state directory of node %s back, or stop all nodes and let a new cluster adopt "+
 				"its data, which has every acknowledged write", id)

@@ -19,6 +19,7 @@ type Snapshot struct {
 	Nodes      []api.NodeInfo
 	Voters     []protocol.NodeID
 	Lost       []protocol.NodeID // the voters that have lost their state directories
+	Replaced   []protocol.NodeID // the nodes whose replacement is ordered, and has not begun
 	Reports    []Report          // of this node, and of the other voters that have reported lately
 	Gossip     []Member          // the other nodes
 	Unstarted  []Unstarted

@@ -84,16 +84,18 @@ func TestClusterWithoutItsOnlyCopyAwaitsNoElection(t *testing.T) {
 		alive  bool
 		lsn    protocol.LSN
 		lost   ids
+		voided ids
 		permit *fsm.Permit
 		want   string
 	}{
+		"replaced":  {alive: true, lsn: 9, lost: ids{2}, voided: ids{2}, want: "Stop all nodes and let a new cluster adopt"},
 		"down":      {want: "Start a node that has every acknowledged write: 2. If that data is gone"},
 		"stateless": {alive: true, lsn: 9, lost: ids{2}, want: "Put the state directory of node 2 back"},
 		"emptied":   {alive: true, lost: ids{2}, want: "Node 2 has had every acknowledged write, and shows no data"},
 		"starting":  {alive: true, want: "Wait for the election"},
 		"given up":  {permit: &fsm.Permit{NodeID: 1}, want: "Wait for the election"},
 	} {
-		s := Snapshot{Lost: c.lost,
+		s := Snapshot{Lost: c.lost, Replaced: c.voided,
 			Nodes: []api.NodeInfo{{NodeID: 1, Alive: true}, {NodeID: 2, Alive: c.alive, Voter: true, LSN: c.lsn}}}
 		s.Blocked, s.Permit, s.Quorum = "b", c.permit, api.Quorum{Voters: 3, Reachable: 2, Needed: 2}
 		s.Rules.WriteSet = &api.WriteSet{Complete: ids{2}}
