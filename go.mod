@@ -3,7 +3,7 @@ module github.com/aiondb/aiondb-ha
 go 1.27
 
 require (
-	github.com/aiondb/aiondb-ha/jsonlstore v0.0.0-20270107214457-03b003ec35cf
+	github.com/aiondb/aiondb-ha/jsonlstore v0.0.0-20270108223005-b9422caada69
 	github.com/aiondb/aiondb-ha/logstore v0.0.0-20261231102141-43cce2d55359
 	github.com/anishathalye/porcupine v1.3.1
 	github.com/hashicorp/go-hclog v1.6.3
