@@ -2,4 +2,4 @@ module github.com/aiondb/aiondb-ha/logstore/kinds
 
 go 1.27
 
-require github.com/aiondb/aiondb-ha v0.0.0-20270107214459-434a62d87ed8
+require github.com/aiondb/aiondb-ha v0.0.0-20270108223006-d7a9df2a3077
