@@ -1,10 +1,13 @@
 package health
 
 import (
+	"encoding/pem"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
+	"unicode"
 )
 
 // OpenSSL has made these certificates in 2027, for ten years. Each name says what is special about its file. The
@@ -42,4 +45,27 @@ func TestFlawsOfCertificates(t *testing.T) {
 			t.Errorf("%q in %d: got %q, want %q", c.chain, c.year, got, c.want)
 		}
 	}
+}
+
+// Whatever a file holds, the warning about it is one line without control characters.
+func FuzzCertificateFile(f *testing.F) {
+	files, err := filepath.Glob("testdata/certificates/*.pem")
+	if err != nil || len(files) == 0 {
+		f.Fatal("there are no certificates", err)
+	}
+	for _, name := range files {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			f.Fatal(err)
+		}
+		block, _ := pem.Decode(text)
+		f.Add(block.Bytes, text)
+	}
+	f.Fuzz(func(t *testing.T, first, rest []byte) {
+		text := append(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: first}), rest...)
+		flaw := flawOfChain(text, time.Date(2030, 6, 1, 0, 0, 0, 0, time.UTC))
+		if strings.ContainsFunc(flaw, unicode.IsControl) {
+			t.Errorf("%q", flaw)
+		}
+	})
 }
