@@ -1,9 +1,12 @@
 package postgres
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
@@ -98,6 +101,33 @@ func TestReplayThatStartsNoReceiver(t *testing.T) {
 	defer db.role.Unlock()
 	if !db.server.Stop(process.FastShutdown, process.ShutdownLimit) {
 		t.Error("the shutdown has waited for it")
+	}
+}
+
+// The postmaster of PostgreSQL 15 can sleep through the request for the next receiver. Here it hears of none.
+func TestPostmasterThatMissesTheRequestForAReceiver(t *testing.T) {
+	c := workingCluster(t, decide.WaySetting+" = relay")
+	c.untilRows(2, "1")
+	server := c.nodes[1].server.Current()
+	replay := c.must(2, "SELECT pid FROM pg_stat_activity WHERE backend_type = 'startup'")[0][0]
+	mute := exec.CommandContext(t.Context(), "strace", "-o", os.DevNull, "-e", "inject=kill:retval=0", "-p", replay)
+	said, err := mute.StderrPipe()
+	if err = errors.Join(err, mute.Start()); err != nil {
+		t.Skipf("needs strace: %v", err)
+	}
+	t.Cleanup(func() { _ = mute.Wait() }) // the end of the test has killed it
+	if line, _ := bufio.NewReader(said).ReadString('\n'); !strings.Contains(line, "attached") {
+		t.Skipf("this system lets the test trace no process: %s", line)
+	}
+	for row := 2; row <= 4; row++ {
+		receiver := process.Number(c.must(2, receiverPID)[0][0])
+		check(t, syscall.Kill(receiver, syscall.SIGTERM))
+		c.untilAnswer(2, fmt.Sprint("SELECT count(*) FROM pg_stat_wal_receiver WHERE pid <> ", receiver), "1")
+		c.must(1, fmt.Sprintf("INSERT INTO t VALUES (%d)", row))
+		c.untilRows(2, fmt.Sprint(row))
+		if c.nodes[1].server.Current() != server {
+			t.Fatal("the server has restarted")
+		}
 	}
 }
 

@@ -121,6 +121,11 @@ func (f *Follower) continueReplay(r Round) {
 		f.unblocker = Unblocker{}
 		return
 	}
+	if !r.Asking {
+		// If a receiver exits just after the replay has asked for the next, the postmaster of PostgreSQL 15 can sleep
+		// for ten seconds before it starts that. This signal only makes it look at its requests.
+		f.Server.Signal(syscall.SIGUSR1)
+	}
 	f.unblocker.Unblock(f.Role.Life, f.Quick)
 	rows, _ := f.Quick.Query(f.Role.Life, session.QuickPatience, "SELECT pg_get_wal_replay_pause_state()")
 	p := f.Server.Current()
