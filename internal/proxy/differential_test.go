@@ -86,14 +86,16 @@ var lastQuestions = []string{"run a", "run b", "run é", stateSQL, "reset role; 
 
 //test:long
 func TestDifferentialConversations(t *testing.T) {
-	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, r, *conversations) })
+	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, r.isolate(), *conversations) })
 }
 
 // The sessions are on a real replica. They move because it is stopped or killed, or to even out the load.
 //
 //test:long
 func TestDifferentialConversationsOnReplicas(t *testing.T) {
-	withAndWithoutGuard(t, func(t *testing.T, r *rig) { converse(t, standbyRig(t, r), (*conversations+1)/2) })
+	withAndWithoutGuard(t, func(t *testing.T, r *rig) {
+		converse(t, standbyRig(t, r.isolate()), (*conversations+1)/2)
+	})
 }
 
 // A server parses a statement again at its first use under another search path, with the settings of that moment. So
@@ -108,6 +110,21 @@ func TestUseDecidesWhenAStatementIsParsedAgain(t *testing.T) {
 		got, err := c.talk(messagesOf("set datestyle = dmy | run a"))
 		if check(t, err); !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+}
+
+func TestSchemaOfAnotherTestCanMakeTwinsDiffer(t *testing.T) {
+	other := rigFor(t, "guarded")
+	for r, differ := range map[*rig]bool{other: true, rigFor(t, "guarded").isolate(): false} {
+		first, second := r.newDirect(r.server, "app"), r.newDirect(r.server, "app")
+		for _, c := range []*talker{first, second} {
+			c.must("prepare a as select date '1/2/2000'; set datestyle = dmy")
+		}
+		before := first.must("execute a")
+		other.newUser()
+		if after := second.must("execute a"); (before != after) != differ {
+			t.Errorf("with the login %v, two direct sessions answer %s and %s", r.login, before, after)
 		}
 	}
 }

@@ -234,6 +234,7 @@ func (r *readRig) replay(id protocol.NodeID, lsn protocol.LSN) {
 func standbyRig(t *testing.T, of *rig) *rig {
 	r := startReadRig(t, startStandby(t, of), Config{Server: "sslmode=disable", CustomVariables: of.cfg.CustomVariables,
 		Reads: &ReadConfig{OwnWrites: true}})
+	r.login = of.login
 	standby, moves := r.direct(), 0
 	t.Cleanup(func() { standby.must("select 'the standby has not crashed'") })
 	r.admin = of.admin

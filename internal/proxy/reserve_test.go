@@ -150,7 +150,7 @@ func TestReportHasNoPrivilegedSetting(t *testing.T) {
 //
 //test:long
 func TestDifferentialConversationsWithCrashes(t *testing.T) {
-	r := newGuardedRig(t)
+	r := newGuardedRig(t).isolate()
 	var crashes, closed int
 	for n := range uint64(*conversations) {
 		random := rand.New(rand.NewPCG(*firstSeed+n, 56))

@@ -8,6 +8,7 @@ import (
 	"iter"
 	"net"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -121,6 +122,8 @@ type rig struct {
 	stop    func()
 	logged  syncBuffer
 	admin   *client // see rigFor
+	// login has the options of a URL with which all sessions log in. See isolate.
+	login []string
 	// replayed and evict are set if the rig stands for an address for reads. See standbyRig.
 	replayed, evict func()
 }
@@ -297,7 +300,7 @@ func dial(t *testing.T, address, user, password, options string) (*client, error
 // connect logs in through the proxy.
 func (r *rig) connect(user string, options ...string) *client {
 	r.t.Helper()
-	c, err := dial(r.t, r.address, user, password, strings.Join(options, "&"))
+	c, err := dial(r.t, r.address, user, password, strings.Join(slices.Concat(r.login, options), "&"))
 	check(r.t, err)
 	return c
 }
@@ -305,7 +308,7 @@ func (r *rig) connect(user string, options ...string) *client {
 // direct logs in to the server as its superuser.
 func (r *rig) direct() *client {
 	r.t.Helper()
-	c, err := dial(r.t, r.server, "postgres", "", "sslmode=disable")
+	c, err := dial(r.t, r.server, "postgres", "", "sslmode=disable&"+strings.Join(r.login, "&"))
 	check(r.t, err)
 	return c
 }

@@ -35,12 +35,24 @@ func rigFor(t *testing.T, name string) *rig {
 		server, cfg.CustomVariables = realServers(t).plain, customVariables
 	}
 	r := startRig(t, server, "127.0.0.1:0", cfg)
-	r.admin = r.direct()
+	admin := r.direct()
+	r.admin = admin
 	t.Cleanup(func() {
-		if _, err := r.admin.query("select 1"); err != nil {
+		if _, err := admin.query("select 1"); err != nil {
 			t.Errorf("the server has crashed: %v", err)
 		}
 	})
+	return r
+}
+
+// isolate gives the rig a database of its own. CREATE SCHEMA makes all sessions of a database parse their statements
+// again, so that of another test could make twins differ.
+func (r *rig) isolate() *rig {
+	name := fmt.Sprint("d", names.Add(1))
+	r.admin.must("create database " + name)
+	r.login = []string{"dbname=" + name}
+	r.admin = r.direct()
+	r.admin.must("create schema other; grant usage on schema other to public")
 	return r
 }
 
@@ -164,7 +176,7 @@ func (r *rig) newDirect(server, user string, options ...string) *talker {
 	if r.evict != nil { // the manual names this difference
 		own = append(own, readOnlySetting+"=on")
 	}
-	direct, err := dial(r.t, server, user, password, strings.Join(append(own, options...), "&"))
+	direct, err := dial(r.t, server, user, password, strings.Join(slices.Concat(own, r.login, options), "&"))
 	check(r.t, err)
 	return &talker{client: direct, parameters: map[string]string{}}
 }
