@@ -84,7 +84,8 @@ func (n *Node) RemoveMember(ctx context.Context, id protocol.NodeID, o MemberOpt
 
 // ReplaceNode makes a node that has lost its state directory a voter again. The node must run
 // with an empty directory. The primary takes the vote from the lost directory, and gives it to
-// the new one when that has caught up.
+// the new one when that has caught up. If no primary appears in half of the time that ctx has
+// left, the order needs MemberOptions.AcceptRisk: the lost directory may be needed to get one.
 func (n *Node) ReplaceNode(ctx context.Context, id protocol.NodeID, reason string) error {
 	return n.ReplaceMember(ctx, id, MemberOptions{Reason: reason})
 }

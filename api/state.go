@@ -323,7 +323,7 @@ type Pause struct {
 type Replace struct {
 	Node   protocol.NodeID `json:"node"`
 	Reason string          `json:"reason"`
-	// AcceptRisk is as in AddMember. It also permits the replacement of the only node with every acknowledged write.
+	// AcceptRisk is as in AddMember. It also permits a replacement while there is no primary.
 	AcceptRisk bool `json:"accept_risk,omitempty"`
 }
 

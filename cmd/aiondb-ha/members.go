@@ -53,8 +53,8 @@ func (a *app) memberCommand() *cobra.Command {
 			Long: "Start the node with an empty directory first. It does not take part in the cluster until this command. " +
 				"Then the lost directory loses its vote, and the new one gets it when it has caught up; " +
 				"`aiondb-ha nodes` shows who has a vote. A majority of the voters must still have their directories. " +
-				"If no other node has every acknowledged write, the command needs --yes: it voids the old directory, " +
-				"and gives no primary." +
+				"While there is no primary, the command needs --yes: it gives none, and voids the old directory, " +
+				"which may be needed to get one." +
 				endsSessions,
 			Example: "aiondb-ha node replace 2",
 		}, withDryRun(setupNodeReplace)),
@@ -179,7 +179,7 @@ func setupNodeRemove(fs *pflag.FlagSet) runner {
 
 func setupNodeReplace(fs *pflag.FlagSet) runner {
 	yes := riskFlag(fs)
-	fs.Lookup("yes").Usage += ", or that no other node has every acknowledged write"
+	fs.Lookup("yes").Usage += ", or that there is no primary"
 	return nodeOrder("replaced", "accept the new state directory of", "takes its place when it has caught up",
 		func(a *app, c *api.Client, id protocol.NodeID) error {
 			a.askAndNoteSessions(c, "the replacement of a voter")

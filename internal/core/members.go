@@ -122,7 +122,26 @@ func (m *Members) Replace(ctx context.Context, id protocol.NodeID, o MemberOptio
 		return route.RefuseSilent(ctx, "node %s does not answer: start it with an empty state directory first, and repeat "+
 			"this command when it runs (%s)", id, err)
 	}
-	return m.decide(ctx, func(p plan.Members) error { return m.order(ctx, p, o.order(id, newcomer, true)) })
+	order := o.order(id, newcomer, true)
+	order.NoPrimary = !order.Used && !order.AcceptRisk && !m.awaitPrimary(ctx, id)
+	return m.decide(ctx, func(p plan.Members) error { return m.order(ctx, p, order) })
+}
+
+// awaitPrimary reports whether another node than lost is primary. A failover gets half of the time that ctx has left.
+func (m *Members) awaitPrimary(ctx context.Context, lost protocol.NodeID) bool {
+	ctx, cancel := m.calls.Bounded(ctx)
+	defer cancel()
+	deadline, _ := ctx.Deadline()
+	for end := time.Now().Add(time.Until(deadline) / 2); ; {
+		primary := m.driver.Status().Primary
+		report, reported := m.peers.Snapshot().Report(primary) // a follower still names a leader that has stepped down
+		if primary != protocol.NoNode && primary != lost && (!reported || report.Heartbeat.Role == protocol.RolePrimary) {
+			return true
+		}
+		if time.Now().After(end) || !upkeep.Pause(ctx, route.LeaderPollInterval) {
+			return false
+		}
+	}
 }
 
 func (o MemberOptions) order(id protocol.NodeID, newcomer peers.Introduction, replaces bool) plan.Order {

@@ -35,19 +35,23 @@ func (s Snapshot) sites() (all []Finding) {
 }
 
 // lostDirectories says what to do about the voters that have lost their state directories. To replace one, the others
-// need a quorum.
+// need a quorum and a primary.
 func (s Snapshot) lostDirectories() (all []Finding) {
 	for _, id := range s.Lost {
-		f := New(StateLost, id, lostDirectory(id))
-		if advice := s.awaitedCopy(); advice != "" && slices.Contains(s.Rules.WriteSet.Complete, id) {
-			f.Next = advice // a replacement would wait for a primary
-		} else if s.Quorum.Voters-len(s.Lost) >= s.Quorum.Needed {
-			f.Next = fmt.Sprintf("run `aiondb-ha node replace %s`", id)
-			if s.Quorum.Reachable < s.Quorum.Needed {
-				f.Next = "start the missing nodes, and then " + f.Next
-			}
-		} else {
+		f, replace := New(StateLost, id, lostDirectory(id)), fmt.Sprintf("run `aiondb-ha node replace %s`", id)
+		switch advice := s.awaitedCopy(); {
+		case advice != "" && slices.Contains(s.Rules.WriteSet.Complete, id):
+			f.Next = advice
+		case s.Quorum.Voters-len(s.Lost) < s.Quorum.Needed:
 			f.Severity = critical
+		case s.Quorum.Reachable < s.Quorum.Needed:
+			f.Next = "start the missing nodes, and then " + replace
+		case slices.Contains(s.Replaced, id):
+			f.Next = "its replacement is ordered: wait until a primary has carried it out"
+		case s.Primary == protocol.NoNode:
+			f.Next = "put that directory back if it still exists. Otherwise get a primary first, and then " + replace
+		default:
+			f.Next = replace
 		}
 		f.Text += ": " + f.Next
 		all = append(all, f)

@@ -106,6 +106,27 @@ func TestClusterWithoutItsOnlyCopyAwaitsNoElection(t *testing.T) {
 	}
 }
 
+func TestAdviceForALostDirectory(t *testing.T) {
+	for _, c := range []struct {
+		primary   protocol.NodeID
+		reachable int
+		replaced  ids
+		want      string
+	}{
+		{1, 2, nil, "run `aiondb-ha node replace 2`"},
+		{0, 2, nil, "put that directory back"},
+		{0, 1, nil, "start the missing nodes"},
+		{1, 2, ids{2}, "its replacement is ordered"},
+		{0, 2, ids{2}, "its replacement is ordered"},
+	} {
+		s := Snapshot{Lost: ids{2}, Replaced: c.replaced}
+		s.Primary, s.Quorum = c.primary, api.Quorum{Voters: 3, Reachable: c.reachable, Needed: 2}
+		if f, _ := Find(s.Tell().Findings, StateLost); !strings.HasPrefix(f.Next, c.want) {
+			t.Errorf("%+v: the next step is %q", c, f.Next)
+		}
+	}
+}
+
 func TestPausedClusterAwaitsNoElection(t *testing.T) {
 	var s Snapshot
 	s.Blocked, s.Rules.Pause = "failover is paused", &api.Mark{}

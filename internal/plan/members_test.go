@@ -265,18 +265,14 @@ func TestModelOfGrowth(t *testing.T) {
 	}
 }
 
-// The order would wait for a primary, which only the old directory of that node could give.
-func TestOnlyCompleteCopyIsNotReplacedUnasked(t *testing.T) {
+// The order would wait for a primary, which perhaps only the old directory of that node could give.
+func TestReplacementWithoutPrimaryNeedsConsent(t *testing.T) {
 	var m Members
 	m.Listed = []protocol.NodeID{1, 2, 3}
-	for _, c := range []struct {
-		complete      []protocol.NodeID
-		risk, accepts bool
-	}{{nil, false, true}, {[]protocol.NodeID{1}, false, false}, {[]protocol.NodeID{1}, true, true},
-		{[]protocol.NodeID{2}, false, true}, {[]protocol.NodeID{1, 2}, false, true}} {
-		m.Rules.WriteSet.Complete = c.complete
+	for _, c := range []struct{ noPrimary, risk, accepts bool }{
+		{false, false, true}, {true, false, false}, {true, true, true}} {
 		_, due, err := m.Accept(Order{Change: fsm.MemberChange{NodeID: 1, Identity: "new"}, Replaces: true,
-			AcceptRisk: c.risk})
+			NoPrimary: c.noPrimary, AcceptRisk: c.risk})
 		if due != c.accepts || (err == nil) != c.accepts {
 			t.Errorf("%+v: due is %v: %v", c, due, err)
 		}

@@ -19,6 +19,7 @@ type Order struct {
 	Replaces   bool // the node takes the place of a member with the same ID
 	Used       bool // its state directory belongs to a cluster
 	Witness    bool // it has no data
+	NoPrimary  bool // no other node is primary, so none is known to have every acknowledged write
 	AcceptRisk bool // afterwards, the loss of one more voter may stop all writes
 }
 
@@ -39,10 +40,10 @@ func (m Members) Accept(o Order) (c fsm.MemberChange, due bool, err error) {
 		err = fmt.Errorf("node %s has its state directory, and needs no replacement", id)
 	case o.Replaces && !listed && last.Identity == "" && last.Lost == 0:
 		err = fmt.Errorf("node %s is not a member of the cluster: use `aiondb-ha node add` for a new node", id)
-	case o.Replaces && !repeated && !o.AcceptRisk && slices.Equal(m.Rules.WriteSet.Complete, []protocol.NodeID{id}):
-		err = fmt.Errorf("only node %s has had every acknowledged write, so there is no primary to replace it, and the "+
-			"order would void its old state directory: see `aiondb-ha status`, and repeat the command when there is a "+
-			"primary. To order it now, add --yes", id)
+	case o.Replaces && !repeated && !o.AcceptRisk && o.NoPrimary:
+		err = fmt.Errorf("there is no primary to replace node %s, and the order would void its old state directory, "+
+			"which may be needed to get one: see `aiondb-ha status`, and repeat the command when there is a primary. "+
+			"To order it now, add --yes", id)
 	case o.Replaces:
 		c.Replica = m.voteless(id)
 	case repeated && last.Replica && !c.Replica: // it may vote from now on
