@@ -172,7 +172,7 @@ func (r *Recoverer) Warnings() (all []findings.Finding) {
 	for _, c := range metadata.LostMembers(r.cluster.State()) {
 		text := fmt.Sprintf("node %s was lost in the recovery of %s: start it, and it returns without a vote. "+
 			"If its disk is gone, start it empty with the same ID and run `aiondb-ha node replace %[1]s`. If it stays away, "+
-			"or has joined with a new ID, run `aiondb-ha node remove %[1]s`",
+			"or has joined with a new ID, run `aiondb-ha node remove %[1]s`. Give the votes back with `aiondb-ha move`",
 			c.NodeID, c.At.Format(time.RFC3339))
 		all = append(all, findings.New(findings.LostInRecovery, c.NodeID, text))
 	}

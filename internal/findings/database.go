@@ -39,8 +39,8 @@ func DatabaseFault(id protocol.NodeID, c *api.Condition) string {
 // Emptied returns the finding for a node whose database has lost its data, while there is no primary to copy from.
 func Emptied(id protocol.NodeID) Finding {
 	f := New(DataMissing, id, fmt.Sprintf("node %s lacks the data that it had, and cannot help to elect a primary: ", id))
-	f.Next = fmt.Sprintf("start the nodes that are down; if they are lost and no primary is elected, stop node %s and "+
-		"run `aiondb-ha recover` on a node with data", id)
+	f.Next = fmt.Sprintf("start the nodes that are down, and put back any missing disk; if those are lost and no "+
+		"primary is elected, stop node %s and run `aiondb-ha recover` on a node with data", id)
 	f.Text += f.Next
 	return f
 }
