@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
@@ -58,6 +59,7 @@ type Recoverer struct {
 
 	pledging chan struct{}        // semaphore: held while the pledge changes, and while the author relies on it
 	fault    upkeep.Shared[error] // why the last pledge is not stored
+	ordered  atomic.Bool          // this node carries out an order as the author
 }
 
 // RecoveryOrder is an operator's order to go on with the nodes that run.
@@ -107,15 +109,15 @@ func (r *Recoverer) Recover(ctx context.Context, o RecoveryOrder) (Recovered, er
 		return Recovered{}, err
 	}
 	nodes, err := r.survey(ctx, r.running(ctx))
-	switch author := custody.Author(nodes); {
+	switch author, running := custody.Author(nodes), slices.Sorted(maps.Keys(nodes)); {
 	case err != nil:
 		return Recovered{}, err
 	case author == protocol.NoNode:
 		return Recovered{}, route.Refuse("only witnesses run, which have no data: start a node that has")
 	case author == r.local:
-		return r.author(ctx, o, nodes)
+		return r.author(ctx, o, running)
 	default:
-		return askStep[Recovered](ctx, r.calls, author, recoveryStep{Order: &o, Running: slices.Sorted(maps.Keys(nodes))})
+		return askStep[Recovered](ctx, r.calls, author, recoveryStep{Order: &o, Running: running})
 	}
 }
 
@@ -203,8 +205,17 @@ func (r *Recoverer) plan(nodes map[protocol.NodeID]custody.Remnant) (Recovered, 
 }
 
 // author plans a recovery, and takes its steps if the order confirms it.
-func (r *Recoverer) author(ctx context.Context, o RecoveryOrder, nodes map[protocol.NodeID]custody.Remnant) (
-	Recovered, error) {
+func (r *Recoverer) author(ctx context.Context, o RecoveryOrder, running []protocol.NodeID) (Recovered, error) {
+	if o.Confirm { // a second order would see some pledges of the first, and both would fail
+		if !r.ordered.CompareAndSwap(false, true) {
+			return Recovered{}, route.Refuse("node %s is carrying out another recovery: see `aiondb-ha status`", r.local)
+		}
+		defer r.ordered.Store(false)
+	}
+	nodes, err := r.survey(ctx, running) // the author must reach them too
+	if err != nil {
+		return Recovered{}, err
+	}
 	if custody.Author(nodes) != r.local {
 		return Recovered{}, route.Refuse("the logs of the nodes still grow, so there may be a leader: see `aiondb-ha status`")
 	}
@@ -348,10 +359,7 @@ func (r *Recoverer) serve(ctx context.Context, payload []byte) ([]byte, error) {
 	switch {
 	case err != nil:
 	case step.Order != nil:
-		var nodes map[protocol.NodeID]custody.Remnant
-		if nodes, err = r.survey(ctx, step.Running); err == nil { // the author must reach them too
-			answer, err = r.author(ctx, *step.Order, nodes)
-		}
+		answer, err = r.author(ctx, *step.Order, step.Running)
 	case step.Pledge != nil:
 		answer, err = r.take(ctx, step)
 	default:

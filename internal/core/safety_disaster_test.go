@@ -128,6 +128,28 @@ func TestLostNodeKeepsItsState(t *testing.T) {
 	})
 }
 
+func TestSecondOrderLeavesARecoveryAlone(t *testing.T) {
+	inRig(t, func(r *rig) {
+		r.primary.stop()
+		r.replica.stop()
+		time.Sleep(5 * time.Second)
+		at, order := r.third.Recoverer, RecoveryOrder{Confirm: true, Alone: true, Lost: ids{r.primary.id, r.replica.id}}
+		at.pledging <- struct{}{} // holds each order before its first pledge
+		results := make(chan error, 2)
+		for range 2 {
+			go func() {
+				_, err := at.Recover(r.Context(), order)
+				results <- err
+			}()
+		}
+		time.Sleep(5 * time.Second)
+		<-at.pledging
+		second, first := <-results, <-results
+		r.refused(second, "is carrying out another recovery")
+		r.must(first)
+	})
+}
+
 func TestRecoveryNeedsEveryNodeThatRuns(t *testing.T) {
 	inRig(t, func(r *rig) {
 		r.primary.stop()
