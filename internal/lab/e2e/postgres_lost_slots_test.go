@@ -13,8 +13,10 @@ import (
 
 const createChanges = "SELECT pg_create_logical_replication_slot('changes', 'test_decoding', failover => true)"
 
+const received = "SELECT greatest(pg_last_wal_receive_lsn(), pg_last_wal_replay_lsn())"
+
 // A rewind removes a node's slots. A failover before it has copied them again keeps them all the same, unless the
-// rewound node alone has a commit. The status then tells of the loss.
+// rewound node alone has some WAL. The status then tells of the loss.
 func TestPostgresConsumersAfterARewind(t *testing.T) {
 	if os.Getenv(consumersEnv) == "" {
 		t.Skip("takes minutes: make postgres-consumers")
@@ -24,8 +26,12 @@ func TestPostgresConsumersAfterARewind(t *testing.T) {
 	c.sql(c.whole(), createChanges)
 	for range 4 { // Raft may elect either survivor
 		primary, rewound, keeper := c.rewindOne()
-		if next := c.replace(primary, nil); next != keeper || !c.hasChanges(next) {
-			t.Fatalf("node %d has taken over; node %d had the slot, and node %d was rewound", next, keeper, rewound)
+		c.awaitSameWAL(primary, rewound, keeper)
+		var ends []string
+		note := func() error { ends = append(c.sql(keeper, received), c.sql(rewound, received)...); return nil }
+		if next := c.replace(primary, note); next != keeper || !c.hasChanges(next) {
+			t.Fatalf("node %d has taken over; node %d had the slot, and node %d was rewound; their WAL ended at %v",
+				next, keeper, rewound, ends)
 		}
 		c.must(c.Start(primary))
 		if c.warnsOfLoss(c.whole()) {
@@ -67,6 +73,17 @@ func (c *consumed) rewindOne() (primary, rewound, keeper protocol.NodeID) {
 	}
 	c.t.Fatal("no former primary has lost its slot, so the test shows nothing")
 	return primary, rewound, keeper
+}
+
+// awaitSameWAL waits until the replicas have all records of the primary. A rewind ends with one that is flushed up to
+// 200 ms later, and a kill at that moment can leave it on one replica alone.
+func (c *consumed) awaitSameWAL(primary protocol.NodeID, replicas ...protocol.NodeID) {
+	end := c.sql(primary, "SELECT pg_logical_emit_message(false, '', '', true)")[0]
+	for _, id := range replicas {
+		c.until("the primary's last record", func() bool {
+			return len(c.sql(id, "SELECT 1 WHERE ("+received+") >= '"+end+"'")) == 1
+		})
+	}
 }
 
 // replace kills the primary, does what else is given, and returns the next primary.
