@@ -311,6 +311,29 @@ func TestPledgeHaltsTheUpgrade(t *testing.T) {
 	})
 }
 
+// A lost node has finished in the old cluster. The state of the recovery has the same order without its report.
+func TestRecoveryRepeatsATaskOfTheUpgrade(t *testing.T) {
+	inRig(t, func(r *rig) {
+		u := r.third.Upgrades
+		u.db = tasks(func(context.Context) {})
+		for _, recovered := range []bool{false, true} {
+			if recovered {
+				r.commit(metadata.Command(metadata.RecoveryKey, custody.Recovery{Epoch: r.primary.Driver.Status().Epoch}))
+			}
+			r.commit(metadata.Command(metadata.UpgradeKey, upgrade.Order{ID: 1, Phase: upgrade.WentBack,
+				Nodes: []upgrade.Node{{ID: r.third.id, Stage: upgrade.Waiting}}}))
+			for range 3 {
+				time.Sleep(time.Second)
+				_, err := u.round()
+				r.must(err)
+			}
+			if stage := u.Last().Nodes[0].Stage; stage != upgrade.Finished {
+				r.Errorf("recovered: %v; the node is at the stage %q", recovered, stage)
+			}
+		}
+	})
+}
+
 // consumed is a database with a logical slot.
 type consumed struct {
 	*host

@@ -64,13 +64,20 @@ type Upgrades struct {
 
 	// Owned by keep:
 	started time.Time // when the state was first known to be current
-	about   uint64    // the ID of the order that the rest is about
+	about   orderKey  // the order that the rest is about
 	job     *upgradeJob
 	did     upgrade.Task
 	backoff time.Duration
 	retryAt time.Time
 	resume  context.CancelFunc // ends the pause of this node's clients; nil: there is none
 	running sync.WaitGroup
+}
+
+// orderKey identifies an order. After a recovery an ID may stand for another one, or for one that lacks some reports.
+type orderKey struct{ id, recovery uint64 }
+
+func orderKeyIn(s *fsm.State) orderKey {
+	return orderKey{metadata.LastUpgrade(s).ID, s.KVRevision([]byte(metadata.RecoveryKey))}
 }
 
 // upgradeJob is a task that runs, or whose outcome is not committed yet.
@@ -215,8 +222,8 @@ func (u *Upgrades) round() (rests bool, _ error) {
 	if time.Since(u.started) < patience { // this node has not asked for that long
 		v.Silent = nil
 	}
-	if v.ID != u.about && u.job == nil {
-		u.about, u.did = v.ID, ""
+	if key := orderKeyIn(s); key != u.about && u.job == nil {
+		u.about, u.did = key, ""
 	}
 	v.Did = u.did
 	if next, due := v.Advance(); due {
@@ -283,8 +290,8 @@ func (u *Upgrades) halt(ctx context.Context) error {
 
 // tend commits the outcome of the job when there is one. It ends a job that the order has overtaken.
 func (u *Upgrades) tend(s *fsm.State, v upgrade.View) error {
-	j := u.job
-	if v.ID != u.about || v.Phase == upgrade.WentBack && j.task != upgrade.Undo {
+	j, current := u.job, orderKeyIn(s) == u.about
+	if !current || v.Phase == upgrade.WentBack && j.task != upgrade.Undo {
 		j.cancel()
 	}
 	select {
@@ -296,7 +303,7 @@ func (u *Upgrades) tend(s *fsm.State, v upgrade.View) error {
 		u.resume() // also after an error, because another node can take over
 		u.resume = nil
 	}
-	if next, differs := v.Report(j.task, j.result, j.err); differs && v.ID == u.about {
+	if next, differs := v.Report(j.task, j.result, j.err); differs && current {
 		if err := u.commit(u.life, s, next); err != nil {
 			return err
 		}
