@@ -11,6 +11,7 @@ import (
 
 	"github.com/aiondb/aiondb-ha/failover"
 	"github.com/aiondb/aiondb-ha/fsm"
+	"github.com/aiondb/aiondb-ha/internal/core/directory"
 	"github.com/aiondb/aiondb-ha/internal/core/metadata"
 	"github.com/aiondb/aiondb-ha/internal/core/peers"
 	"github.com/aiondb/aiondb-ha/internal/custody"
@@ -114,6 +115,19 @@ func TestNewcomerOfARecoveredClusterDismissesNobody(t *testing.T) {
 		var newcomer peers.Introduction
 		newcomer.Since, newcomer.Recovery = 2000, custody.Recovery{Node: 2, Epoch: 1000, Index: 1000}
 		r.must(r.third.membership.dismissed(map[protocol.NodeID]peers.Introduction{r.blank.id: newcomer}))
+	})
+}
+
+// The node has crashed before it stored the recovery, and its removal was ordered meanwhile.
+func TestPledgedNodeStaysUntilItsSeatIsFree(t *testing.T) {
+	inRig(t, func(r *rig) {
+		h, author := r.third, peers.Introduction{Seats: map[protocol.NodeID]directory.Seat{r.primary.id: {Revision: 1001}}}
+		author.Recovery = custody.Recovery{Node: r.primary.id, Epoch: 1000, Index: 1000}
+		others := map[protocol.NodeID]peers.Introduction{r.primary.id: author}
+		r.must(h.Recoverer.storePledge(custody.Pledge{Epoch: 1000, Index: 1000}))
+		r.must(h.membership.dismissed(others))
+		author.Seats[h.id] = directory.Seat{Revision: 1005}
+		r.refused(h.membership.dismissed(others), "was removed")
 	})
 }
 

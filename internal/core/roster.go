@@ -97,6 +97,8 @@ func (r *Roster) hear(others map[protocol.NodeID]peers.Introduction) (own Identi
 		case offered.Lost.Epoch > own.Recovery.Epoch, own.Pledged.Epoch != 0 && offered.Identity == own.ID:
 			r.heard[r.local] = offered
 		case other.Since > 0 && len(other.Seats) == 0: // it has just joined, and does not know yet who may return
+		case offered.Revision == 0 && own.Pledged.Epoch != 0 && own.Pledged.Epoch == other.Recovery.Epoch:
+			// That recovery has given this node a seat. So a change of it is under way, and may still need its vote.
 		default: // whatever its revisions are, and even if it has never known this node
 			r.heard[r.local] = directory.Seat{Revision: max(r.heard[r.local].Revision, own.Since+1)}
 		}
