@@ -50,8 +50,8 @@ func (a *app) clusterCommands() []*cobra.Command {
 				"higher priority, the cluster soon hands over to that one; `aiondb-ha node drain ID` prevents it.\n" +
 				"\n" +
 				"While no target is ready to serve, the primary stays and the command waits, for most of --timeout.\n" +
-				"The same holds while the database prepares, for example with a checkpoint. It fails at once if\n" +
-				"the database of every target is down, also for a restart." + endsSessions,
+				"The same holds while the database prepares, for example with a checkpoint. The command fails at once\n" +
+				"if the database of every target is down or restarting." + endsSessions,
 			Example: "aiondb-ha switchover --to 2",
 		}, withDryRun(setupSwitchover)),
 		a.remote(&cobra.Command{

@@ -53,8 +53,8 @@ func (a *app) memberCommand() *cobra.Command {
 			Long: "Start the node with an empty directory first. It does not take part in the cluster until this command. " +
 				"Then the lost directory loses its vote, and the new one gets it when it has caught up; " +
 				"`aiondb-ha nodes` shows who has a vote. A majority of the voters must still have their directories. " +
-				"While there is no primary, the command needs --yes: it gives none, and voids the old directory, " +
-				"which may be needed to get one. A node that was lost in a recovery gets its vote only from " +
+				"While there is no primary, the command needs --yes: a replacement voids the old directory, " +
+				"which may be needed to elect a primary. A node that was lost in a recovery gets its vote only from " +
 				"`aiondb-ha move`." +
 				endsSessions,
 			Example: "aiondb-ha node replace 2",

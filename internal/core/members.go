@@ -127,7 +127,7 @@ func (m *Members) Replace(ctx context.Context, id protocol.NodeID, o MemberOptio
 	return m.decide(ctx, func(p plan.Members) error { return m.order(ctx, p, order) })
 }
 
-// awaitPrimary reports whether another node than lost is primary. A failover gets half of the time that ctx has left.
+// awaitPrimary reports whether a node other than lost is primary. It waits for up to half of the time left in ctx.
 func (m *Members) awaitPrimary(ctx context.Context, lost protocol.NodeID) bool {
 	ctx, cancel := m.calls.Bounded(ctx)
 	defer cancel()

@@ -98,7 +98,7 @@ func (r *Roster) hear(others map[protocol.NodeID]peers.Introduction) (own Identi
 			r.heard[r.local] = offered
 		case other.Since > 0 && len(other.Seats) == 0: // it has just joined, and does not know yet who may return
 		case offered.Revision == 0 && own.Pledged.Epoch != 0 && own.Pledged.Epoch == other.Recovery.Epoch:
-			// That recovery has given this node a seat. So a change of it is under way, and may still need its vote.
+			// That recovery gave this node a seat. The seat is missing only during a change, which may need this node's vote.
 		default: // whatever its revisions are, and even if it has never known this node
 			r.heard[r.local] = directory.Seat{Revision: max(r.heard[r.local].Revision, own.Since+1)}
 		}

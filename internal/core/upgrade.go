@@ -73,7 +73,7 @@ type Upgrades struct {
 	running sync.WaitGroup
 }
 
-// orderKey identifies an order. After a recovery an ID may stand for another one, or for one that lacks some reports.
+// orderKey identifies an order. The ID is not enough, because a recovery can restore an older version of the order.
 type orderKey struct{ id, recovery uint64 }
 
 func orderKeyIn(s *fsm.State) orderKey {
