@@ -214,7 +214,14 @@ func (s *handovers) prepare(ctx context.Context, h handover) error {
 	case err != nil:
 		return fmt.Errorf("%w: %w", errUnprepared, err)
 	}
-	return s.checkTarget(ctx, h)
+	if err := s.checkTarget(ctx, h); err != nil {
+		return err
+	}
+	if h.final {
+		_ = s.awaitStream(limited, h) // this node cannot serve on
+		return nil
+	}
+	return s.awaitStream(ctx, h)
 }
 
 func (s *handovers) prepareDatabase(ctx context.Context, h handover) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -182,6 +183,8 @@ func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 	}{
 		"checkpoint too slow":     {checkpoint: time.Hour, steps: "prepare", why: "preparation has not finished"},
 		"target receives nothing": {lagging: true, why: "did not catch up"},
+		"target misses the checkpoint": {checkpoint: 2 * time.Second, stalls: true, steps: "prepare",
+			why: "did not catch up"},
 		"target stalls": {transaction: time.Hour, stalls: true, steps: "prepare drain stop resume",
 			why: lookAtTarget},
 		"target dies in preparation": {checkpoint: 2 * time.Second, dies: true, steps: "prepare", why: "does not answer"},
@@ -203,6 +206,28 @@ func TestFailedStepLeavesThePrimaryServing(t *testing.T) {
 				if s := last(); !s.Serving || s.Epoch != 7 || b.guard.Check(7) != nil || b.driver.Status().Handover != "" {
 					t.Errorf("state %+v, status %+v", s, b.driver.Status())
 				}
+			})
+		})
+	}
+}
+
+func TestSessionsEndOnlyWhenTheTargetHasTheCheckpoint(t *testing.T) {
+	for name, handOver := range map[string]func(*drainBench){
+		"switchover": func(b *drainBench) { _, _ = b.switchover(20 * time.Second)() },
+		"shutdown":   func(b *drainBench) { b.driver.Resign(b.t.Context()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withDrainBench(t, func(b *drainBench) {
+				b.checkpoint = time.Second
+				var handing sync.WaitGroup
+				handing.Go(func() { handOver(b) })
+				b.pass(b.checkpoint / 2)
+				b.lagging.Store(true)
+				b.pass(b.checkpoint/2 + b.driver.times.far().BallotTimeout/2)
+				b.steps("prepare")
+				b.lagging.Store(false)
+				handing.Wait()
+				b.steps("drain stop demote")
 			})
 		})
 	}

@@ -191,6 +191,24 @@ func (s *handovers) awaitFollower(ctx context.Context, h handover) error {
 	}
 }
 
+// awaitStream waits until the target has what a Drainer has written for its preparation. While clients write nothing,
+// only that shows whether the target has a stream, which a database that has shut down could no longer give it.
+func (s *handovers) awaitStream(ctx context.Context, h handover) error {
+	if _, drains := s.cfg.Database.(Drainer); !drains || h.to == protocol.NoNode || s.cannotCommit() {
+		return nil
+	}
+	s.reportProgress(h, fmt.Sprintf("preparing: node %d catches up", h.to))
+	ctx, cancel := context.WithTimeout(ctx, s.share(ctx, maxPreparation))
+	defer cancel()
+	if !h.final {
+		defer context.AfterFunc(s.leaving, cancel)()
+	}
+	if err := s.catchUp(ctx, h.to); err != nil && !s.cannotCommit() {
+		return err
+	}
+	return nil
+}
+
 // catchUp waits until the target has all that this node has now. It gives up when the target has made no progress
 // for a whole ballot timeout.
 func (s *handovers) catchUp(ctx context.Context, to protocol.NodeID) error {
