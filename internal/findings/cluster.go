@@ -86,6 +86,20 @@ func (s Snapshot) awaitedCopy() string {
 	return advice + otherwise
 }
 
+// endMaintenance returns the advice that follows "wait for the election" while a node in maintenance runs, or "".
+func endMaintenance(rules api.Rules, nodes []api.NodeInfo) string {
+	var commands []string
+	for _, m := range rules.Maintenance {
+		if slices.ContainsFunc(nodes, func(n api.NodeInfo) bool { return n.NodeID == m.NodeID && n.Alive }) {
+			commands = append(commands, fmt.Sprintf("`aiondb-ha resume --node %s`", m.NodeID))
+		}
+	}
+	if commands == nil {
+		return ""
+	}
+	return ". If only a node in maintenance has the latest writes, run " + strings.Join(commands, " or ")
+}
+
 func lostDirectory(id protocol.NodeID) string {
 	return fmt.Sprintf("node %s has lost its state directory", id)
 }

@@ -121,6 +121,8 @@ func (s Snapshot) blocked() Finding {
 			f.Next = advice
 		} else if lack, is := Find(s.Noted, DataMissing); is && lack.Severity != info {
 			f.Next = fmt.Sprintf("see the finding %s of node %s", DataMissing, lack.Node)
+		} else {
+			f.Next += endMaintenance(s.Rules, s.Nodes)
 		}
 		return f
 	}

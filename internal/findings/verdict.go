@@ -105,7 +105,7 @@ func outage(s api.Status, nodes []api.NodeInfo, blocker string) (title, next str
 			"Start the missing nodes, or repair the network. If they are lost for good, see `aiondb-ha help recover`."
 	case i < 0 && s.Rules.Pause != nil:
 		return "No primary, and failover is paused", "Run `aiondb-ha resume`, or choose a node with `aiondb-ha failover`."
-	case i < 0 && vacant && s.Rules.WriteSet != nil && vacancy.Next != kindOf(NoPrimary).next:
+	case i < 0 && vacant && s.Rules.WriteSet != nil && !strings.HasPrefix(vacancy.Next, kindOf(NoPrimary).next):
 		return "No primary: writes are paused", step(vacancy)
 	case i < 0 && blocker != "":
 		return "No primary: writes are paused", "Waiting may not help: " + blocker
@@ -113,7 +113,8 @@ func outage(s api.Status, nodes []api.NodeInfo, blocker string) (title, next str
 		return "Writes are paused, and a major upgrade is not finished", step(upgrade)
 	case i < 0:
 		return "No primary: writes are paused",
-			"Wait for the election. If this stays, `aiondb-ha events` shows what holds it up."
+			"Wait for the election. If this stays, `aiondb-ha events` shows what holds it up" +
+				endMaintenance(s.Rules, nodes) + "."
 	case !serves(nodes[i]):
 		next = cmp.Or(kindOf(nodes[i].Condition.FaultCode).next, kindOf(DatabaseDown).next)
 		return fmt.Sprintf("The database of the primary, node %s, does not serve", s.Primary),

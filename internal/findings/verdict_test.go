@@ -135,6 +135,17 @@ func TestPausedClusterAwaitsNoElection(t *testing.T) {
 	}
 }
 
+func TestClusterWithoutAPrimaryNamesTheRunningNodesInMaintenance(t *testing.T) {
+	s := Snapshot{Nodes: []api.NodeInfo{{NodeID: 1, Alive: true}, {NodeID: 2}, {NodeID: 3, Alive: true}}}
+	s.Blocked, s.Rules.Maintenance = "this node is in maintenance", []api.NodeMark{{NodeID: 1}, {NodeID: 2}}
+	s.Quorum = api.Quorum{Voters: 3, Reachable: 2, Needed: 2}
+	const want = "latest writes, run `aiondb-ha resume --node 1`"
+	f, v := s.blocked(), Judge(s.Tell(), s.Nodes, map[protocol.NodeID][]Finding{1: nil, 3: nil})
+	if f.Code != NoPrimary || !strings.HasSuffix(f.Next, want) || !strings.HasSuffix(v.Next, want+".") {
+		t.Errorf("the finding is %+v, and the next step %q", f, v.Next)
+	}
+}
+
 func TestClusterWithMissingDataAwaitsNoElection(t *testing.T) {
 	s := Snapshot{Noted: []Finding{Emptied(2)}}
 	s.Blocked = "waiting for voters: 1 granted, 2 needed"
