@@ -54,7 +54,7 @@ func (c *cluster) outlast(d time.Duration) {
 
 // demandProgress is the liveness phase (I6). It begins when only the permanent faults of the script are left, and
 // the nodes that they spare run again. Nothing restarts its bound.
-func (c *cluster) demandProgress(s Script) (l Liveness) {
+func (c *cluster) demandProgress(s Script, look time.Duration) (l Liveness) {
 	time.Sleep(time.Until(c.began.Add(s.healed())))
 	for began := time.Now(); slices.ContainsFunc(c.members(), c.restarting); time.Sleep(livenessLook) {
 		if time.Since(began) > settled {
@@ -68,7 +68,7 @@ func (c *cluster) demandProgress(s Script) (l Liveness) {
 	defer c.faults.Add(-1)
 	began, early := time.Now(), 0
 	for time.Since(began) < livenessBounds*c.bound && len(c.ledger.found()) == 0 {
-		time.Sleep(livenessLook)
+		time.Sleep(look)
 		if !c.majorityCouldServe() { // after a change of the members or of the write set
 			c.ledger.logf("the liveness phase ends: no healthy majority has the data")
 			return Liveness{}
@@ -147,13 +147,16 @@ func (c *cluster) majorityCouldServe() bool {
 	return 2*votes > len(voters)
 }
 
-// raftLogEnd returns the term and the index of the last entry that Raft has stored.
+// raftLogEnd returns the term and the index of the last entry that Raft has stored. A write that has not returned does
+// not count, because Raft takes the voters from it only afterwards.
 func (p *process) raftLogEnd() (end protocol.Position) {
-	if s := p.snaps.now(); s != nil {
+	taken := p.Consensus.Raft().LastIndex()
+	if s := p.snaps.now(); s != nil && s.meta.Index <= taken {
 		end = protocol.Position{Timeline: protocol.Epoch(s.meta.Term), LSN: protocol.LSN(s.meta.Index)}
 	}
 	var entry raft.Log
-	if last, _ := p.store.LastIndex(); protocol.LSN(last) > end.LSN && p.store.GetLog(last, &entry) == nil {
+	last, _ := p.store.LastIndex()
+	if last = min(last, taken); protocol.LSN(last) > end.LSN && p.store.GetLog(last, &entry) == nil {
 		end = protocol.Position{Timeline: protocol.Epoch(entry.Term), LSN: protocol.LSN(last)}
 	}
 	return end

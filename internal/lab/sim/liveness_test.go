@@ -85,7 +85,8 @@ func TestLivenessFindsMissingCures(t *testing.T) {
 	}
 }
 
-// Node 3 is needed for a majority, and knows neither of the two nodes that can lead.
+// Node 3 is needed for a majority, and knows neither of the two nodes that can lead. Frequent checks also meet it
+// while it writes the entries with the new voters.
 //
 //test:long
 func TestVoterThatMissedNewMembersElects(t *testing.T) {
@@ -93,7 +94,7 @@ func TestVoterThatMissedNewMembersElects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r := Run(t, s, Options{}); len(r.Violations) > 0 || !r.Liveness.Judged {
+	if r := Run(t, s, Options{look: 100 * time.Microsecond}); len(r.Violations) > 0 || !r.Liveness.Judged {
 		t.Errorf("%+v: %v", r.Liveness, r)
 	}
 }
