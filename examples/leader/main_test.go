@@ -40,10 +40,12 @@ func (c *copies) termIn(name string) (highest int) {
 	return highest
 }
 
-// freezeUntilTermIn freezes the leader until another copy has stored a later term in a file.
+// freezeUntilTermIn freezes the leader until another copy has stored a later term in a file. It then waits for the next
+// job: the old one may work until its lease ends, and its copy would be taken for the leader.
 func (c *copies) freezeUntilTermIn(name string) {
 	c.t.Helper()
-	leader, before := c.Process(c.Next(time.Now(), 0).Node), c.termIn(name)
+	old := c.Next(time.Now(), 0)
+	leader, before := c.Process(old.Node), c.termIn(name)
 	c.Must(leader.Signal(syscall.SIGSTOP))
 	for limit, tick := time.After(jobcopies.Patience), time.Tick(time.Millisecond); c.termIn(name) <= before; {
 		select {
@@ -53,6 +55,7 @@ func (c *copies) freezeUntilTermIn(name string) {
 		}
 	}
 	c.Must(leader.Signal(syscall.SIGCONT))
+	c.Next(old.At, old.Token)
 }
 
 // The leader of three copies is killed and frozen in turn. A frozen one wakes when its successor works, and must
