@@ -22,6 +22,27 @@ func (idleUpgrader) Upgrade(context.Context, upgrade.Task, upgrade.Order) (upgra
 	return upgrade.Result{}, errInjected
 }
 
+func TestUpgradeAsksASilentNodeAgain(t *testing.T) {
+	inRig(t, func(r *rig) {
+		for _, h := range r.hosts {
+			h.contents.Store(&failover.Contents{ID: "a"})
+		}
+		time.Sleep(time.Second)
+		r.must(r.primary.inspector.commitDatabase())
+		h, ctx, request := r.replica, r.Context(), upgrade.Request{Version: 18}
+		h.Upgrades.db = idleUpgrader{}
+		h.peers.AskAll(ctx, time.Second)
+
+		r.third.hangs.Store(true)
+		h.peers.AskAll(ctx, time.Second)
+		_, err := h.Upgrades.Begin(ctx, request)
+		r.refused(err, "does not answer")
+		r.third.hangs.Store(false)
+		_, err = h.Upgrades.Begin(ctx, request)
+		r.must(err)
+	})
+}
+
 // An upgrade counts on the voters and the primary that it began with, and a move changes both.
 func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 	inRig(t, func(r *rig) {

@@ -97,6 +97,11 @@ func (u *Upgrades) Begin(ctx context.Context, r upgrade.Request) (upgrade.Order,
 	return u.order(ctx, func(s *fsm.State) (upgrade.Order, error) {
 		v := u.view(s, 0)
 		o, err := v.Accept(r)
+		if err != nil && len(v.Silent) > 0 { // a node may have started since the last question
+			u.peers.AskAll(u.life, u.calls.Distance().Answer())
+			v = u.view(s, 0)
+			o, err = v.Accept(r)
+		}
 		switch older := u.peers.Snapshot().Lacks(metadata.UpgradeGate, u.cluster.Listed()); {
 		case u.db == nil:
 			return o, errors.New("this node has no database that it can upgrade: ask a node that runs PostgreSQL")
