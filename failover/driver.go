@@ -169,6 +169,7 @@ func (d *Driver) run() {
 			if change.Leading {
 				change.Campaign.LastContact = d.lastContact(change.Term)
 			}
+			change.Planned = d.handovers.switched.Swap(false)
 			d.step(change, due)
 			poll.Reset(d.nextPoll(false)) // a leader polls more often
 		case <-d.wake:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/aiondb/aiondb-ha/failover/machine"
@@ -48,6 +49,9 @@ type handovers struct {
 	leaving context.Context // ends with Resign
 	leave   context.CancelFunc
 	turn    chan struct{} // semaphore: one handover at a time
+
+	// switched is set from the switch of a handover until the next change of leadership, which may come after its end.
+	switched atomic.Bool
 
 	// Owned by the holder of the turn:
 	attempts  ops.Attempts
@@ -173,7 +177,11 @@ func (s *handovers) carryOut(ctx context.Context, h handover) (err error) {
 			return fmt.Errorf("%w: %w", errStopWrites, err)
 		}
 	}
-	return h.act(ctx)
+	s.switched.Store(true)
+	if err = h.act(ctx); err != nil {
+		s.switched.Store(false)
+	}
+	return err
 }
 
 // share returns how long a step may take, so that the later steps or a refusal fit before the deadline of ctx.

@@ -23,6 +23,8 @@ type (
 		// journal; the epoch comes from EpochBegun.
 		Term     uint64
 		Campaign Campaign // if Leading
+		// Planned means that this node has caused the end of its last leadership, which then says nothing of its links.
+		Planned bool
 	}
 	// EpochBegun answers CommitNoop: the entry is committed, and its term is the epoch.
 	EpochBegun struct {

@@ -44,12 +44,12 @@ func (o *Orchestrator) gainLeadership(in LeadershipChanged) {
 	o.commitNoop()
 }
 
-func (o *Orchestrator) loseLeadership() {
+func (o *Orchestrator) loseLeadership(planned bool) {
 	wasPrimary, epoch := o.phase == primary, o.epoch
 	if epoch != 0 {
 		o.closeGuard(epoch+1, "this node lost leadership") // before anything else
 	}
-	if wasPrimary || o.phase == promoting {
+	if !planned && (wasPrimary || o.phase == promoting) {
 		o.deposed()
 	}
 	o.phase, o.awaited, o.ballot, o.next, o.until = following, 0, nil, plan{}, time.Time{}

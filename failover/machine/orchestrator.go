@@ -108,7 +108,7 @@ func (o *Orchestrator) Step(now time.Time, in Input) Output {
 	switch in := in.(type) {
 	case LeadershipChanged:
 		if o.phase != following { // even if the end of the last leadership was not reported
-			o.loseLeadership()
+			o.loseLeadership(in.Planned)
 		}
 		if in.Leading {
 			o.gainLeadership(in)

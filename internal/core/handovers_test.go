@@ -1,6 +1,8 @@
 package core
 
 import (
+	"context"
+	"errors"
 	"iter"
 	"testing"
 	"time"
@@ -48,4 +50,28 @@ func TestClosingNodeWithAHungDatabaseDoesNotLead(t *testing.T) {
 		}
 		r.refused(<-closed, "a call of the database has not returned")
 	})
+}
+
+// An upgrade and a new timing end the primary's term on purpose. Two of them in a row are no sign of flapping links.
+func TestPlannedElectionsKeepThePrimary(t *testing.T) {
+	for name, act := range map[string]func(context.Context, *host) error{
+		"a new term": func(ctx context.Context, h *host) error { return h.Consensus.NewTerm(ctx) },
+		"a restart of Raft": func(ctx context.Context, h *host) error {
+			return errors.Join(h.restartRaft(), h.Consensus.Stand(ctx))
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			inRig(t, func(r *rig) {
+				r.exchange()
+				for range 3 {
+					h, before := r.primary, r.primary.Driver.Status().Epoch
+					r.must(h.Driver.Interrupt(r.Context(), name, func(ctx context.Context) error { return act(ctx, h) }))
+					time.Sleep(2 * time.Second)
+					if s := h.Driver.Status(); r.serving() != h || s.Epoch == before {
+						r.Fatalf("after epoch %d, node %d has %+v", before, h.id, s)
+					}
+				}
+			})
+		})
+	}
 }
