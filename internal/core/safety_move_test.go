@@ -22,16 +22,21 @@ func (idleUpgrader) Upgrade(context.Context, upgrade.Task, upgrade.Order) (upgra
 	return upgrade.Result{}, errInjected
 }
 
+// upgrader gives the cluster a database, and returns a replica that accepts an order to upgrade that database.
+func (r *rig) upgrader() *host {
+	for _, h := range r.hosts {
+		h.contents.Store(&failover.Contents{ID: "a"})
+	}
+	time.Sleep(time.Second)
+	r.must(r.primary.inspector.commitDatabase())
+	r.replica.Upgrades.db = idleUpgrader{}
+	r.replica.peers.AskAll(r.Context(), time.Second)
+	return r.replica
+}
+
 func TestUpgradeAsksASilentNodeAgain(t *testing.T) {
 	inRig(t, func(r *rig) {
-		for _, h := range r.hosts {
-			h.contents.Store(&failover.Contents{ID: "a"})
-		}
-		time.Sleep(time.Second)
-		r.must(r.primary.inspector.commitDatabase())
-		h, ctx, request := r.replica, r.Context(), upgrade.Request{Version: 18}
-		h.Upgrades.db = idleUpgrader{}
-		h.peers.AskAll(ctx, time.Second)
+		h, ctx, request := r.upgrader(), r.Context(), upgrade.Request{Version: 18}
 
 		r.third.hangs.Store(true)
 		h.peers.AskAll(ctx, time.Second)
@@ -46,14 +51,7 @@ func TestUpgradeAsksASilentNodeAgain(t *testing.T) {
 // An upgrade counts on the voters and the primary that it began with, and a move changes both.
 func TestMoveAndUpgradeRefuseEachOther(t *testing.T) {
 	inRig(t, func(r *rig) {
-		for _, h := range r.hosts {
-			h.contents.Store(&failover.Contents{ID: "a"})
-		}
-		time.Sleep(time.Second)
-		r.must(r.primary.inspector.commitDatabase())
-		h, ctx, request := r.replica, r.Context(), upgrade.Request{Version: 18}
-		h.Upgrades.db = idleUpgrader{}
-		h.peers.AskAll(ctx, time.Second)
+		h, ctx, request := r.upgrader(), r.Context(), upgrade.Request{Version: 18}
 		staying, risky := ids{r.primary.id, h.id}, MemberOptions{AcceptRisk: true}
 
 		_, err := h.Upgrades.Begin(ctx, request)
